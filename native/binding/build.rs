@@ -1,8 +1,8 @@
 //! Sets the linker flags of the Node addon. They include `-z nodelete`, so that an exiting worker
 //! thread never unloads the library.
 
-/// The libc calls that src/shortages.rs intercepts.
-const WRAPPED: [&str; 7] = [
+/// The libc calls that src/errno_shim.rs intercepts.
+const WRAPPED_CALLS: [&str; 7] = [
     "open",
     "write",
     "pwrite",
@@ -15,7 +15,7 @@ const WRAPPED: [&str; 7] = [
 fn main() {
     napi_build::setup();
     if std::env::var("CARGO_CFG_TARGET_OS").as_deref() == Ok("linux") {
-        for call in WRAPPED {
+        for call in WRAPPED_CALLS {
             println!("cargo:rustc-link-arg-cdylib=-Wl,--wrap={call}");
         }
     }

@@ -6,7 +6,7 @@ import { failedOperation } from './excuses.js';
 test('the simulator recognizes the messages with which the engine reports storage failures', () => {
   const sources = {
     'native/core/src/engine/apply/steps.rs': 'store-write',
-    'native/core/src/engine/upkeep.rs': 'store-flush',
+    'native/core/src/engine/maintenance.rs': 'store-flush',
     'native/core/src/engine/snapshots/install.rs': 'snapshot',
     'native/core/src/engine/snapshots/remove.rs': 'snapshot',
   };

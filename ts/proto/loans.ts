@@ -1,5 +1,5 @@
 // Helpers for the two-phase commit steps of cross-shard transactions. Read sets and write sets travel as payloads that
-// Rust encodes (native/core/src/store/loans/parcel.rs), and only their header is decoded here. Keys and lock names are
+// Rust encodes (native/core/src/store/txn/payload.rs), and only their header is decoded here. Keys and lock names are
 // latin1 strings, which compare in the same order as their bytes.
 import { fromLatin1, toLatin1 } from '../base/bytes.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';

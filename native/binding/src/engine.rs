@@ -4,17 +4,17 @@
 use std::sync::Arc;
 
 use eraft_core::engine::{
-    self, Attachment, Engine as CoreEngine, EngineError, ErrorCode, Progress,
+    self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Progress,
 };
 use eraft_core::sys::Fault;
 use napi::bindgen_prelude::{AsyncTask, Float64ArraySlice, Function, Uint8Array, Uint8ArraySlice};
 use napi::{Env, Result};
 use napi_derive::napi;
 
-use crate::convert::{integer, number, refused, to_js};
+use crate::convert::{bad_request, to_js_error, to_js_number, to_u64};
+use crate::objects::{EngineGroup, EngineIdentity, EngineStats};
 use crate::options::EngineOptions;
-use crate::recovery::{EngineGroup, EngineIdentity, EngineStats};
-use crate::tasks::{CloseTask, OpenTask, notify_of};
+use crate::tasks::{CloseTask, OpenTask, to_notify};
 
 /// One JavaScript thread's handle on a storage engine.
 ///
@@ -24,33 +24,36 @@ use crate::tasks::{CloseTask, OpenTask, notify_of};
 /// name as their `code`.
 #[napi]
 pub struct Engine {
-    pub(crate) attachment: Arc<Attachment>,
+    pub(crate) attachment: Arc<EngineHandle>,
     owner: bool,
 }
 
 impl Engine {
     /// Wraps a handle, and detaches it if its JavaScript environment ends without `close`.
-    pub fn adopt(env: &Env, attachment: Arc<Attachment>, owner: bool) -> napi::Result<Engine> {
-        let weak = Arc::downgrade(&attachment);
+    pub fn wrap(env: &Env, handle: Arc<EngineHandle>, is_owner: bool) -> napi::Result<Engine> {
+        let weak = Arc::downgrade(&handle);
         env.add_env_cleanup_hook(weak, |weak| {
-            if let Some(attachment) = weak.upgrade() {
-                attachment.detach();
+            if let Some(handle) = weak.upgrade() {
+                handle.detach();
             }
         })?;
-        Ok(Engine { attachment, owner })
+        Ok(Engine {
+            attachment: handle,
+            owner: is_owner,
+        })
     }
 }
 
 /// Converts a capacity in bytes. -1 means unlimited and becomes `None`.
-fn capacity(bytes: f64) -> Result<Option<u64>, ErrorCode> {
+fn parse_capacity(bytes: f64) -> Result<Option<u64>, ErrorCode> {
     if bytes == -1.0 {
         return Ok(None);
     }
-    integer("bytes", bytes).map(Some)
+    to_u64("bytes", bytes).map(Some)
 }
 
-fn plain(error: napi::Error) -> napi::Error<ErrorCode> {
-    refused(error.reason)
+fn to_bad_request(error: napi::Error) -> napi::Error<ErrorCode> {
+    bad_request(error.reason)
 }
 
 #[napi]
@@ -70,7 +73,7 @@ impl Engine {
         options: EngineOptions,
         on_progress: Function<'_, (), ()>,
     ) -> Result<AsyncTask<OpenTask>, ErrorCode> {
-        let notify = notify_of(&on_progress).map_err(plain)?;
+        let notify = to_notify(&on_progress).map_err(to_bad_request)?;
         Ok(AsyncTask::new(OpenTask {
             options: Some(options.into_core()?),
             notify: Some(notify),
@@ -86,16 +89,16 @@ impl Engine {
         token: u32,
         on_progress: Function<'_, (), ()>,
     ) -> Result<Engine, ErrorCode> {
-        let engine = CoreEngine::find(token).ok_or_else(|| to_js(EngineError::closed()))?;
-        let notify = notify_of(&on_progress).map_err(plain)?;
-        let attachment = Attachment::new(engine, Some(notify)).map_err(to_js)?;
-        Engine::adopt(env, Arc::new(attachment), false).map_err(plain)
+        let engine = CoreEngine::find(token).ok_or_else(|| to_js_error(EngineError::closed()))?;
+        let notify = to_notify(&on_progress).map_err(to_bad_request)?;
+        let handle = EngineHandle::new(engine, Some(notify)).map_err(to_js_error)?;
+        Engine::wrap(env, Arc::new(handle), false).map_err(to_bad_request)
     }
 
     /// Deletes an in-memory disk that no engine uses.
     #[napi(catch_unwind)]
     pub fn forget_memory(name: String) {
-        engine::forget_memory(&name);
+        engine::delete_memory_disk(&name);
     }
 
     /// Copies an in-memory disk that holds a data directory.
@@ -104,7 +107,7 @@ impl Engine {
     /// directory.
     #[napi(catch_unwind)]
     pub fn copy_memory(from: String, to: String) -> Result<(), ErrorCode> {
-        engine::copy_memory(&from, &to).map_err(to_js)
+        engine::copy_memory_disk(&from, &to).map_err(to_js_error)
     }
 
     /// Returns the membership record that is persisted on an in-memory disk.
@@ -112,25 +115,25 @@ impl Engine {
     /// Throws ERAFT_DATA_MISSING if the disk has no data directory.
     #[napi(catch_unwind)]
     pub fn memory_notes(name: String) -> Result<Uint8Array, ErrorCode> {
-        engine::memory_notes(&name)
+        engine::memory_membership_record(&name)
             .map(Uint8Array::new)
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Limits an in-memory disk's WAL files and its RocksDB tables to `bytes` each. -1 removes the
     /// limit.
     #[napi(catch_unwind)]
     pub fn limit_memory(name: String, bytes: f64) -> Result<(), ErrorCode> {
-        engine::limit_memory(&name, capacity(bytes)?).map_err(to_js)
+        engine::limit_memory_disk(&name, parse_capacity(bytes)?).map_err(to_js_error)
     }
 
     /// Makes the next `writes` store writes and the next `flushes` store flushes on an in-memory
     /// disk fail.
     #[napi(catch_unwind)]
     pub fn fail_memory_store(name: String, writes: u32, flushes: u32) -> Result<(), ErrorCode> {
-        let store = engine::memory_store(&name).map_err(to_js)?;
-        store.refuse_writes(writes);
-        store.refuse_flushes(flushes);
+        let store = engine::memory_store(&name).map_err(to_js_error)?;
+        store.fail_next_writes(writes);
+        store.fail_next_flushes(flushes);
         Ok(())
     }
 
@@ -138,7 +141,7 @@ impl Engine {
     /// nodes of a cluster must use the same limit.
     #[napi(catch_unwind)]
     pub fn limit_memory_sessions(name: String, sessions: u32) -> Result<(), ErrorCode> {
-        engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js)
+        engine::limit_memory_sessions(&name, sessions as usize).map_err(to_js_error)
     }
 
     /// Flips a few bits in one durable WAL frame, chosen by `seed`, on an in-memory disk. Returns a
@@ -147,7 +150,7 @@ impl Engine {
     /// Throws ERAFT_DATA_LOCKED if the disk is open.
     #[napi(catch_unwind)]
     pub fn rot_memory(name: String, seed: f64) -> Result<String, ErrorCode> {
-        engine::rot_memory(&name, integer("seed", seed)?).map_err(to_js)
+        engine::inject_bit_rot(&name, to_u64("seed", seed)?).map_err(to_js_error)
     }
 
     /// Identifies this engine within the process, for `attach`.
@@ -159,9 +162,12 @@ impl Engine {
     /// Returns the identity of the data directory.
     #[napi(catch_unwind)]
     pub fn identity(&self) -> Result<EngineIdentity, ErrorCode> {
-        let identity = self.attachment.identity().map_err(to_js)?;
-        let drawn = self.attachment.drawn().map_err(to_js)?;
-        Ok(EngineIdentity::new(identity, drawn))
+        let identity = self.attachment.identity().map_err(to_js_error)?;
+        let candidate_cluster_id = self
+            .attachment
+            .candidate_cluster_id()
+            .map_err(to_js_error)?;
+        Ok(EngineIdentity::new(identity, candidate_cluster_id))
     }
 
     /// Returns the state of each group at the time the directory was opened. Empty for a new
@@ -179,36 +185,46 @@ impl Engine {
     /// first vote or acknowledgement.
     #[napi(catch_unwind)]
     pub fn set_member_known(&self) -> Result<(), ErrorCode> {
-        self.attachment.set_member_known().map_err(to_js)
+        self.attachment.mark_initialized().map_err(to_js_error)
     }
 
     /// Returns the id of the current incarnation as 16 hexadecimal digits. All zeros if
     /// incarnations are not tracked.
     #[napi(catch_unwind)]
     pub fn opening(&self) -> Result<String, ErrorCode> {
-        let opening = self.attachment.opening().map_err(to_js)?;
+        let opening = self.attachment.incarnation().map_err(to_js_error)?;
         Ok(format!("{opening:016x}"))
     }
 
     /// Returns true if the id is a past or current incarnation of this data directory.
     #[napi(catch_unwind)]
     pub fn has_opening(&self, opening: String) -> Result<bool, ErrorCode> {
-        let opening = u64::from_str_radix(&opening, 16)
-            .map_err(|_| refused(format!("invalid incarnation id '{opening}': expected 16 hexadecimal digits")))?;
-        self.attachment.has_opening(opening).map_err(to_js)
+        let opening = u64::from_str_radix(&opening, 16).map_err(|_| {
+            bad_request(format!(
+                "invalid incarnation id '{opening}': expected 16 hexadecimal digits"
+            ))
+        })?;
+        self.attachment
+            .has_incarnation(opening)
+            .map_err(to_js_error)
     }
 
     /// Returns the bytes last passed to `setMembershipRecord`, in this or an earlier incarnation.
     #[napi(catch_unwind)]
     pub fn notes(&self) -> Result<Uint8Array, ErrorCode> {
-        self.attachment.notes().map(Uint8Array::new).map_err(to_js)
+        self.attachment
+            .membership_record()
+            .map(Uint8Array::new)
+            .map_err(to_js_error)
     }
 
     /// Stores an opaque record about the other nodes. It is persisted in the background, without a
     /// completion notification.
     #[napi(catch_unwind)]
     pub fn set_notes(&self, notes: Uint8ArraySlice<'_>) -> Result<(), ErrorCode> {
-        self.attachment.set_notes(&notes).map_err(to_js)
+        self.attachment
+            .set_membership_record(&notes)
+            .map_err(to_js_error)
     }
 
     /// Records that this data directory may have been rolled back. Every later start reports the
@@ -216,7 +232,9 @@ impl Engine {
     /// Persisted in the background.
     #[napi(catch_unwind)]
     pub fn set_doubt(&self, why: String) -> Result<(), ErrorCode> {
-        self.attachment.set_doubt(&why).map_err(to_js)
+        self.attachment
+            .set_rollback_suspected(&why)
+            .map_err(to_js_error)
     }
 
     /// Re-arms `onProgress`, and writes these numbers into `out`: durable, failed, diskFull,
@@ -224,26 +242,31 @@ impl Engine {
     /// applyRuns, flushRuns, durableVotes, splitCount.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
-        let p: Progress = self.attachment.poll();
+        let progress: Progress = self.attachment.poll();
         let numbers = [
-            number(p.durable),
-            f64::from(p.failed),
-            f64::from(u8::from(p.disk_full)),
-            number(p.sync_pending_micros),
-            number(p.results_bytes),
-            number(p.answers_bytes),
-            number(p.log_bytes),
-            number(p.store_bytes),
-            number(p.queued_bytes),
-            number(p.apply_runs),
-            number(p.flush_runs),
-            number(p.durable_votes),
-            number(p.births),
+            to_js_number(progress.durable),
+            f64::from(progress.failed),
+            f64::from(u8::from(progress.disk_full)),
+            to_js_number(progress.sync_pending_micros),
+            to_js_number(progress.results_bytes),
+            to_js_number(progress.responses_bytes),
+            to_js_number(progress.log_bytes),
+            to_js_number(progress.store_bytes),
+            to_js_number(progress.queued_bytes),
+            to_js_number(progress.apply_runs),
+            to_js_number(progress.flush_runs),
+            to_js_number(progress.durable_votes),
+            to_js_number(progress.split_count),
         ];
         // SAFETY: see `convert::output_slice`. This call takes no other buffer.
-        let place = unsafe { out.as_mut() }.get_mut(..numbers.len());
-        place
-            .ok_or_else(|| refused(format!("poll needs an output array of {} numbers", numbers.len())))?
+        let target = unsafe { out.as_mut() }.get_mut(..numbers.len());
+        target
+            .ok_or_else(|| {
+                bad_request(format!(
+                    "poll needs an output array of {} numbers",
+                    numbers.len()
+                ))
+            })?
             .copy_from_slice(&numbers);
         Ok(())
     }
@@ -260,19 +283,21 @@ impl Engine {
         self.attachment
             .stats()
             .map(|stats| EngineStats::from(&stats))
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Runs one unit of work in stepped mode. Returns false if the engine is idle.
     #[napi(catch_unwind)]
     pub fn step(&self) -> Result<bool, ErrorCode> {
-        self.attachment.step().map_err(to_js)
+        self.attachment.step().map_err(to_js_error)
     }
 
     /// Sets the simulated clock in stepped mode. It drives the expiry of read snapshots.
     #[napi(catch_unwind)]
     pub fn set_now(&self, ms: f64) -> Result<(), ErrorCode> {
-        self.attachment.set_now(integer("ms", ms)?).map_err(to_js)
+        self.attachment
+            .set_now(to_u64("ms", ms)?)
+            .map_err(to_js_error)
     }
 
     /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
@@ -281,8 +306,8 @@ impl Engine {
     pub fn crash(&self, seed: f64) -> Result<(), ErrorCode> {
         self.attachment
             .engine()
-            .crash(integer("seed", seed)?)
-            .map_err(to_js)
+            .crash(to_u64("seed", seed)?)
+            .map_err(to_js_error)
     }
 
     /// Makes the n-th file operation from now fail (1 is the next one). In-memory disks only.
@@ -296,12 +321,12 @@ impl Engine {
             "full" => Fault::Full,
             "short" => Fault::Short,
             "power-loss" => Fault::PowerLoss,
-            other => return Err(refused(format!("unknown fault kind '{other}'"))),
+            other => return Err(bad_request(format!("unknown fault kind '{other}'"))),
         };
         self.attachment
             .engine()
-            .fail_operation(integer("n", n)?, fault)
-            .map_err(to_js)
+            .fail_operation(to_u64("n", n)?, fault)
+            .map_err(to_js_error)
     }
 
     /// Like `limitMemoryDisk`, for this engine's in-memory disk.
@@ -309,8 +334,8 @@ impl Engine {
     pub fn set_capacity(&self, bytes: f64) -> Result<(), ErrorCode> {
         self.attachment
             .engine()
-            .set_capacity(capacity(bytes)?)
-            .map_err(to_js)
+            .set_capacity(parse_capacity(bytes)?)
+            .map_err(to_js_error)
     }
 
     /// On the handle from `open`, closes the engine for all handles. On a handle from `attach`,
@@ -318,8 +343,8 @@ impl Engine {
     #[napi(catch_unwind, ts_return_type = "Promise<void>")]
     pub fn close(&self) -> AsyncTask<CloseTask> {
         AsyncTask::new(CloseTask {
-            attachment: self.attachment.clone(),
-            owner: self.owner,
+            handle: self.attachment.clone(),
+            is_owner: self.owner,
         })
     }
 }

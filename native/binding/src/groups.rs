@@ -1,12 +1,12 @@
 //! The `Engine` methods for key ranges, transaction locks, splits and replica removal.
 
 use eraft_core::engine::ErrorCode;
-use eraft_core::store::{Birth, OpenLoan, Scope};
+use eraft_core::store::{KeyRange, SplitChild, TxnLockInfo};
 use napi::Result;
 use napi::bindgen_prelude::Uint8Array;
 use napi_derive::napi;
 
-use crate::convert::{integer, number, to_js};
+use crate::convert::{to_js_error, to_js_number, to_u64};
 use crate::engine::Engine;
 
 /// A group that a split has created on this node.
@@ -26,16 +26,16 @@ pub struct EngineBirth {
     pub conf: Uint8Array,
 }
 
-impl From<Birth> for EngineBirth {
-    fn from(birth: Birth) -> EngineBirth {
+impl From<SplitChild> for EngineBirth {
+    fn from(child: SplitChild) -> EngineBirth {
         EngineBirth {
-            group: birth.group,
-            parent: birth.parent,
-            index: number(birth.applied.index),
-            term: number(birth.applied.term),
-            time: number(birth.applied.time),
-            revision: number(birth.applied.revision),
-            conf: Uint8Array::new(birth.conf),
+            group: child.group,
+            parent: child.parent,
+            index: to_js_number(child.applied.index),
+            term: to_js_number(child.applied.term),
+            time: to_js_number(child.applied.time),
+            revision: to_js_number(child.applied.revision),
+            conf: Uint8Array::new(child.conf),
         }
     }
 }
@@ -53,13 +53,13 @@ pub struct EnginePlace {
     pub bytes: f64,
 }
 
-impl From<(Scope, u64)> for EnginePlace {
-    fn from((scope, bytes): (Scope, u64)) -> EnginePlace {
+impl From<(KeyRange, u64)> for EnginePlace {
+    fn from((scope, bytes): (KeyRange, u64)) -> EnginePlace {
         EnginePlace {
             start: Uint8Array::new(scope.start),
             end: Uint8Array::new(scope.end),
             system: scope.system,
-            bytes: number(bytes),
+            bytes: to_js_number(bytes),
         }
     }
 }
@@ -76,12 +76,12 @@ pub struct EngineLoan {
     pub last: Uint8Array,
 }
 
-impl From<OpenLoan> for EngineLoan {
-    fn from(loan: OpenLoan) -> EngineLoan {
-        let [first, last] = loan.edges.map(Uint8Array::new);
+impl From<TxnLockInfo> for EngineLoan {
+    fn from(lock: TxnLockInfo) -> EngineLoan {
+        let [first, last] = lock.key_bounds.map(Uint8Array::new);
         EngineLoan {
-            name: Uint8Array::new(loan.name.to_vec()),
-            home: loan.home,
+            name: Uint8Array::new(lock.lock_id.to_vec()),
+            home: lock.coordinator,
             first,
             last,
         }
@@ -101,21 +101,24 @@ impl Engine {
     /// Returns the group's key range and size, or null if it has no state on this node. Allocates.
     #[napi(catch_unwind)]
     pub fn place(&self, group: u32) -> Result<Option<EnginePlace>, ErrorCode> {
-        let place = self.attachment.place(group).map_err(to_js)?;
+        let place = self.attachment.descriptor(group).map_err(to_js_error)?;
         Ok(place.map(EnginePlace::from))
     }
 
     /// Returns the group's applied transaction locks. Allocates.
     #[napi(catch_unwind)]
     pub fn loans(&self, group: u32) -> Result<Vec<EngineLoan>, ErrorCode> {
-        let loans = self.attachment.loans(group).map_err(to_js)?;
+        let loans = self
+            .attachment
+            .transaction_locks(group)
+            .map_err(to_js_error)?;
         Ok(loans.into_iter().map(EngineLoan::from).collect())
     }
 
     /// Returns the groups that splits have created since the previous call. Allocates.
     #[napi(catch_unwind)]
     pub fn births(&self) -> Result<Vec<EngineBirth>, ErrorCode> {
-        let births = self.attachment.births().map_err(to_js)?;
+        let births = self.attachment.take_split_children().map_err(to_js_error)?;
         Ok(births.into_iter().map(EngineBirth::from).collect())
     }
 
@@ -123,7 +126,9 @@ impl Engine {
     /// `takeSplitChildren` has not returned yet.
     #[napi(catch_unwind)]
     pub fn is_birth_due(&self) -> Result<bool, ErrorCode> {
-        self.attachment.is_birth_due().map_err(to_js)
+        self.attachment
+            .has_unreported_split_child()
+            .map_err(to_js_error)
     }
 
     /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
@@ -131,17 +136,17 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn remove_group(&self, group: u32, replica: f64, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
-            .remove_group(group, integer("replica", replica)?, tag)
-            .map_err(to_js)
+            .remove_group(group, to_u64("replica", replica)?, tag)
+            .map_err(to_js_error)
     }
 
     /// Returns the tombstones of all removed replicas. Allocates.
     #[napi(catch_unwind)]
     pub fn removed_groups(&self) -> Result<Vec<EngineRemoved>, ErrorCode> {
-        let removed = self.attachment.removed().map_err(to_js)?;
+        let removed = self.attachment.tombstones().map_err(to_js_error)?;
         let removed = removed.into_iter().map(|(group, replica)| EngineRemoved {
             group,
-            replica: number(replica),
+            replica: to_js_number(replica),
         });
         Ok(removed.collect())
     }

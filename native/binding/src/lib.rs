@@ -10,14 +10,14 @@
 //! Start reading at `engine.rs`.
 
 mod convert;
+pub mod cpu; // public to avoid dead-code warnings
 mod engine;
+#[cfg(target_os = "linux")]
+mod errno_shim;
 mod groups;
 mod log;
-mod machine;
+mod objects;
 mod options;
-pub mod processors; // public to avoid dead-code warnings
-mod recovery;
-#[cfg(target_os = "linux")]
-mod shortages;
 mod snapshots;
+mod state_machine;
 mod tasks;

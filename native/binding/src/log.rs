@@ -7,12 +7,14 @@ use napi::Result;
 use napi::bindgen_prelude::{Float64ArraySlice, Uint8ArraySlice};
 use napi_derive::napi;
 
-use crate::convert::{Thrown, integer, number, range, refused, room, to_js};
+use crate::convert::{
+    JsResult, bad_request, input_slice, output_slice, to_js_error, to_js_number, to_u64,
+};
 use crate::engine::Engine;
-use crate::recovery::EngineDurable;
+use crate::objects::EngineDurable;
 
 /// The count of numbers that `inspect` writes per record.
-const INSPECTED: usize = 8;
+const FIELDS_PER_RECORD: usize = 8;
 
 #[napi]
 impl Engine {
@@ -25,10 +27,10 @@ impl Engine {
         start: u32,
         end: u32,
     ) -> Result<i32, ErrorCode> {
-        let batch = range(&bytes, start, end)?;
+        let batch = input_slice(&bytes, start, end)?;
         Ok(match eraft_core::command::verify_batch(batch) {
             Ok(summary) => summary.commands as i32,
-            Err(error) => -i32::from(error.wire()),
+            Err(error) => -i32::from(error.error_code()),
         })
     }
 
@@ -53,10 +55,10 @@ impl Engine {
         let header = Header {
             kind,
             group,
-            index: integer("index", index)?,
-            term: integer("term", term)?,
-            time: integer("time", time)?,
-            first_revision: integer("firstRevision", first_revision)?,
+            index: to_u64("index", index)?,
+            term: to_u64("term", term)?,
+            time: to_u64("time", time)?,
+            first_revision: to_u64("firstRevision", first_revision)?,
             count,
         };
         let payload =
@@ -64,16 +66,18 @@ impl Engine {
         let payload =
             payload.filter(|&bytes| bytes <= record::RECORD_PAYLOAD_BYTES_MAX && kind != 0);
         let payload = payload.ok_or_else(|| {
-            refused(format!(
+            bad_request(format!(
                 "invalid record: kind {kind}, range {start}..{payload_end}"
             ))
         })?;
-        let bytes = record::padded(payload);
-        let room = room(&mut slab, start)?;
-        let room = room
-            .get_mut(..bytes)
-            .ok_or_else(|| refused(format!("the buffer is too small for {bytes} bytes at offset {start}")))?;
-        record::seal_payload(room, payload, &header);
+        let bytes = record::padded_size(payload);
+        let target = output_slice(&mut slab, start)?;
+        let target = target.get_mut(..bytes).ok_or_else(|| {
+            bad_request(format!(
+                "the buffer is too small for {bytes} bytes at offset {start}"
+            ))
+        })?;
+        record::seal_payload(target, payload, &header);
         Ok(start + bytes as u32)
     }
 
@@ -88,31 +92,34 @@ impl Engine {
         end: u32,
         mut out: Float64ArraySlice<'_>,
     ) -> Result<i64, ErrorCode> {
-        let mut rest = range(&slab, start, end)?;
-        let whole = rest.len();
+        let mut remaining = input_slice(&slab, start, end)?;
+        let total_bytes = remaining.len();
         // SAFETY: see `convert::output_slice`. `out` does not overlap `slab`, because ts/storage
         // allocates it separately.
         let out = unsafe { out.as_mut() };
         let mut count = 0;
-        while !rest.is_empty() {
-            let Ok(view) = record::parse(rest) else {
-                return Ok(-1 - (whole - rest.len()) as i64);
+        while !remaining.is_empty() {
+            let Ok(record_view) = record::parse(remaining) else {
+                return Ok(-1 - (total_bytes - remaining.len()) as i64);
             };
-            let header = view.header();
-            let place = out.get_mut(count * INSPECTED..(count + 1) * INSPECTED);
-            let place =
-                place.ok_or_else(|| refused(format!("the output array has space for only {count} records")))?;
-            place.copy_from_slice(&[
-                number(header.index),
-                number(header.term),
-                number(header.time),
-                number(header.first_revision),
+            let header = record_view.header();
+            let fields = out.get_mut(count * FIELDS_PER_RECORD..(count + 1) * FIELDS_PER_RECORD);
+            let fields = fields.ok_or_else(|| {
+                bad_request(format!(
+                    "the output array has space for only {count} records"
+                ))
+            })?;
+            fields.copy_from_slice(&[
+                to_js_number(header.index),
+                to_js_number(header.term),
+                to_js_number(header.time),
+                to_js_number(header.first_revision),
                 f64::from(header.count),
-                view.bytes().len() as f64,
+                record_view.bytes().len() as f64,
                 f64::from(header.kind),
                 f64::from(header.group),
             ]);
-            rest = &rest[view.bytes().len()..];
+            remaining = &remaining[record_view.bytes().len()..];
             count += 1;
         }
         Ok(count as i64)
@@ -136,21 +143,23 @@ impl Engine {
     ) -> Result<f64, ErrorCode> {
         let states = hard_states
             .get(..hard_state_count as usize * 4)
-            .ok_or_else(|| refused("hardStates is shorter than hardStateCount requires".to_owned()))?;
+            .ok_or_else(|| {
+                bad_request("hardStates is shorter than hardStateCount requires".to_owned())
+            })?;
         let states = states
             .chunks_exact(4)
-            .map(hard_state)
-            .collect::<Thrown<Vec<_>>>()?;
+            .map(parse_hard_state)
+            .collect::<JsResult<Vec<_>>>()?;
         self.attachment
-            .submit(range(&slab, start, end)?, states)
-            .map(number)
-            .map_err(to_js)
+            .submit(input_slice(&slab, start, end)?, states)
+            .map(to_js_number)
+            .map_err(to_js_error)
     }
 
     /// Wakes the WAL thread to write the queued submissions. Does not wait.
     #[napi(catch_unwind)]
     pub fn write(&self) -> Result<(), ErrorCode> {
-        self.attachment.write().map_err(to_js)
+        self.attachment.write().map_err(to_js_error)
     }
 
     /// Queues the group's configuration as of `index`. Returns the WAL sequence number.
@@ -162,9 +171,9 @@ impl Engine {
         conf: Uint8ArraySlice<'_>,
     ) -> Result<f64, ErrorCode> {
         self.attachment
-            .save_conf(group, integer("index", index)?, &conf)
-            .map(number)
-            .map_err(to_js)
+            .save_conf(group, to_u64("index", index)?, &conf)
+            .map(to_js_number)
+            .map_err(to_js_error)
     }
 
     /// Copies the records `from` to `to` (inclusive) from memory into `out` at `outStart`: whole
@@ -180,16 +189,16 @@ impl Engine {
         mut out: Uint8ArraySlice<'_>,
         out_start: u32,
     ) -> Result<i64, ErrorCode> {
-        let (from, to) = (integer("from", from)?, integer("to", to)?);
+        let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
         self.attachment
             .read_tail(
                 group,
                 from,
                 to,
                 max_bytes as usize,
-                room(&mut out, out_start)?,
+                output_slice(&mut out, out_start)?,
             )
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Like `readTail`, but reads from disk and verifies checksums. The records arrive through
@@ -203,18 +212,18 @@ impl Engine {
         max_bytes: u32,
         tag: u32,
     ) -> Result<(), ErrorCode> {
-        let (from, to) = (integer("from", from)?, integer("to", to)?);
+        let (from, to) = (to_u64("from", from)?, to_u64("to", to)?);
         self.attachment
             .fetch(group, from, to, max_bytes as usize, tag)
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Allows log compaction up to `index`. Compaction never passes the store's flushed index.
     #[napi(catch_unwind)]
     pub fn truncate(&self, group: u32, index: f64) -> Result<(), ErrorCode> {
         self.attachment
-            .truncate(group, integer("index", index)?)
-            .map_err(to_js)
+            .truncate(group, to_u64("index", index)?)
+            .map_err(to_js_error)
     }
 
     /// Returns the part of the group's log that completed syncs have made durable. Allocates.
@@ -223,32 +232,35 @@ impl Engine {
         self.attachment
             .durable(group)
             .map(EngineDurable::from)
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Records durably that log repair has restored everything that the group may have
     /// acknowledged. Blocks.
     #[napi(catch_unwind)]
     pub fn set_repaired(&self, group: u32) -> Result<(), ErrorCode> {
-        self.attachment.set_repaired(group).map_err(to_js)
+        self.attachment.set_repaired(group).map_err(to_js_error)
     }
 
     /// Returns the index just before the first entry that the log still holds.
     #[napi(catch_unwind)]
     pub fn compacted(&self, group: u32) -> Result<f64, ErrorCode> {
-        self.attachment.compacted(group).map(number).map_err(to_js)
+        self.attachment
+            .compacted(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
     }
 }
 
-fn hard_state(quadruple: &[f64]) -> Thrown<(u32, HardState)> {
-    let small = |name: &str, value: f64| {
-        let value = integer(name, value)?;
-        u32::try_from(value).map_err(|_| refused(format!("{name} is {value}, above 2^32 - 1")))
+fn parse_hard_state(fields: &[f64]) -> JsResult<(u32, HardState)> {
+    let to_u32 = |name: &str, value: f64| {
+        let value = to_u64(name, value)?;
+        u32::try_from(value).map_err(|_| bad_request(format!("{name} is {value}, above 2^32 - 1")))
     };
     let state = HardState {
-        term: integer("term", quadruple[1])?,
-        vote: integer("vote", quadruple[2])?,
-        commit: integer("commit", quadruple[3])?,
+        term: to_u64("term", fields[1])?,
+        vote: to_u64("vote", fields[2])?,
+        commit: to_u64("commit", fields[3])?,
     };
-    Ok((small("group", quadruple[0])?, state))
+    Ok((to_u32("group", fields[0])?, state))
 }

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use eraft_core::engine::{Compression, EngineError, ErrorCode, Options, parse_id};
 use napi_derive::napi;
 
-use crate::convert::{Thrown, integer, to_js};
+use crate::convert::{JsResult, to_js_error, to_u64};
 
 /// The options of `Engine.open`. Sizes are in bytes. All fields are required; the defaults are in
 /// ts/storage/options.ts.
@@ -56,24 +56,26 @@ pub struct EngineOptions {
     pub view_idle_ms: f64,
 }
 
-fn config(text: String) -> napi::Error<ErrorCode> {
-    to_js(EngineError::new(ErrorCode::Config, text))
+fn config_error(text: String) -> napi::Error<ErrorCode> {
+    to_js_error(EngineError::new(ErrorCode::Config, text))
 }
 
 impl EngineOptions {
-    pub fn into_core(self) -> Thrown<Options> {
-        let size = |name: &str, value: f64| integer(name, value).map(|bytes| bytes as usize);
+    pub fn into_core(self) -> JsResult<Options> {
+        let to_usize = |name: &str, value: f64| to_u64(name, value).map(|bytes| bytes as usize);
         let founders = match self.founders.as_str() {
             "" => None,
             text => Some(parse_id(text).ok_or_else(|| {
-                config(format!("bootstrapId must be 32 hexadecimal digits, got '{text}'"))
+                config_error(format!(
+                    "bootstrapId must be 32 hexadecimal digits, got '{text}'"
+                ))
             })?),
         };
         let stepped = match self.mode.as_str() {
             "threads" => false,
             "stepped" => true,
             other => {
-                return Err(config(format!(
+                return Err(config_error(format!(
                     "mode must be 'threads' or 'stepped', got '{other}'"
                 )));
             }
@@ -83,60 +85,60 @@ impl EngineOptions {
             "zstd" => Compression::Zstd,
             "none" => Compression::None,
             other => {
-                return Err(config(format!(
+                return Err(config_error(format!(
                     "compression must be 'lz4', 'zstd' or 'none', got '{other}'"
                 )));
             }
         };
         Ok(Options {
             dir: PathBuf::from(self.dir),
-            replica: self.replica,
+            node_id: self.replica,
             uid: parse_uid(&self.uid)?,
-            founders,
+            bootstrap_id: founders,
             entropy: parse_entropy(&self.entropy)?,
             stepped,
-            memory: (!self.memory.is_empty()).then_some(self.memory),
+            memory_disk: (!self.memory.is_empty()).then_some(self.memory),
             must_exist: self.must_exist,
-            note_openings: self.note_openings,
+            track_incarnations: self.note_openings,
             repair: self.repair,
-            segment_bytes: integer("segmentBytes", self.segment_bytes)?,
-            tail_bytes: size("tailBytes", self.tail_bytes)?,
-            frame_bytes_max: size("frameBytesMax", self.frame_bytes_max)?,
+            segment_bytes: to_u64("segmentBytes", self.segment_bytes)?,
+            tail_bytes: to_usize("tailBytes", self.tail_bytes)?,
+            frame_bytes_max: to_usize("frameBytesMax", self.frame_bytes_max)?,
             direct_io: self.direct_io,
-            poll_micros: integer("pollMicros", self.poll_micros)?,
-            cache_bytes: size("cacheBytes", self.cache_bytes)?,
-            memtable_bytes: size("memtableBytes", self.memtable_bytes)?,
+            poll_micros: to_u64("pollMicros", self.poll_micros)?,
+            cache_bytes: to_usize("cacheBytes", self.cache_bytes)?,
+            memtable_bytes: to_usize("memtableBytes", self.memtable_bytes)?,
             compression,
             read_threads: self.read_threads as usize,
-            inline_bytes_max: size("inlineBytesMax", self.inline_bytes_max)?,
-            queue_bytes_max: integer("queueBytesMax", self.queue_bytes_max)?,
-            results_bytes_max: size("resultsBytesMax", self.results_bytes_max)?,
-            answers_bytes_max: size("answersBytesMax", self.answers_bytes_max)?,
-            flush_log_bytes: integer("flushLogBytes", self.flush_log_bytes)?,
-            views_max: self.views_max as usize,
-            view_idle_ms: integer("viewIdleMs", self.view_idle_ms)?,
+            inline_bytes_max: to_usize("inlineBytesMax", self.inline_bytes_max)?,
+            queue_bytes_max: to_u64("queueBytesMax", self.queue_bytes_max)?,
+            results_bytes_max: to_usize("resultsBytesMax", self.results_bytes_max)?,
+            responses_bytes_max: to_usize("answersBytesMax", self.answers_bytes_max)?,
+            flush_log_bytes: to_u64("flushLogBytes", self.flush_log_bytes)?,
+            read_snapshots_max: self.views_max as usize,
+            read_snapshot_idle_ms: to_u64("viewIdleMs", self.view_idle_ms)?,
         })
     }
 }
 
-fn parse_uid(text: &str) -> Thrown<u64> {
+fn parse_uid(text: &str) -> JsResult<u64> {
     if text.is_empty() {
         return Ok(0);
     }
-    let digits = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let uid = u64::from_str_radix(text, 16).ok().filter(|_| digits);
-    uid.ok_or_else(|| config("uid must be 16 hexadecimal digits".to_owned()))
+    let is_hex = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let uid = u64::from_str_radix(text, 16).ok().filter(|_| is_hex);
+    uid.ok_or_else(|| config_error("uid must be 16 hexadecimal digits".to_owned()))
 }
 
-fn parse_entropy(text: &str) -> Thrown<[u8; 32]> {
-    let wrong = || config("entropy must be 64 hexadecimal digits".to_owned());
+fn parse_entropy(text: &str) -> JsResult<[u8; 32]> {
+    let invalid = || config_error("entropy must be 64 hexadecimal digits".to_owned());
     let halves = text
         .split_at_checked(32)
         .filter(|(_, rest)| rest.len() == 32)
-        .ok_or_else(wrong)?;
+        .ok_or_else(invalid)?;
     let (first, second) = (
-        parse_id(halves.0).ok_or_else(wrong)?,
-        parse_id(halves.1).ok_or_else(wrong)?,
+        parse_id(halves.0).ok_or_else(invalid)?,
+        parse_id(halves.1).ok_or_else(invalid)?,
     );
     let mut bytes = [0; 32];
     bytes[..16].copy_from_slice(&first);

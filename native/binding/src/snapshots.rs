@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use eraft_core::engine::{ErrorCode, SnapshotInfo, parse_id};
-use eraft_core::snapshot::{Received, SnapshotId};
+use eraft_core::snapshot::{Announcement, SnapshotId};
 use napi::Result;
 use napi::bindgen_prelude::{AsyncTask, Uint8Array, Uint8ArraySlice};
 use napi_derive::napi;
 
-use crate::convert::{Thrown, integer, number, range, refused, to_js};
+use crate::convert::{JsResult, bad_request, input_slice, to_js_error, to_js_number, to_u64};
 use crate::engine::Engine;
 use crate::options::EngineOptions;
 use crate::tasks::{InspectTask, RecoverTask, RestoreTask};
@@ -42,13 +42,13 @@ impl From<SnapshotInfo> for EngineSnapshot {
     fn from(info: SnapshotInfo) -> EngineSnapshot {
         EngineSnapshot {
             id: info.id.iter().map(|byte| format!("{byte:02x}")).collect(),
-            index: number(info.index),
-            term: number(info.term),
+            index: to_js_number(info.index),
+            term: to_js_number(info.term),
             chunks: info.parts,
-            bytes: number(info.bytes),
-            time: number(info.time),
-            next_revision: number(info.next_revision),
-            conf_index: number(info.conf_index),
+            bytes: to_js_number(info.bytes),
+            time: to_js_number(info.time),
+            next_revision: to_js_number(info.next_revision),
+            conf_index: to_js_number(info.conf_index),
             conf: Uint8Array::new(info.conf),
             start: Uint8Array::new(info.scope.start),
             end: Uint8Array::new(info.scope.end),
@@ -57,9 +57,9 @@ impl From<SnapshotInfo> for EngineSnapshot {
     }
 }
 
-fn snapshot_id(text: &str) -> Thrown<SnapshotId> {
+fn parse_snapshot_id(text: &str) -> JsResult<SnapshotId> {
     parse_id(text).ok_or_else(|| {
-        refused(format!(
+        bad_request(format!(
             "invalid snapshot id '{text}': expected 32 hexadecimal digits"
         ))
     })
@@ -71,7 +71,9 @@ impl Engine {
     /// arrives when it is durable, or immediately if the latest snapshot is up to date.
     #[napi(catch_unwind)]
     pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment.create_snapshot(group, tag).map_err(to_js)
+        self.attachment
+            .create_snapshot(group, tag)
+            .map_err(to_js_error)
     }
 
     /// Opens a backup stream over the given cross-shard snapshot, or over the applied state if that
@@ -79,27 +81,32 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn open_stream(&self, group: u32, cut: f64, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
-            .open_stream(group, integer("cut", cut)?, tag)
-            .map_err(to_js)
+            .open_stream(group, to_u64("cut", cut)?, tag)
+            .map_err(to_js_error)
     }
 
     /// Requests the stream's next bytes, which arrive with `tag`. An empty response marks the end.
     #[napi(catch_unwind)]
     pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), ErrorCode> {
-        self.attachment.read_stream(stream, tag).map_err(to_js)
+        self.attachment
+            .read_stream(stream, tag)
+            .map_err(to_js_error)
     }
 
     /// Closes a stream. An open stream pins overwritten data on disk.
     #[napi(catch_unwind)]
     pub fn close_stream(&self, stream: u32) -> Result<(), ErrorCode> {
-        self.attachment.close_stream(stream).map_err(to_js)
+        self.attachment.close_stream(stream).map_err(to_js_error)
     }
 
     /// Returns the snapshot that the group created or received most recently, or null if there is
     /// none. Allocates.
     #[napi(catch_unwind)]
     pub fn latest_snapshot(&self, group: u32) -> Result<Option<EngineSnapshot>, ErrorCode> {
-        let latest = self.attachment.latest_snapshot(group).map_err(to_js)?;
+        let latest = self
+            .attachment
+            .latest_snapshot(group)
+            .map_err(to_js_error)?;
         Ok(latest.map(EngineSnapshot::from))
     }
 
@@ -108,15 +115,15 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn hold_snapshot(&self, id: String) -> Result<bool, ErrorCode> {
         self.attachment
-            .hold_snapshot(&snapshot_id(&id)?)
-            .map_err(to_js)
+            .hold_snapshot(&parse_snapshot_id(&id)?)
+            .map_err(to_js_error)
     }
 
     #[napi(catch_unwind)]
     pub fn release_snapshot(&self, id: String) -> Result<(), ErrorCode> {
         self.attachment
-            .release_snapshot(&snapshot_id(&id)?)
-            .map_err(to_js)
+            .release_snapshot(&parse_snapshot_id(&id)?)
+            .map_err(to_js_error)
     }
 
     /// Reads one chunk of a snapshot and verifies its checksum. The bytes arrive through
@@ -124,8 +131,8 @@ impl Engine {
     #[napi(catch_unwind)]
     pub fn read_snapshot(&self, id: String, chunk: u32, tag: u32) -> Result<(), ErrorCode> {
         self.attachment
-            .read_snapshot(&snapshot_id(&id)?, chunk, tag)
-            .map_err(to_js)
+            .read_snapshot(&parse_snapshot_id(&id)?, chunk, tag)
+            .map_err(to_js_error)
     }
 
     /// Starts or resumes receiving a snapshot. The response with `tag` is the number of the next
@@ -142,16 +149,16 @@ impl Engine {
         bytes: f64,
         tag: u32,
     ) -> Result<(), ErrorCode> {
-        let announced = Received {
-            index: integer("index", index)?,
-            term: integer("term", term)?,
-            id: snapshot_id(&id)?,
+        let announced = Announcement {
+            index: to_u64("index", index)?,
+            term: to_u64("term", term)?,
+            id: parse_snapshot_id(&id)?,
             parts: chunks,
-            bytes: integer("bytes", bytes)?,
+            bytes: to_u64("bytes", bytes)?,
         };
         self.attachment
             .receive_snapshot(group, announced, tag)
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Copies slab[start..end) as one chunk of the snapshot that the group is receiving. The chunk
@@ -168,8 +175,8 @@ impl Engine {
         tag: u32,
     ) -> Result<(), ErrorCode> {
         self.attachment
-            .receive_part(group, chunk, range(&slab, start, end)?, tag)
-            .map_err(to_js)
+            .receive_part(group, chunk, input_slice(&slab, start, end)?, tag)
+            .map_err(to_js_error)
     }
 
     /// Replaces the group's log and state with a received snapshot. An empty response with `tag`
@@ -187,17 +194,17 @@ impl Engine {
     ) -> Result<(), ErrorCode> {
         let conf = match conf.is_empty() {
             true => None,
-            false => Some((integer("confIndex", conf_index)?, conf.to_vec())),
+            false => Some((to_u64("confIndex", conf_index)?, conf.to_vec())),
         };
         self.attachment
             .install_snapshot(
                 group,
-                integer("index", index)?,
-                integer("term", term)?,
+                to_u64("index", index)?,
+                to_u64("term", term)?,
                 conf,
                 tag,
             )
-            .map_err(to_js)
+            .map_err(to_js_error)
     }
 
     /// Restores the backup `file` into `options.dir`, which must be missing or empty, for a new
@@ -233,10 +240,10 @@ impl Engine {
         conf: Uint8ArraySlice<'_>,
         options: EngineOptions,
     ) -> Result<AsyncTask<RecoverTask>, ErrorCode> {
-        let snapshots = snapshots.iter().map(|id| snapshot_id(id));
+        let snapshots = snapshots.iter().map(|id| parse_snapshot_id(id));
         Ok(AsyncTask::new(RecoverTask {
             token,
-            snapshots: snapshots.collect::<Thrown<_>>()?,
+            snapshots: snapshots.collect::<JsResult<_>>()?,
             conf: conf.to_vec(),
             options: Some(options.into_core()?),
         }))

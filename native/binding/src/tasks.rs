@@ -6,32 +6,32 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use eraft_core::engine::{
-    self, Attachment, Engine as CoreEngine, EngineError, ErrorCode, Notify, Options,
+    self, Engine as CoreEngine, EngineError, EngineHandle, ErrorCode, Notify, Options,
 };
 use eraft_core::snapshot::SnapshotId;
 use napi::bindgen_prelude::{Function, Unknown};
 use napi::threadsafe_function::ThreadsafeFunctionCallMode;
 use napi::{Env, Error, JsError, Result, Task};
 
-use crate::convert::to_js;
+use crate::convert::to_js_error;
 use crate::engine::Engine;
 
 /// Wraps the callback so that any thread can call it. It is weak, so it never keeps the process
 /// alive.
-pub fn notify_of(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
-    let call = on_progress
+pub fn to_notify(on_progress: &Function<'_, (), ()>) -> Result<Notify> {
+    let callback = on_progress
         .build_threadsafe_function::<()>()
         .callee_handled::<false>()
         .weak::<true>()
         .build()?;
     // The call fails only while the environment is shutting down, so the error is ignored.
     Ok(Box::new(move || {
-        let _ = call.call((), ThreadsafeFunctionCallMode::NonBlocking);
+        let _ = callback.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }))
 }
 
 /// Runs `work` and converts a panic, which would otherwise abort the process, into an error.
-fn guarded<T>(
+fn catch_panic<T>(
     work: impl FnOnce() -> std::result::Result<T, EngineError>,
 ) -> std::result::Result<T, EngineError> {
     catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
@@ -44,7 +44,7 @@ fn guarded<T>(
 
 /// Converts the error into the `Error`, with an eraft `code`, that the promise rejects with.
 fn rejection(env: Env, error: EngineError) -> Error {
-    let thrown: Unknown<'_> = JsError::from(to_js(error)).into_unknown(env);
+    let thrown: Unknown<'_> = JsError::from(to_js_error(error)).into_unknown(env);
     Error::from(thrown)
 }
 
@@ -54,31 +54,31 @@ pub struct OpenTask {
 }
 
 impl Task for OpenTask {
-    type Output = std::result::Result<Arc<Attachment>, EngineError>;
+    type Output = std::result::Result<Arc<EngineHandle>, EngineError>;
     type JsValue = Engine;
 
     fn compute(&mut self) -> Result<Self::Output> {
         let (options, notify) = (self.options.take(), self.notify.take());
-        Ok(guarded(|| {
+        Ok(catch_panic(|| {
             let options = options.ok_or_else(EngineError::closed)?;
             let engine = CoreEngine::open(options)?;
-            Attachment::new(engine, notify).map(Arc::new)
+            EngineHandle::new(engine, notify).map(Arc::new)
         }))
     }
 
     fn resolve(&mut self, env: Env, output: Self::Output) -> Result<Engine> {
         match output {
-            Ok(attachment) => Engine::adopt(&env, attachment, true),
+            Ok(handle) => Engine::wrap(&env, handle, true),
             Err(error) => Err(rejection(env, error)),
         }
     }
 }
 
 pub struct CloseTask {
-    pub attachment: Arc<Attachment>,
+    pub handle: Arc<EngineHandle>,
     /// True for the handle from `open`, which closes the engine for all handles. Other handles only
     /// detach.
-    pub owner: bool,
+    pub is_owner: bool,
 }
 
 impl Task for CloseTask {
@@ -86,11 +86,11 @@ impl Task for CloseTask {
     type JsValue = ();
 
     fn compute(&mut self) -> Result<Self::Output> {
-        Ok(guarded(|| {
-            if self.owner {
-                self.attachment.engine().close(true);
+        Ok(catch_panic(|| {
+            if self.is_owner {
+                self.handle.engine().close(true);
             }
-            self.attachment.detach();
+            self.handle.detach();
             Ok(())
         }))
     }
@@ -112,9 +112,9 @@ impl Task for RestoreTask {
 
     fn compute(&mut self) -> Result<Self::Output> {
         let (conf, options) = (std::mem::take(&mut self.conf), self.options.take());
-        Ok(guarded(|| {
+        Ok(catch_panic(|| {
             let options = options.ok_or_else(EngineError::closed)?;
-            engine::restore_folder(&self.file, conf, options)
+            engine::restore_data_dir(&self.file, conf, options)
         }))
     }
 
@@ -136,17 +136,17 @@ impl Task for RecoverTask {
 
     fn compute(&mut self) -> Result<Self::Output> {
         let (conf, options) = (std::mem::take(&mut self.conf), self.options.take());
-        Ok(guarded(|| {
+        Ok(catch_panic(|| {
             let (Some(options), Some(survivor)) = (options, CoreEngine::find(self.token)) else {
                 return Err(EngineError::closed());
             };
-            engine::recover_folder(&survivor, &self.snapshots, conf, options)
+            engine::recover_data_dir(&survivor, &self.snapshots, conf, options)
         }))
     }
 
     fn resolve(&mut self, env: Env, output: Self::Output) -> Result<String> {
-        let kept = output.map_err(|error| rejection(env, error))?;
-        Ok(kept.display().to_string())
+        let old_data_dir = output.map_err(|error| rejection(env, error))?;
+        Ok(old_data_dir.display().to_string())
     }
 }
 
@@ -159,7 +159,7 @@ impl Task for InspectTask {
     type JsValue = String;
 
     fn compute(&mut self) -> Result<Self::Output> {
-        Ok(guarded(|| engine::inspect_files(&self.path)))
+        Ok(catch_panic(|| engine::inspect_files(&self.path)))
     }
 
     fn resolve(&mut self, env: Env, output: Self::Output) -> Result<String> {

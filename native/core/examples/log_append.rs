@@ -26,47 +26,47 @@ use eraft_core::record::{self, Header, KIND_COMMANDS, RECORD_HEADER_BYTES};
 use eraft_core::sys::{DIRECT_ALIGN, RealFileSystem};
 use eraft_core::wal::{Batch, Wal, WalOptions};
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type AnyResult<T> = Result<T, Box<dyn Error>>;
 
 const MIB: usize = 1 << 20;
-const BARE_BYTES: u64 = 256 << 20;
+const BASELINE_FILE_BYTES: u64 = 256 << 20;
 const SEGMENT_BYTES: u64 = 64 << 20;
-const QUEUED: u64 = 4;
+const QUEUE_DEPTH: u64 = 4;
 /// As in `eraft serve`, the writer and the submitter busy-poll this long before they sleep.
 const POLL: Duration = Duration::from_millis(1);
 const WARM_UP: Duration = Duration::from_millis(300);
 
-struct Plan {
+struct BenchConfig {
     dir: PathBuf,
     direct: bool,
     bytes: usize,
-    time: Duration,
+    duration: Duration,
     rounds: u32,
 }
 
-fn main() -> Outcome<()> {
-    let plan = parse(&std::env::args().skip(1).collect::<Vec<_>>())?;
-    let mut log = Log::open(&plan)?;
-    let mut bare = vec![("bare", Bare::open(&plan, true)?)];
-    if plan.direct {
-        bare.push(("bare-fdatasync", Bare::open(&plan, false)?));
+fn main() -> AnyResult<()> {
+    let config = parse(&std::env::args().skip(1).collect::<Vec<_>>())?;
+    let mut log = WalBench::open(&config)?;
+    let mut baselines = vec![("bare", Baseline::open(&config, true)?)];
+    if config.direct {
+        baselines.push(("bare-fdatasync", Baseline::open(&config, false)?));
     }
-    log.queued(WARM_UP)?;
-    for (_, loop_) in &mut bare {
-        loop_.run(WARM_UP)?;
+    log.run_pipelined(WARM_UP)?;
+    for (_, baseline) in &mut baselines {
+        baseline.run(WARM_UP)?;
     }
-    for round in 1..=plan.rounds {
-        for (name, loop_) in &mut bare {
-            tell(round, name, loop_.run(plan.time)?);
+    for round in 1..=config.rounds {
+        for (name, baseline) in &mut baselines {
+            print_result(round, name, baseline.run(config.duration)?);
         }
-        tell(round, "log", log.queued(plan.time)?);
-        tell(round, "log-lone", log.lone(plan.time)?);
+        print_result(round, "log", log.run_pipelined(config.duration)?);
+        print_result(round, "log-lone", log.run_sequential(config.duration)?);
     }
     log.wal.close()?;
     Ok(())
 }
 
-fn parse(arguments: &[String]) -> Outcome<Plan> {
+fn parse(arguments: &[String]) -> AnyResult<BenchConfig> {
     let [dir, mode, bytes, seconds, rounds] = arguments else {
         return Err("usage: log_append DIR cached|direct BYTES SECONDS ROUNDS".into());
     };
@@ -79,23 +79,23 @@ fn parse(arguments: &[String]) -> Outcome<Plan> {
         "direct" => true,
         _ => return Err(format!("invalid mode {mode}: expected cached or direct").into()),
     };
-    Ok(Plan {
+    Ok(BenchConfig {
         dir: dir.into(),
         direct,
         bytes,
-        time: Duration::try_from_secs_f64(seconds.parse()?)?,
+        duration: Duration::try_from_secs_f64(seconds.parse()?)?,
         rounds: rounds.parse()?,
     })
 }
 
 /// Prints one measurement. `nanos` has one value per record: its latency, or for `log` the time
 /// since the previous record became durable.
-fn tell(round: u32, system: &str, mut nanos: Vec<u64>) {
+fn print_result(round: u32, system: &str, mut nanos: Vec<u64>) {
     let total: u64 = nanos.iter().sum();
     nanos.sort_unstable();
-    let micros = |share: f64| {
-        let at = ((nanos.len() as f64 * share) as usize).min(nanos.len() - 1);
-        nanos[at] as f64 / 1e3
+    let micros = |quantile: f64| {
+        let position = ((nanos.len() as f64 * quantile) as usize).min(nanos.len() - 1);
+        nanos[position] as f64 / 1e3
     };
     println!(
         r#"{{"round":{round},"system":"{system}","operations":{},"seconds":{:.6},"p50Micros":{:.1},"p99Micros":{:.1}}}"#,
@@ -107,7 +107,7 @@ fn tell(round: u32, system: &str, mut nanos: Vec<u64>) {
 }
 
 /// Writes and syncs records one at a time, cycling through one preallocated file.
-struct Bare {
+struct Baseline {
     file: File,
     buffer: Vec<u8>,
     /// Offset of the aligned part of `buffer`.
@@ -115,48 +115,48 @@ struct Bare {
     bytes: usize,
     offset: u64,
     /// True if the file uses `O_DSYNC`, so that no separate sync is needed.
-    synced: bool,
+    uses_dsync: bool,
 }
 
-impl Bare {
+impl Baseline {
     /// `dsync` has an effect only in direct mode.
-    fn open(plan: &Plan, dsync: bool) -> Outcome<Self> {
-        let path = plan.dir.join(format!("bare-{dsync}"));
+    fn open(config: &BenchConfig, dsync: bool) -> AnyResult<Self> {
+        let path = config.dir.join(format!("bare-{dsync}"));
         write_file(&path)?;
-        let synced = plan.direct && dsync;
-        let mut flags = if plan.direct { direct_flag()? } else { 0 };
-        if synced {
+        let uses_dsync = config.direct && dsync;
+        let mut flags = if config.direct { direct_flag()? } else { 0 };
+        if uses_dsync {
             flags |= libc::O_DSYNC;
         }
         let file = OpenOptions::new()
             .write(true)
             .custom_flags(flags)
             .open(path)?;
-        let buffer = vec![0xa5; plan.bytes + DIRECT_ALIGN];
+        let buffer = vec![0xa5; config.bytes + DIRECT_ALIGN];
         let start = buffer.as_ptr().align_offset(DIRECT_ALIGN);
         Ok(Self {
             file,
             buffer,
             start,
-            bytes: plan.bytes,
+            bytes: config.bytes,
             offset: 0,
-            synced,
+            uses_dsync,
         })
     }
 
-    fn run(&mut self, time: Duration) -> Outcome<Vec<u64>> {
+    fn run(&mut self, duration: Duration) -> AnyResult<Vec<u64>> {
         let record = &self.buffer[self.start..self.start + self.bytes];
         let mut nanos = Vec::new();
         let started = Instant::now();
-        while started.elapsed() < time {
+        while started.elapsed() < duration {
             let before = Instant::now();
             self.file.write_all_at(record, self.offset)?;
-            if !self.synced {
+            if !self.uses_dsync {
                 self.file.sync_data()?;
             }
             nanos.push(before.elapsed().as_nanos() as u64);
             self.offset += self.bytes as u64;
-            if self.offset + self.bytes as u64 > BARE_BYTES {
+            if self.offset + self.bytes as u64 > BASELINE_FILE_BYTES {
                 self.offset = 0;
             }
         }
@@ -164,55 +164,55 @@ impl Bare {
     }
 }
 
-fn write_file(path: &Path) -> Outcome<()> {
+fn write_file(path: &Path) -> AnyResult<()> {
     let file = File::create_new(path)?;
     let zeros = vec![0; MIB];
-    for offset in (0..BARE_BYTES).step_by(MIB) {
+    for offset in (0..BASELINE_FILE_BYTES).step_by(MIB) {
         file.write_all_at(&zeros, offset)?;
     }
     Ok(file.sync_all()?)
 }
 
 #[cfg(target_os = "linux")]
-fn direct_flag() -> Outcome<i32> {
+fn direct_flag() -> AnyResult<i32> {
     Ok(libc::O_DIRECT)
 }
 
 #[cfg(not(target_os = "linux"))]
-fn direct_flag() -> Outcome<i32> {
+fn direct_flag() -> AnyResult<i32> {
     Err("direct mode requires Linux".into())
 }
 
 /// The WAL in its production configuration, except that a frame holds one record, so that each
 /// record has its own sync.
-struct Log {
+struct WalBench {
     wal: Wal,
     notified: Receiver<()>,
     /// True while a notification is undelivered. As in the engine, no further one is sent until it
     /// is consumed.
     pending: Arc<AtomicBool>,
     payload: Vec<u8>,
-    last: u64,
+    last_index: u64,
     /// The number of records between compactions. Compacting makes the WAL recycle its files, as it
     /// does in production.
-    cut_every: u64,
+    compact_every: u64,
 }
 
-impl Log {
-    fn open(plan: &Plan) -> Outcome<Self> {
+impl WalBench {
+    fn open(config: &BenchConfig) -> AnyResult<Self> {
         let (sender, notified) = channel();
         let started = Instant::now();
         let options = WalOptions {
             segment_bytes: SEGMENT_BYTES,
             segment_bytes_first: None,
-            short_log_bytes: 0,
+            growth_threshold_bytes: 0,
             tail_bytes: 64 << 20,
             frame_bytes_max: 1,
             threads: true,
-            direct_io: plan.direct,
-            poll: POLL,
+            direct_io: config.direct,
+            busy_poll: POLL,
             salt: 1,
-            repair: Vec::new(),
+            repair_groups: Vec::new(),
             clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
         };
         let pending = Arc::new(AtomicBool::new(false));
@@ -224,7 +224,7 @@ impl Log {
         };
         let (wal, _) = Wal::open(
             Arc::new(RealFileSystem),
-            &plan.dir.join("log"),
+            &config.dir.join("log"),
             options,
             Arc::new(notify),
         )?;
@@ -232,71 +232,72 @@ impl Log {
             wal,
             notified,
             pending,
-            payload: vec![0xa5; plan.bytes - RECORD_HEADER_BYTES],
-            last: 0,
-            cut_every: SEGMENT_BYTES / 4 / plan.bytes as u64,
+            payload: vec![0xa5; config.bytes - RECORD_HEADER_BYTES],
+            last_index: 0,
+            compact_every: SEGMENT_BYTES / 4 / config.bytes as u64,
         })
     }
 
     /// Keeps `QUEUE_DEPTH` records queued, so that the writer never waits for the submitter.
-    fn queued(&mut self, time: Duration) -> Outcome<Vec<u64>> {
+    fn run_pipelined(&mut self, duration: Duration) -> AnyResult<Vec<u64>> {
         let mut nanos = Vec::new();
-        let mut ticket = 0;
-        for _ in 0..QUEUED {
-            ticket = self.submit()?;
+        let mut wal_seq = 0;
+        for _ in 0..QUEUE_DEPTH {
+            wal_seq = self.submit()?;
         }
-        let mut durable = ticket - QUEUED;
+        let mut durable = wal_seq - QUEUE_DEPTH;
         let started = Instant::now();
         let mut before = started;
-        while before - started < time {
-            self.notification()?;
+        while before - started < duration {
+            self.wait_for_notification()?;
             let now_durable = self.durable()?;
             if now_durable == durable {
                 continue; // the notification had another cause
             }
             let now = Instant::now();
             let count = now_durable - durable;
-            let each = (now - before).as_nanos() as u64 / count;
-            nanos.extend((0..count).map(|_| each));
+            let nanos_per_record = (now - before).as_nanos() as u64 / count;
+            nanos.extend((0..count).map(|_| nanos_per_record));
             (durable, before) = (now_durable, now);
-            while ticket < durable + QUEUED {
-                ticket = self.submit()?;
+            while wal_seq < durable + QUEUE_DEPTH {
+                wal_seq = self.submit()?;
             }
         }
-        self.wait_for(ticket)?;
+        self.wait_for(wal_seq)?;
         Ok(nanos)
     }
 
-    fn lone(&mut self, time: Duration) -> Outcome<Vec<u64>> {
+    fn run_sequential(&mut self, duration: Duration) -> AnyResult<Vec<u64>> {
         let mut nanos = Vec::new();
         let started = Instant::now();
-        while started.elapsed() < time {
-            let batch = self.next();
+        while started.elapsed() < duration {
+            let batch = self.next_batch();
             let before = Instant::now();
-            let ticket = self.wal.submit(batch)?;
-            self.wait_for(ticket)?;
+            let wal_seq = self.wal.submit(batch)?;
+            self.wait_for(wal_seq)?;
             nanos.push(before.elapsed().as_nanos() as u64);
         }
         Ok(nanos)
     }
 
-    fn submit(&mut self) -> Outcome<u64> {
-        let batch = self.next();
+    fn submit(&mut self) -> AnyResult<u64> {
+        let batch = self.next_batch();
         Ok(self.wal.submit(batch)?)
     }
 
-    fn next(&mut self) -> Batch {
-        if self.last.is_multiple_of(self.cut_every) {
-            self.wal.truncate(1, self.last.saturating_sub(QUEUED));
+    fn next_batch(&mut self) -> Batch {
+        if self.last_index.is_multiple_of(self.compact_every) {
+            self.wal
+                .compact(1, self.last_index.saturating_sub(QUEUE_DEPTH));
         }
-        self.last += 1;
+        self.last_index += 1;
         let header = Header {
             kind: KIND_COMMANDS,
             group: 1,
-            index: self.last,
+            index: self.last_index,
             term: 1,
-            time: self.last,
-            first_revision: self.last,
+            time: self.last_index,
+            first_revision: self.last_index,
             count: 1,
         };
         Batch {
@@ -305,21 +306,21 @@ impl Log {
         }
     }
 
-    fn durable(&self) -> Outcome<u64> {
+    fn durable(&self) -> AnyResult<u64> {
         match self.wal.failure() {
             Some(failure) => Err(failure.into()),
-            None => Ok(self.wal.durable()),
+            None => Ok(self.wal.durable_seq()),
         }
     }
 
-    fn wait_for(&self, ticket: u64) -> Outcome<()> {
-        while self.durable()? < ticket {
-            self.notification()?;
+    fn wait_for(&self, wal_seq: u64) -> AnyResult<()> {
+        while self.durable()? < wal_seq {
+            self.wait_for_notification()?;
         }
         Ok(())
     }
 
-    fn notification(&self) -> Outcome<()> {
+    fn wait_for_notification(&self) -> AnyResult<()> {
         let since = Instant::now();
         while !self.pending.load(Ordering::Acquire) && since.elapsed() < POLL {
             std::thread::yield_now();

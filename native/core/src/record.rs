@@ -17,12 +17,12 @@ pub const RECORD_ALIGN: usize = 8;
 /// The maximum payload size. Must equal `LIMITS.entryBytesMax` in `ts/base/limits.ts`.
 pub const RECORD_PAYLOAD_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// The maximum size of a record, including its header.
-pub const RECORD_BYTES_MAX: usize = padded(RECORD_PAYLOAD_BYTES_MAX);
+pub const RECORD_BYTES_MAX: usize = padded_size(RECORD_PAYLOAD_BYTES_MAX);
 /// The version of the layout that `seal_payload` documents.
 pub const RECORD_VERSION: u8 = 1;
 
 /// The no-op entry that a new leader appends.
-pub const KIND_BLANK: u8 = 1;
+pub const KIND_NOOP: u8 = 1;
 /// Batches of client commands.
 pub const KIND_COMMANDS: u8 = 2;
 /// A new configuration: the payload is a `ConfState`.
@@ -59,10 +59,14 @@ impl Header {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     #[error("the record is truncated after {bytes} bytes")]
-    Short { bytes: usize },
-    #[error("the record's payload length is {bytes} bytes; the limit is {RECORD_PAYLOAD_BYTES_MAX}")]
+    Truncated { bytes: usize },
+    #[error(
+        "the record's payload length is {bytes} bytes; the limit is {RECORD_PAYLOAD_BYTES_MAX}"
+    )]
     TooLarge { bytes: usize },
-    #[error("the record's checksum does not match: stored {found:#010x}, computed {computed:#010x}")]
+    #[error(
+        "the record's checksum does not match: stored {found:#010x}, computed {computed:#010x}"
+    )]
     Checksum { found: u32, computed: u32 },
     #[error("the record has version {found}; this eraft reads version {RECORD_VERSION}")]
     Version { found: u8 },
@@ -71,7 +75,7 @@ pub enum RecordError {
 }
 
 /// Returns the size of a record with the given payload size, including the header and padding.
-pub const fn padded(payload_bytes: usize) -> usize {
+pub const fn padded_size(payload_bytes: usize) -> usize {
     (RECORD_HEADER_BYTES + payload_bytes).next_multiple_of(RECORD_ALIGN)
 }
 
@@ -95,7 +99,7 @@ pub fn seal_payload(record: &mut [u8], payload_bytes: usize, header: &Header) {
     );
     assert_eq!(
         record.len(),
-        padded(payload_bytes),
+        padded_size(payload_bytes),
         "the buffer must have the padded size of the record"
     );
     assert!(header.kind != 0, "a record's kind must not be 0");
@@ -129,7 +133,7 @@ pub fn seal(record: &mut [u8], header: &Header) {
 
 /// Builds a sealed record with a copy of `payload`.
 pub fn build(payload: &[u8], header: &Header) -> Vec<u8> {
-    let mut record = vec![0; padded(payload.len())];
+    let mut record = vec![0; padded_size(payload.len())];
     record[RECORD_HEADER_BYTES..RECORD_HEADER_BYTES + payload.len()].copy_from_slice(payload);
     seal_payload(&mut record, payload.len(), header);
     record
@@ -174,7 +178,7 @@ impl<'a> RecordView<'a> {
 /// Parses the record at the start of `bytes` and verifies its checksum. Ignores any bytes after the
 /// record.
 pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
-    let view = frame(bytes)?;
+    let view = delimit(bytes)?;
     let computed = crc32c::crc32c(&view.bytes[4..]);
     if computed != view.checksum() {
         return Err(RecordError::Checksum {
@@ -182,32 +186,35 @@ pub fn parse(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
             computed,
         });
     }
-    check_fixed(view)
+    check_version_and_reserved(view)
 }
 
 /// Like `parse`, but skips the checksum. Use it only for bytes that this process has already sealed
 /// or verified.
 pub fn parse_trusted(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
-    check_fixed(frame(bytes)?)
+    check_version_and_reserved(delimit(bytes)?)
 }
 
 /// Iterates over the records in `bytes`, verifying each with `parse`. Stops after the first error.
 pub fn records(bytes: &[u8]) -> Records<'_> {
-    Records { rest: bytes, parse }
+    Records {
+        remaining: bytes,
+        parse,
+    }
 }
 
 /// Like `records`, but skips the checksums. Use it only for bytes that this process has already
 /// sealed or verified.
 pub fn records_trusted(bytes: &[u8]) -> Records<'_> {
     Records {
-        rest: bytes,
+        remaining: bytes,
         parse: parse_trusted,
     }
 }
 
 /// The iterator returned by `records` and `records_trusted`.
 pub struct Records<'a> {
-    rest: &'a [u8],
+    remaining: &'a [u8],
     parse: fn(&[u8]) -> Result<RecordView<'_>, RecordError>,
 }
 
@@ -215,12 +222,12 @@ impl<'a> Iterator for Records<'a> {
     type Item = Result<RecordView<'a>, RecordError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        if self.rest.is_empty() {
+        if self.remaining.is_empty() {
             return None;
         }
-        let parsed = (self.parse)(self.rest);
-        self.rest = match parsed {
-            Ok(view) => &self.rest[view.bytes.len()..],
+        let parsed = (self.parse)(self.remaining);
+        self.remaining = match parsed {
+            Ok(view) => &self.remaining[view.bytes.len()..],
             Err(_) => &[],
         };
         Some(parsed)
@@ -230,9 +237,9 @@ impl<'a> Iterator for Records<'a> {
 impl FusedIterator for Records<'_> {}
 
 /// Finds the end of the first record. Validates only its length.
-fn frame(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
+fn delimit(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
     if bytes.len() < RECORD_HEADER_BYTES {
-        return Err(RecordError::Short { bytes: bytes.len() });
+        return Err(RecordError::Truncated { bytes: bytes.len() });
     }
     let payload_bytes = u32_at(bytes, 4) as usize;
     if payload_bytes > RECORD_PAYLOAD_BYTES_MAX {
@@ -240,25 +247,29 @@ fn frame(bytes: &[u8]) -> Result<RecordView<'_>, RecordError> {
             bytes: payload_bytes,
         });
     }
-    match bytes.get(..padded(payload_bytes)) {
+    match bytes.get(..padded_size(payload_bytes)) {
         Some(bytes) => Ok(RecordView {
             bytes,
             payload_bytes,
         }),
-        None => Err(RecordError::Short { bytes: bytes.len() }),
+        None => Err(RecordError::Truncated { bytes: bytes.len() }),
     }
 }
 
 /// Checks the version, the kind and the reserved bytes. `parse` calls it after verifying the
 /// checksum, so that a flipped bit is reported as corruption and not as a newer format.
-fn check_fixed(view: RecordView<'_>) -> Result<RecordView<'_>, RecordError> {
+fn check_version_and_reserved(view: RecordView<'_>) -> Result<RecordView<'_>, RecordError> {
     let bytes = view.bytes;
     if bytes[8] != RECORD_VERSION {
         return Err(RecordError::Version { found: bytes[8] });
     }
     let padding = &bytes[RECORD_HEADER_BYTES + view.payload_bytes..];
-    let zeros = [&bytes[10..12], &bytes[52..56], padding];
-    if bytes[9] == 0 || zeros.iter().any(|part| part.iter().any(|&byte| byte != 0)) {
+    let reserved_fields = [&bytes[10..12], &bytes[52..56], padding];
+    if bytes[9] == 0
+        || reserved_fields
+            .iter()
+            .any(|part| part.iter().any(|&byte| byte != 0))
+    {
         return Err(RecordError::Reserved);
     }
     Ok(view)

@@ -78,7 +78,7 @@ export class WideReads {
   // Why:     the first round, however stale, shows that the version was committed by then. The second round is
   //          linearizable and starts later, so it shows that the version had not been replaced yet.
   // Assumes: a key never has the same revision twice, and a missing key has a marker that changes with every write
-  //          (store/recent.rs). A linearizable read waits for transactions that have locked its keys.
+  //          (store/row_cache.rs). A linearizable read waits for transactions that have locked its keys.
   // Tested:  test/scenarios/shards/many.test.ts
   async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
     if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');

@@ -1,4 +1,4 @@
-// Cross-shard transactions on the leader of one shard. native/core/src/store/loans describes each step and why it is
+// Cross-shard transactions on the leader of one shard. native/core/src/store/txn describes each step and why it is
 // safe.
 //
 // - home.ts: the coordinator, which queues cross-shard batches and proposes them.

@@ -2,9 +2,11 @@
 //! `proto/command.fbs`.
 
 use super::error::malformed;
-use super::header::{Header, Parts, check_command, check_lengths, check_part, is_condition};
+use super::header::{
+    Header, SubCommandState, check_command, check_lengths, check_sub_command, is_condition,
+};
 use super::limits::{BATCH_BYTES_MAX, BATCH_COMMANDS_MAX, BATCH_RANGES_MAX, SESSION_WINDOW};
-use super::root::root;
+use super::root::verify_root;
 use super::{BatchError, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
 use crate::generated::command::eraft::command as fbs;
 
@@ -33,12 +35,12 @@ pub struct BatchView<'a> {
     pub count: u32,
     /// True if the results can be derived from the first revision. This holds for a register
     /// command, and for puts and deletes without `flag::PREVIOUS`.
-    pub plain: bool,
+    pub is_plain: bool,
     pub register: bool,
     /// True if the batch addresses system keys.
     pub system: bool,
     /// True if the keys may belong to other shards.
-    pub wide: bool,
+    pub cross_shard: bool,
     headers: &'a [[u8; COMMAND_HEADER_BYTES]],
     data: &'a [u8],
 }
@@ -124,7 +126,7 @@ pub fn verify_batch(bytes: &[u8]) -> Result<BatchSummary, BatchError> {
 
 /// Validates a batch like `verify_batch`, and returns a view of it.
 pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
-    let table = root::<fbs::CommandBatch>(bytes, BATCH_BYTES_MAX, "not a CommandBatch")?;
+    let table = verify_root::<fbs::CommandBatch>(bytes, BATCH_BYTES_MAX, "not a CommandBatch")?;
     let headers = table.commands().map_or(&[][..], |vector| vector.bytes());
     let data = table.data().map_or(&[][..], |vector| vector.bytes());
     let (headers, rest) = headers.as_chunks::<COMMAND_HEADER_BYTES>();
@@ -145,12 +147,12 @@ pub fn parse_batch(bytes: &[u8]) -> Result<BatchView<'_>, BatchError> {
         acknowledged: table.acknowledged(),
         secret: table.secret(),
         count: 0,
-        plain: true,
+        is_plain: true,
         register: false,
         system: table.system(),
-        wide: headers
+        cross_shard: headers
             .first()
-            .is_some_and(|first| Header::read(first).flags & flag::WIDE != 0),
+            .is_some_and(|first| Header::read(first).flags & flag::CROSS_SHARD != 0),
         headers,
         data,
     };
@@ -179,14 +181,18 @@ fn check_session(batch: &BatchView<'_>) -> Result<(), BatchError> {
 }
 
 /// Checks that a command is compatible with the batch's flags and its other commands.
-fn check_company(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
+fn check_allowed_in_batch(header: &Header, batch: &BatchView<'_>) -> Result<(), BatchError> {
     let is_alone = || batch.headers.len() == 1 && batch.session == 0 && !batch.system;
     match header.kind {
-        _ if batch.wide != (header.flags & flag::WIDE != 0) || (batch.wide && batch.system) => {
+        _ if batch.cross_shard != (header.flags & flag::CROSS_SHARD != 0)
+            || (batch.cross_shard && batch.system) =>
+        {
             malformed("cross-shard commands cannot be mixed with other commands or use system keys")
         }
         kind::USERS if !batch.system => malformed("the users command requires a system batch"),
-        kind::LEND..=kind::FORGET if !is_alone() => malformed("a two-phase commit step must be alone in a non-system batch without a session"),
+        kind::PREPARE..=kind::FORGET if !is_alone() => malformed(
+            "a two-phase commit step must be alone in a non-system batch without a session",
+        ),
         _ => Ok(()),
     }
 }
@@ -195,7 +201,7 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
     if batch.headers.is_empty() {
         return malformed("the batch has no commands");
     }
-    let mut parts = Parts::default();
+    let mut parts = SubCommandState::default();
     let mut bytes = 0usize;
     let mut ranges = 0usize;
     for raw in batch.headers {
@@ -206,19 +212,19 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         if header.reserved != 0 {
             return malformed("a reserved field is not 0");
         }
-        if parts.left > 0 {
-            check_part(&header, &mut parts)?;
+        if parts.remaining > 0 {
+            check_sub_command(&header, &mut parts)?;
             continue;
         }
-        check_company(&header, batch)?;
+        check_allowed_in_batch(&header, batch)?;
         ranges += usize::from(header.kind == kind::DELETE_RANGE);
         batch.count += 1;
-        batch.plain &= matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
+        batch.is_plain &= matches!(header.kind, kind::PUT | kind::DELETE | kind::REGISTER)
             && header.flags & flag::PREVIOUS == 0;
         batch.register |= header.kind == kind::REGISTER;
         check_command(&header, &mut parts)?;
     }
-    if parts.left > 0 {
+    if parts.remaining > 0 {
         return malformed("a transaction has fewer sub-commands than its header declares");
     }
     if bytes != batch.data.len() {
@@ -234,7 +240,9 @@ fn check_commands(batch: &mut BatchView<'_>) -> Result<(), BatchError> {
         return malformed("a register command must be alone in a batch without a session");
     }
     if (batch.secret != 0) != (batch.register || batch.session != 0) {
-        return malformed("a batch must have a secret if and only if it uses or registers a session");
+        return malformed(
+            "a batch must have a secret if and only if it uses or registers a session",
+        );
     }
     Ok(())
 }

@@ -12,7 +12,9 @@ pub enum BatchError {
     KeyTooLarge { bytes: usize },
     #[error("the value has {bytes} bytes; the limit is {max}", max = limits::VALUE_BYTES_MAX)]
     ValueTooLarge { bytes: usize },
-    #[error("the request is too large ({bytes} bytes, {commands} commands); split it into smaller requests")]
+    #[error(
+        "the request is too large ({bytes} bytes, {commands} commands); split it into smaller requests"
+    )]
     TooLarge { bytes: usize, commands: usize },
     #[error("malformed: {what}")]
     Malformed { what: &'static str },
@@ -20,7 +22,7 @@ pub enum BatchError {
 
 impl BatchError {
     /// Returns the numeric code that `ts/base/errors.ts` defines for this error.
-    pub fn wire(self) -> u16 {
+    pub fn error_code(self) -> u16 {
         match self {
             BatchError::KeyEmpty => 20,
             BatchError::KeyTooLarge { .. } => 21,

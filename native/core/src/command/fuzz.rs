@@ -6,9 +6,9 @@ use flatbuffers::{FlatBufferBuilder, WIPOffset};
 
 use super::limits::{KEY_BYTES_MAX, SCAN_PAGE_ENTRIES_MAX};
 use super::*;
-use crate::fuzz::{Decoder, Samples, Target, length_at, repair_first, texts};
+use crate::fuzz::{Decoder, Samples, Target, fix_leading_checksum, length_at, text_samples};
 use crate::generated::command::eraft::command as fbs;
-use crate::record::{self, Header, KIND_BLANK, KIND_COMMANDS};
+use crate::record::{self, Header, KIND_COMMANDS, KIND_NOOP};
 
 pub(crate) const REQUESTS: Target = &[
     Decoder::new("batch", sample_batches, batch),
@@ -36,13 +36,15 @@ pub(crate) const REQUESTS: Target = &[
         || vec![sample_changes()],
         |bytes| {
             parse_changes(bytes)
-                .map(|plan| assert!(plan.unsent.is_empty() || plan.first <= plan.unsent))
+                .map(|plan| {
+                    assert!(plan.next_unsent_key.is_empty() || plan.first <= plan.next_unsent_key)
+                })
                 .is_ok()
         },
     ),
     Decoder::new(
         "number",
-        || texts(&["0", "42", "-9223372036854775808"]),
+        || text_samples(&["0", "42", "-9223372036854775808"]),
         |text| {
             parse_number(text)
                 .map(|number| assert_eq!(number.to_string().as_bytes(), text))
@@ -57,7 +59,7 @@ pub(crate) const RECORDS: Target = &[
         || {
             vec![
                 [
-                    sample_record(KIND_BLANK, 1, b""),
+                    sample_record(KIND_NOOP, 1, b""),
                     sample_record(KIND_COMMANDS, 2, b"payload"),
                 ]
                 .concat(),
@@ -67,10 +69,12 @@ pub(crate) const RECORDS: Target = &[
     ),
     Decoder::new(
         "payload",
-        || vec![payload_of(&["one", "", "and a third"])],
+        || vec![build_payload(&["one", "", "and a third"])],
         |bytes| {
-            let all: Result<Vec<_>, _> = batches(bytes).collect();
-            all.map(|all| assert_eq!(payload_of(&all), bytes)).is_ok()
+            let encoded_batches: Result<Vec<_>, _> = batches(bytes).collect();
+            encoded_batches
+                .map(|encoded_batches| assert_eq!(build_payload(&encoded_batches), bytes))
+                .is_ok()
         },
     ),
     Decoder::new(
@@ -117,7 +121,7 @@ fn batch(bytes: &mut [u8]) -> bool {
 }
 
 fn records(bytes: &mut [u8]) -> bool {
-    repair_records(bytes).for_each(drop);
+    repair_record_checksums(bytes).for_each(drop);
     let trusted = record::parse_trusted(bytes);
     for view in record::records(bytes).flatten() {
         assert!(trusted.is_ok());
@@ -127,10 +131,10 @@ fn records(bytes: &mut [u8]) -> bool {
 }
 
 /// Fixes the checksum of each record in `bytes`, and yields the checksums.
-pub(crate) fn repair_records(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
+pub(crate) fn repair_record_checksums(mut bytes: &mut [u8]) -> impl Iterator<Item = u32> {
     std::iter::from_fn(move || {
-        let length = record::padded(length_at(bytes, 4)?);
-        repair_first(bytes.split_off_mut(..length)?)
+        let length = record::padded_size(length_at(bytes, 4)?);
+        fix_leading_checksum(bytes.split_off_mut(..length)?)
     })
 }
 
@@ -147,9 +151,10 @@ pub(crate) fn sample_record(kind: u8, index: u64, payload: &[u8]) -> Vec<u8> {
     record::build(payload, &header)
 }
 
-pub(crate) fn payload_of(all: &[impl AsRef<[u8]>]) -> Vec<u8> {
+pub(crate) fn build_payload(encoded_batches: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut payload = Vec::new();
-    all.iter()
+    encoded_batches
+        .iter()
         .for_each(|batch| push_batch(&mut payload, batch.as_ref()));
     payload
 }
@@ -158,7 +163,7 @@ pub(crate) fn payload_of(all: &[impl AsRef<[u8]>]) -> Vec<u8> {
 /// they register session 100 and use it.
 pub(crate) fn sample_batches() -> Samples {
     use kind::*;
-    let (claim, rival) = ("0123456789abcdef", "fedcba9876543210");
+    let (request_id, other_request_id) = ("0123456789abcdef", "fedcba9876543210");
     let list = |items: &[&str]| -> String {
         items
             .iter()
@@ -171,9 +176,9 @@ pub(crate) fn sample_batches() -> Samples {
         &list(&["incr", "n"]),
     ]); // two ACL scopes, then the command
     // The lock id of the prepare command below, which has revision 119.
-    let name = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
-    let parcel = &[
-        name,
+    let lock_id = "\x01\0\0\0\x01\0\0\0\x77\0\0\0\0\0\0\0";
+    let txn_payload = &[
+        lock_id,
         "\0\0\0\0\0\0\0\0\x01\0\0\0",
         "\x02\0\x01\0\x01\0\0\0",
         "\x01\0\0\0\0\0\0\0",
@@ -181,21 +186,21 @@ pub(crate) fn sample_batches() -> Samples {
     ]
     .concat();
     vec![
-        batch_of(0, &[(REGISTER, 0, "", "", 0)]),
-        batch_of(0, &[(USERS, 0, "", "{}", 0)]),
-        batch_of(
+        build_batch(0, &[(REGISTER, 0, "", "", 0)]),
+        build_batch(0, &[(USERS, 0, "", "{}", 0)]),
+        build_batch(
             0,
             &[
-                (KEEP, 0, "a", "", 0),
+                (RETAIN_CHANGES, 0, "a", "", 0),
                 (PUT, 0, "a", "value", 0),
                 (PUT, 0, "b", "brief", 500),
             ],
         ),
-        batch_of(
+        build_batch(
             100,
             &[(APPEND, 0, "a", "more", 0), (INCREMENT, 0, "n", "", -3)],
         ),
-        batch_of(
+        build_batch(
             0,
             &[
                 (TOUCH, 0, "a", "", 9_000),
@@ -203,11 +208,11 @@ pub(crate) fn sample_batches() -> Samples {
                 (JOURNAL, 0, "j", "entry", 0),
             ],
         ),
-        batch_of(
+        build_batch(
             0,
             &[(DELETE, 0, "c", "", 0), (DELETE_RANGE, 0, "c", "k", 2)],
         ),
-        batch_of(
+        build_batch(
             0,
             &[
                 (TRANSACT, 3, "", "", 0),
@@ -216,7 +221,7 @@ pub(crate) fn sample_batches() -> Samples {
                 (PUT, 0, "t", "1", 0),
             ],
         ),
-        batch_of(
+        build_batch(
             0,
             &[
                 (TRANSACT, 2, "", "", 0),
@@ -224,37 +229,47 @@ pub(crate) fn sample_batches() -> Samples {
                 (VALUE_IS, 0, "t", "1", 0),
             ],
         ),
-        batch_of(
+        build_batch(
             0,
-            &[(RENEW, 0, "l", claim, 5_000), (UNLOCK, 0, "l", claim, 0)],
+            &[
+                (RENEW, 0, "l", request_id, 5_000),
+                (UNLOCK, 0, "l", request_id, 0),
+            ],
         ),
-        batch_of(
+        build_batch(
             0,
-            &[(LOCK, 0, "l", claim, 5_000), (LOCK, 0, "l", rival, 5_000)],
+            &[
+                (LOCK, 0, "l", request_id, 5_000),
+                (LOCK, 0, "l", other_request_id, 5_000),
+            ],
         ),
-        batch_of(
+        build_batch(
             0,
             &[
                 (REDIS, 2, "n", incr, 1),
                 (USES, 0, "a", "", 0),
-                (UNCHANGED, 0, "t", claim, 0),
+                (UNCHANGED, 0, "t", request_id, 0),
             ],
         ),
-        batch_of(0, &[(LEND, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
-        batch_of(0, &[(BORROW, 0, "", parcel, 1)]),
-        batch_of(0, &[(RELEASE, 0, "", name, 0)]),
-        batch_of(0, &[(RETURN, 0, "w", parcel, 0)]),
-        batch_of(0, &[(FORGET, 0, "", claim, 0)]),
+        build_batch(0, &[(PREPARE, 0, "w", "\x01\x01\0w\0\x01\0x", 1)]),
+        build_batch(0, &[(IMPORT, 0, "", txn_payload, 1)]),
+        build_batch(0, &[(DECIDE, 0, "", lock_id, 0)]),
+        build_batch(0, &[(RESOLVE, 0, "w", txn_payload, 0)]),
+        build_batch(0, &[(FORGET, 0, "", request_id, 0)]),
     ]
 }
 
 /// Builds a batch from tuples of kind, sub-command count, key, value and number.
-fn batch_of(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
+fn build_batch(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
     let (mut headers, mut data) = (Vec::new(), String::new());
     for &(kind, parts, key, value, number) in commands {
         headers.push(fbs::CommandHeader::new(
             kind,
-            if kind == kind::REDIS { flag::FENCED } else { 0 },
+            if kind == kind::REDIS {
+                flag::ACL_SCOPED
+            } else {
+                0
+            },
             parts,
             key.len() as u32,
             value.len() as u32,
@@ -263,7 +278,7 @@ fn batch_of(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
         ));
         data.extend([key, value]);
     }
-    table(|builder| {
+    build_table(|builder| {
         let fields = fbs::CommandBatchArgs {
             session,
             system: commands[0].0 == kind::USERS,
@@ -278,7 +293,7 @@ fn batch_of(session: u64, commands: &[(u8, u16, &str, &str, i64)]) -> Vec<u8> {
 }
 
 pub(crate) fn sample_read() -> Vec<u8> {
-    table(|builder| {
+    build_table(|builder| {
         let fields = fbs::ReadBatchArgs {
             key_lengths: Some(builder.create_vector(&[1u32, 1, 4])),
             data: Some(builder.create_vector(b"abnone")),
@@ -289,7 +304,7 @@ pub(crate) fn sample_read() -> Vec<u8> {
 }
 
 pub(crate) fn sample_scan() -> Vec<u8> {
-    table(|builder| {
+    build_table(|builder| {
         let [first, end] = [b"a", b"z"].map(|key| Some(builder.create_vector(key)));
         let fields = fbs::ScanRequestArgs {
             first,
@@ -303,7 +318,7 @@ pub(crate) fn sample_scan() -> Vec<u8> {
 }
 
 pub(crate) fn sample_changes() -> Vec<u8> {
-    table(|builder| {
+    build_table(|builder| {
         let [first, unsent, end] = [b"a", b"m", b"z"].map(|key| Some(builder.create_vector(key)));
         let fields = fbs::ChangeRequestArgs {
             first,
@@ -319,7 +334,7 @@ pub(crate) fn sample_changes() -> Vec<u8> {
 
 /// Builds a table that also contains fields with default values, so that the fuzzer can mutate
 /// them.
-fn table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
+fn build_table<T>(build: impl FnOnce(&mut FlatBufferBuilder<'static>) -> WIPOffset<T>) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     builder.force_defaults(true);
     let root = build(&mut builder);

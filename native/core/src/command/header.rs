@@ -2,7 +2,7 @@
 
 use super::error::malformed;
 use super::limits::{BATCH_BYTES_MAX, DELETE_RANGE_KEYS_MAX, KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use super::{BatchError, CLAIM_BYTES, COMMAND_HEADER_BYTES, NUMBER_MAX, flag, kind};
+use super::{BatchError, COMMAND_HEADER_BYTES, LOCK_REQUEST_ID_BYTES, NUMBER_MAX, flag, kind};
 
 /// The fields of a `CommandHeader`; the layout is that of `proto/command.fbs`.
 pub(super) struct Header {
@@ -18,8 +18,13 @@ pub(super) struct Header {
 impl Header {
     #[inline]
     pub(super) fn read(bytes: &[u8; COMMAND_HEADER_BYTES]) -> Header {
-        let u32_at = |at: usize| {
-            u32::from_le_bytes([bytes[at], bytes[at + 1], bytes[at + 2], bytes[at + 3]])
+        let u32_at = |offset: usize| {
+            u32::from_le_bytes([
+                bytes[offset],
+                bytes[offset + 1],
+                bytes[offset + 2],
+                bytes[offset + 3],
+            ])
         };
         Header {
             kind: bytes[0],
@@ -35,10 +40,10 @@ impl Header {
 
 /// The validation state within the sub-commands of a transact or Redis command.
 #[derive(Default)]
-pub(super) struct Parts {
-    pub(super) left: usize,
-    operations: bool,
-    of_redis: bool,
+pub(super) struct SubCommandState {
+    pub(super) remaining: usize,
+    has_seen_operation: bool,
+    is_redis: bool,
 }
 
 pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
@@ -46,7 +51,7 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
     let (key_max, value_max) = match header.kind {
         kind::DELETE_RANGE => (KEY_BYTES_MAX + 1, KEY_BYTES_MAX + 1),
         kind::JOURNAL => (KEY_BYTES_MAX - size_of::<u64>(), VALUE_BYTES_MAX),
-        kind::REDIS | kind::LEND..=kind::FORGET => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
+        kind::REDIS | kind::PREPARE..=kind::FORGET => (KEY_BYTES_MAX, BATCH_BYTES_MAX),
         _ => (KEY_BYTES_MAX, VALUE_BYTES_MAX),
     };
     if header.key_length > key_max {
@@ -68,32 +73,35 @@ pub(super) fn check_lengths(header: &Header) -> Result<(), BatchError> {
 }
 
 /// Validates a top-level command, and prepares `parts` for its sub-commands.
-pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
-    let flags = match header.kind {
-        kind::PUT | kind::DELETE => flag::PREVIOUS | flag::WIDE,
-        kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::WIDE,
-        kind::LEND => flag::WAITING,
+pub(super) fn check_command(
+    header: &Header,
+    parts: &mut SubCommandState,
+) -> Result<(), BatchError> {
+    let allowed_flags = match header.kind {
+        kind::PUT | kind::DELETE => flag::PREVIOUS | flag::CROSS_SHARD,
+        kind::APPEND | kind::INCREMENT | kind::TRANSACT | kind::TOUCH => flag::CROSS_SHARD,
+        kind::PREPARE => flag::WAIT_MODE,
         kind::DELETE_RANGE if header.number >= 0 => flag::FROM_END,
-        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::FENCED | flag::WIDE,
+        kind::REDIS => flag::RESP3 | flag::IF_UNCHANGED | flag::ACL_SCOPED | flag::CROSS_SHARD,
         _ => 0,
     };
-    if header.flags & !flags != 0 {
+    if header.flags & !allowed_flags != 0 {
         return malformed("a flag is not valid for this kind of command");
     }
     if (header.parts != 0) != (header.kind == kind::TRANSACT) && header.kind != kind::REDIS {
         return malformed("the sub-command count is not valid for this kind of command");
     }
-    *parts = Parts {
-        left: header.parts as usize,
-        operations: false,
-        of_redis: header.kind == kind::REDIS,
+    *parts = SubCommandState {
+        remaining: header.parts as usize,
+        has_seen_operation: false,
+        is_redis: header.kind == kind::REDIS,
     };
     match header.kind {
-        kind::TRANSACT | kind::REGISTER => demand_nothing(header, true, true),
+        kind::TRANSACT | kind::REGISTER => require_unused(header, true, true),
         kind::REDIS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the timestamp of a Redis command is out of range")
         }
-        kind::REDIS => demand_key(header),
+        kind::REDIS => require_key(header),
         kind::DELETE_RANGE
             if header.number < -1 || header.number > DELETE_RANGE_KEYS_MAX as i64 =>
         {
@@ -101,82 +109,91 @@ pub(super) fn check_command(header: &Header, parts: &mut Parts) -> Result<(), Ba
         }
         kind::DELETE_RANGE => Ok(()),
         kind::PUT..=kind::INCREMENT => check_operation(header),
-        kind::JOURNAL if header.number != 0 => malformed("the number of a journal command must be 0"),
-        kind::JOURNAL => demand_key(header),
+        kind::JOURNAL if header.number != 0 => {
+            malformed("the number of a journal command must be 0")
+        }
+        kind::JOURNAL => require_key(header),
         kind::TOUCH => {
-            demand_key(header)?;
-            demand_ttl(header, 0)?;
-            demand_nothing(header, false, false)
+            require_key(header)?;
+            require_ttl(header, 0)?;
+            require_unused(header, false, false)
         }
         kind::USERS if header.key_length != 0 || header.number < 0 => {
             malformed("a users command has a key or a negative revision")
         }
         kind::USERS => Ok(()),
-        kind::EXPIRE => demand_nothing(header, false, true),
-        kind::KEEP => demand_key(header).and(demand_nothing(header, false, true)),
+        kind::EXPIRE => require_unused(header, false, true),
+        kind::RETAIN_CHANGES => require_key(header).and(require_unused(header, false, true)),
         kind::LOCK..=kind::UNLOCK => check_lock(header),
-        kind::LEND..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
+        kind::PREPARE..=kind::FORGET if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the number of a two-phase commit step is out of range")
         }
-        kind::LEND | kind::RETURN => demand_key(header),
-        kind::BORROW | kind::RELEASE | kind::FORGET if header.key_length == 0 => Ok(()),
+        kind::PREPARE | kind::RESOLVE => require_key(header),
+        kind::IMPORT | kind::DECIDE | kind::FORGET if header.key_length == 0 => Ok(()),
         _ => malformed("unknown command kind"),
     }
 }
 
 fn check_lock(header: &Header) -> Result<(), BatchError> {
-    demand_key(header)?;
-    let has_value = header.kind == kind::LOCK && header.value_length > CLAIM_BYTES;
-    if header.value_length != CLAIM_BYTES && !has_value {
+    require_key(header)?;
+    let has_value = header.kind == kind::LOCK && header.value_length > LOCK_REQUEST_ID_BYTES;
+    if header.value_length != LOCK_REQUEST_ID_BYTES && !has_value {
         return malformed("the value of a lock command is not a 16-byte request id");
     }
     match header.kind {
-        kind::UNLOCK if header.number != 0 => malformed("the number of an unlock command must be 0"),
+        kind::UNLOCK if header.number != 0 => {
+            malformed("the number of an unlock command must be 0")
+        }
         kind::UNLOCK => Ok(()),
-        _ => demand_ttl(header, 1),
+        _ => require_ttl(header, 1),
     }
 }
 
-fn demand_ttl(header: &Header, least: i64) -> Result<(), BatchError> {
-    match (least..=NUMBER_MAX).contains(&header.number) {
+fn require_ttl(header: &Header, min_ms: i64) -> Result<(), BatchError> {
+    match (min_ms..=NUMBER_MAX).contains(&header.number) {
         true => Ok(()),
         false => malformed("the TTL is out of range"),
     }
 }
 
 /// Validates a sub-command of a transact or Redis command.
-pub(super) fn check_part(header: &Header, parts: &mut Parts) -> Result<(), BatchError> {
-    parts.left -= 1;
+pub(super) fn check_sub_command(
+    header: &Header,
+    parts: &mut SubCommandState,
+) -> Result<(), BatchError> {
+    parts.remaining -= 1;
     if header.flags != 0 || header.parts != 0 {
         return malformed("a sub-command has flags or sub-commands of its own");
     }
-    if parts.of_redis {
-        return demand_key(header).and(match header.kind {
-            kind::USES => demand_nothing(header, false, true),
+    if parts.is_redis {
+        return require_key(header).and(match header.kind {
+            kind::USES => require_unused(header, false, true),
             kind::UNCHANGED if header.number == 0 => Ok(()),
             _ => malformed("invalid sub-command in a Redis command"),
         });
     }
     if is_condition(header.kind) {
-        if parts.operations {
+        if parts.has_seen_operation {
             return malformed("a condition follows an operation");
         }
         return check_condition(header);
     }
-    parts.operations = true;
+    parts.has_seen_operation = true;
     check_operation(header)
 }
 
 fn check_condition(header: &Header) -> Result<(), BatchError> {
-    demand_key(header)?;
+    require_key(header)?;
     match header.kind {
         kind::REVISION_IS if !(0..=NUMBER_MAX).contains(&header.number) => {
             malformed("the revision of a condition is out of range")
         }
-        kind::REVISION_IS => demand_nothing(header, false, false),
-        kind::VALUE_IS if header.number != 0 => malformed("the number of a valueIs condition must be 0"),
+        kind::REVISION_IS => require_unused(header, false, false),
+        kind::VALUE_IS if header.number != 0 => {
+            malformed("the number of a valueIs condition must be 0")
+        }
         kind::VALUE_IS => Ok(()),
-        _ => demand_nothing(header, false, true),
+        _ => require_unused(header, false, true),
     }
 }
 
@@ -184,21 +201,23 @@ fn check_operation(header: &Header) -> Result<(), BatchError> {
     if !(kind::PUT..=kind::INCREMENT).contains(&header.kind) {
         return malformed("unknown operation kind");
     }
-    demand_key(header)?;
+    require_key(header)?;
     match header.kind {
-        kind::PUT => demand_ttl(header, 0),
-        kind::APPEND if header.number != 0 => malformed("the number of an append operation must be 0"),
+        kind::PUT => require_ttl(header, 0),
+        kind::APPEND if header.number != 0 => {
+            malformed("the number of an append operation must be 0")
+        }
         kind::APPEND => Ok(()),
-        kind::DELETE => demand_nothing(header, false, true),
+        kind::DELETE => require_unused(header, false, true),
         kind::INCREMENT if header.number.unsigned_abs() > NUMBER_MAX as u64 => {
             malformed("the increment is outside ±(2^53 - 1)")
         }
         _ if header.value_length == size_of::<u64>() => Ok(()), // an increment with a TTL
-        _ => demand_nothing(header, false, false),
+        _ => require_unused(header, false, false),
     }
 }
 
-fn demand_key(header: &Header) -> Result<(), BatchError> {
+fn require_key(header: &Header) -> Result<(), BatchError> {
     if header.key_length == 0 {
         Err(BatchError::KeyEmpty)
     } else {
@@ -208,8 +227,10 @@ fn demand_key(header: &Header) -> Result<(), BatchError> {
 
 /// Requires an empty value. Also requires an empty key if `check_key` is set, and a zero number if
 /// `check_number` is set.
-fn demand_nothing(header: &Header, key: bool, number: bool) -> Result<(), BatchError> {
-    if header.value_length != 0 || (key && header.key_length != 0) || (number && header.number != 0)
+fn require_unused(header: &Header, check_key: bool, check_number: bool) -> Result<(), BatchError> {
+    if header.value_length != 0
+        || (check_key && header.key_length != 0)
+        || (check_number && header.number != 0)
     {
         return malformed("a key, value or number is set that this kind of command does not use");
     }

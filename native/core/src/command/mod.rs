@@ -26,7 +26,9 @@ pub use batch::{BatchSummary, BatchView, Command, Commands, parse_batch, verify_
 pub use error::BatchError;
 pub(crate) use number::parse_number;
 pub use payload::{PayloadError, batches, push_batch};
-pub use requests::{ChangePlan, ReadRequest, ScanPlan, parse_changes, parse_read, parse_scan};
+pub use requests::{
+    ParsedChangeRequest, ParsedScan, ReadRequest, parse_changes, parse_read, parse_scan,
+};
 pub use split::Split;
 
 /// The values of `CommandHeader.kind`. `proto/command.fbs` describes each command.
@@ -40,7 +42,7 @@ pub mod kind {
     pub const REGISTER: u8 = 7;
     pub const TOUCH: u8 = 8;
     pub const EXPIRE: u8 = 9;
-    pub const KEEP: u8 = 10;
+    pub const RETAIN_CHANGES: u8 = 10;
     pub const LOCK: u8 = 11;
     pub const RENEW: u8 = 12;
     pub const UNLOCK: u8 = 13;
@@ -53,10 +55,10 @@ pub mod kind {
     pub const USES: u8 = 20;
     pub const UNCHANGED: u8 = 21;
     pub const JOURNAL: u8 = 32;
-    pub const LEND: u8 = 33;
-    pub const BORROW: u8 = 34;
-    pub const RELEASE: u8 = 35;
-    pub const RETURN: u8 = 36;
+    pub const PREPARE: u8 = 33;
+    pub const IMPORT: u8 = 34;
+    pub const DECIDE: u8 = 35;
+    pub const RESOLVE: u8 = 36;
     pub const FORGET: u8 = 37;
 }
 
@@ -72,18 +74,18 @@ pub mod flag {
     pub const IF_UNCHANGED: u8 = 8;
     /// The value begins with the ACL scopes: the key prefixes that may be read, and those that may
     /// be written (redis).
-    pub const FENCED: u8 = 16;
+    pub const ACL_SCOPED: u8 = 16;
     /// The keys may belong to other shards. Either all commands of a batch have this flag, or none.
-    pub const WIDE: u8 = 32;
+    pub const CROSS_SHARD: u8 = 32;
     /// Two bits that select how the leader waits for locked keys (prepare). Execution ignores them.
-    pub const WAITING: u8 = 1 | 2;
+    pub const WAIT_MODE: u8 = 1 | 2;
 }
 
 /// The size of an encoded `CommandHeader`.
 pub const COMMAND_HEADER_BYTES: usize = 24;
 
 /// The size of the id that identifies a lock request.
-pub const CLAIM_BYTES: usize = 16;
+pub const LOCK_REQUEST_ID_BYTES: usize = 16;
 
 /// The largest integer that JavaScript represents exactly (`Number.MAX_SAFE_INTEGER`).
 pub const NUMBER_MAX: i64 = (1 << 53) - 1;

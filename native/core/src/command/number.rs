@@ -26,7 +26,7 @@ mod tests {
     use super::parse_number;
 
     #[test]
-    fn numbers_have_one_form() {
+    fn only_canonical_decimal_text_parses_as_a_number() {
         for (text, number) in [
             ("0", 0),
             ("-1", -1),

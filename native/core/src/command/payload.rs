@@ -42,17 +42,17 @@ impl<'a> Iterator for Batches<'a> {
         if self.offset == self.payload.len() {
             return None;
         }
-        let taken = self.take();
-        if taken.is_none() {
+        let batch = self.next_batch();
+        if batch.is_none() {
             let offset = std::mem::replace(&mut self.offset, self.payload.len());
             return Some(Err(PayloadError { offset }));
         }
-        taken.map(Ok)
+        batch.map(Ok)
     }
 }
 
 impl<'a> Batches<'a> {
-    fn take(&mut self) -> Option<&'a [u8]> {
+    fn next_batch(&mut self) -> Option<&'a [u8]> {
         let rest = &self.payload[self.offset..];
         let (length, rest) = rest.split_first_chunk::<4>()?;
         let (zero, rest) = rest.split_first_chunk::<4>()?;

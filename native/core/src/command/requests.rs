@@ -3,17 +3,17 @@
 use super::BatchError;
 use super::error::malformed;
 use super::limits::{CLIENT_FRAME_BYTES_MAX, KEY_BYTES_MAX, READ_KEYS_MAX, SCAN_PAGE_ENTRIES_MAX};
-use super::root::root;
+use super::root::verify_root;
 use crate::generated::command::eraft::command as fbs;
 
 const NO_VALUES: u8 = 1;
 const LINEARIZABLE: u8 = 0;
-const MARKS: u8 = 2;
+const ABSENCE_TOKENS: u8 = 2;
 /// The flag that requires all keys to come from one point in time, even in a stale read. A locked
 /// key fails such a read, because its value may lag behind the others.
-const TOGETHER: u8 = 4;
+const POINT_IN_TIME: u8 = 4;
 /// The consistency level that reads from a cross-shard snapshot. It is the highest valid value.
-const OF_CUT: u8 = 2;
+const CROSS_SHARD_SNAPSHOT: u8 = 2;
 
 /// A validated batch of point reads.
 #[derive(Clone, Copy, Debug)]
@@ -21,11 +21,11 @@ pub struct ReadRequest<'a> {
     /// If true, only existence and revision are returned.
     pub no_values: bool,
     /// The read must see every write up to this revision.
-    pub needs: u64,
+    pub required_revision: u64,
     /// If true, each absent key gets an absence token in place of a revision.
-    pub marks: bool,
+    pub wants_absence_tokens: bool,
     /// The cross-shard snapshot to read from, or `None` for the current state.
-    pub cut: Option<u64>,
+    pub cross_shard_snapshot_id: Option<u64>,
     /// True if the request addresses system keys.
     pub system: bool,
     lengths: &'a [[u8; 4]],
@@ -52,7 +52,7 @@ impl<'a> ReadRequest<'a> {
 
 /// A validated request for one page of a scan.
 #[derive(Clone, Copy, Debug)]
-pub struct ScanPlan<'a> {
+pub struct ParsedScan<'a> {
     /// The inclusive start. Empty means unbounded.
     pub first: &'a [u8],
     /// The exclusive end. Empty means unbounded.
@@ -65,47 +65,51 @@ pub struct ScanPlan<'a> {
     /// an existing snapshot.
     pub snapshot: u64,
     /// The scan must see every write up to this revision.
-    pub needs: u64,
+    pub required_revision: u64,
     /// True if the request addresses system keys.
     pub system: bool,
 }
 
 /// A validated request for one page of a group's change log. See `ChangeRequest` in the schema.
 #[derive(Clone, Copy, Debug)]
-pub struct ChangePlan<'a> {
+pub struct ParsedChangeRequest<'a> {
     pub position: u64,
     pub first: &'a [u8],
     pub end: &'a [u8],
-    pub unsent: &'a [u8],
+    pub next_unsent_key: &'a [u8],
     pub kinds: u8,
     pub page_bytes: usize,
     pub keys_only: bool,
 }
 
 /// Parses and validates a `ChangeRequest`.
-pub fn parse_changes(bytes: &[u8]) -> Result<ChangePlan<'_>, BatchError> {
-    let table = root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
+pub fn parse_changes(bytes: &[u8]) -> Result<ParsedChangeRequest<'_>, BatchError> {
+    let table =
+        verify_root::<fbs::ChangeRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ChangeRequest")?;
     let keys = [table.first(), table.end(), table.unsent()];
-    let [first, end, unsent] = keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
-    let bytes = first.len().max(end.len()).max(unsent.len());
+    let [first, end, next_unsent_key] =
+        keys.map(|key| key.map_or(&[][..], |vector| vector.bytes()));
+    let bytes = first.len().max(end.len()).max(next_unsent_key.len());
     if bytes > KEY_BYTES_MAX + 1 {
         return Err(BatchError::KeyTooLarge { bytes });
     }
-    if !unsent.is_empty() && (unsent < first || (!end.is_empty() && unsent > end)) {
+    if !next_unsent_key.is_empty()
+        && (next_unsent_key < first || (!end.is_empty() && next_unsent_key > end))
+    {
         return malformed("the first unsent key is outside the watched range");
     }
-    Ok(ChangePlan {
+    Ok(ParsedChangeRequest {
         position: table.position(),
         first,
         end,
-        unsent,
+        next_unsent_key,
         kinds: table.kinds(),
         page_bytes: table.page_bytes() as usize,
         keys_only: table.keys_only(),
     })
 }
 
-fn needs(consistency: u8, min_revision: u64) -> u64 {
+fn required_revision(consistency: u8, min_revision: u64) -> u64 {
     match consistency {
         LINEARIZABLE => u64::MAX,
         _ => min_revision,
@@ -114,7 +118,7 @@ fn needs(consistency: u8, min_revision: u64) -> u64 {
 
 /// Parses and validates a `ReadBatch`.
 pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
-    let table = root::<fbs::ReadBatch>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ReadBatch")?;
+    let table = verify_root::<fbs::ReadBatch>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ReadBatch")?;
     let lengths = table.key_lengths().map_or(&[][..], |vector| vector.bytes());
     let data = table.data().map_or(&[][..], |vector| vector.bytes());
     let (lengths, rest) = lengths.as_chunks::<4>();
@@ -138,17 +142,20 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
     if !rest.is_empty() || sum != data.len() {
         return malformed("the key lengths do not add up to the data length");
     }
-    if table.consistency() > OF_CUT || table.flags() & !(NO_VALUES | MARKS | TOGETHER) != 0 {
+    if table.consistency() > CROSS_SHARD_SNAPSHOT
+        || table.flags() & !(NO_VALUES | ABSENCE_TOKENS | POINT_IN_TIME) != 0
+    {
         return malformed("unknown consistency level or flag");
     }
     Ok(ReadRequest {
         no_values: table.flags() & NO_VALUES != 0,
-        needs: match table.flags() & TOGETHER {
-            0 => needs(table.consistency(), table.min_revision()),
+        required_revision: match table.flags() & POINT_IN_TIME {
+            0 => required_revision(table.consistency(), table.min_revision()),
             _ => u64::MAX,
         },
-        marks: table.flags() & MARKS != 0,
-        cut: (table.consistency() == OF_CUT).then(|| table.min_revision()),
+        wants_absence_tokens: table.flags() & ABSENCE_TOKENS != 0,
+        cross_shard_snapshot_id: (table.consistency() == CROSS_SHARD_SNAPSHOT)
+            .then(|| table.min_revision()),
         system: table.system(),
         lengths,
         data,
@@ -156,9 +163,10 @@ pub fn parse_read(bytes: &[u8]) -> Result<ReadRequest<'_>, BatchError> {
 }
 
 /// Parses and validates a `ScanRequest`.
-pub fn parse_scan(bytes: &[u8]) -> Result<ScanPlan<'_>, BatchError> {
-    let table = root::<fbs::ScanRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ScanRequest")?;
-    let plan = ScanPlan {
+pub fn parse_scan(bytes: &[u8]) -> Result<ParsedScan<'_>, BatchError> {
+    let table =
+        verify_root::<fbs::ScanRequest>(bytes, CLIENT_FRAME_BYTES_MAX, "not a ScanRequest")?;
+    let scan = ParsedScan {
         first: table.first().map_or(&[][..], |vector| vector.bytes()),
         end: table.end().map_or(&[][..], |vector| vector.bytes()),
         reverse: table.reverse(),
@@ -166,20 +174,20 @@ pub fn parse_scan(bytes: &[u8]) -> Result<ScanPlan<'_>, BatchError> {
         limit: table.limit() as usize,
         page_bytes: table.page_bytes() as usize,
         snapshot: table.snapshot(),
-        needs: needs(table.consistency(), table.min_revision()),
+        required_revision: required_revision(table.consistency(), table.min_revision()),
         system: table.system(),
     };
     // A bound may be the successor of the longest key, which is one byte longer.
-    for key in [plan.first, plan.end] {
+    for key in [scan.first, scan.end] {
         if key.len() > KEY_BYTES_MAX + 1 {
             return Err(BatchError::KeyTooLarge { bytes: key.len() });
         }
     }
-    if plan.limit == 0 || plan.limit > SCAN_PAGE_ENTRIES_MAX {
+    if scan.limit == 0 || scan.limit > SCAN_PAGE_ENTRIES_MAX {
         return malformed("the page limit is 0 or exceeds the maximum");
     }
     if table.consistency() > 1 {
         return malformed("unknown consistency level");
     }
-    Ok(plan)
+    Ok(scan)
 }

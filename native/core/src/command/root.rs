@@ -7,10 +7,10 @@ const APPARENT_BYTES_EXTRA: usize = 128;
 
 /// Runs the FlatBuffers verifier on `bytes`, and returns the root table. If verification fails, the
 /// error carries `error_message`.
-pub fn root<'a, T: Follow<'a> + Verifiable + 'a>(
+pub fn verify_root<'a, T: Follow<'a> + Verifiable + 'a>(
     bytes: &'a [u8],
     bytes_max: usize,
-    otherwise: &'static str,
+    error_message: &'static str,
 ) -> Result<T::Inner, BatchError> {
     if bytes.len() > bytes_max {
         return Err(BatchError::TooLarge {
@@ -24,6 +24,7 @@ pub fn root<'a, T: Follow<'a> + Verifiable + 'a>(
         max_apparent_size: bytes.len() + APPARENT_BYTES_EXTRA,
         ignore_missing_null_terminator: false,
     };
-    flatbuffers::root_with_opts::<T>(&options, bytes)
-        .map_err(|_| BatchError::Malformed { what: otherwise })
+    flatbuffers::root_with_opts::<T>(&options, bytes).map_err(|_| BatchError::Malformed {
+        what: error_message,
+    })
 }

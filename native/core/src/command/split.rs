@@ -10,7 +10,7 @@ use super::limits::KEY_BYTES_MAX;
 use crate::record::CONF_BYTES_MAX;
 
 const VERSION: u8 = 1;
-const HEAD_BYTES: usize = 16;
+const HEADER_BYTES: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Split {
@@ -34,17 +34,23 @@ impl Split {
 
     /// Returns `None` if the payload is malformed.
     pub fn decode(payload: &[u8]) -> Option<Split> {
-        let (head, rest) = payload.split_first_chunk::<HEAD_BYTES>()?;
-        let number =
-            |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let (key, conf) = rest.split_at_checked(number(8) as usize)?;
-        let is_sound = head[..4] == [VERSION, 0, 0, 0]
-            && number(4) != 0
+        let (header, rest) = payload.split_first_chunk::<HEADER_BYTES>()?;
+        let u32_at = |offset: usize| {
+            u32::from_le_bytes([
+                header[offset],
+                header[offset + 1],
+                header[offset + 2],
+                header[offset + 3],
+            ])
+        };
+        let (key, conf) = rest.split_at_checked(u32_at(8) as usize)?;
+        let is_valid = header[..4] == [VERSION, 0, 0, 0]
+            && u32_at(4) != 0
             && key.len() <= KEY_BYTES_MAX
-            && conf.len() == number(12) as usize
+            && conf.len() == u32_at(12) as usize
             && conf.len() <= CONF_BYTES_MAX;
-        is_sound.then(|| Split {
-            group: number(4),
+        is_valid.then(|| Split {
+            group: u32_at(4),
             key: key.to_vec(),
             conf: conf.to_vec(),
         })

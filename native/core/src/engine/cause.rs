@@ -9,7 +9,7 @@ pub enum Cause {
     /// The data directory is locked. `pid` is the holder, if the lock file names one; it may be this process.
     Locked { pid: Option<u32> },
     /// The data directory belongs to node `found`.
-    WrongReplica { found: u32, expected: u32 },
+    WrongNode { found: u32, expected: u32 },
     /// The data directory belongs to another cluster.
     WrongCluster,
     /// The subdirectory has files, but the identity file is missing.
@@ -56,7 +56,7 @@ pub enum Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupDefect {
     /// A snapshot holds cluster metadata where client data is expected.
-    SystemRows,
+    SystemKeys,
     /// No snapshot covers `start..end`. An `end` of `None` is the end of the key space.
     MissingKeys {
         start: Vec<u8>,

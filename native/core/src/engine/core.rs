@@ -11,21 +11,21 @@ use parking_lot::{Mutex, RwLock};
 use rustc_hash::FxHashMap;
 
 use super::apply::ApplyQueue;
-use super::births::Births;
 use super::cause::Cause;
+use super::completions::CompletionQueues;
+use super::data_dir::{self, DirWatch};
 use super::error::{EngineError, ErrorCode};
+use super::file_reclaim::StopSignal;
 use super::identity::Identity;
-use super::lock::{FolderLock, write_error};
-use super::openings::Openings;
+use super::incarnations::Incarnations;
+use super::lock::{DirLock, write_error};
+use super::maintenance::Maintenance;
 use super::options::Options;
-use super::place::{self, Place};
-use super::queues::Queues;
 use super::reads::ReadQueue;
-use super::removed::Stopping;
-use super::snapshots::Snapshots;
-use super::upkeep::Upkeep;
-use crate::panics::caught;
-use crate::store::{Applied, Store, StoreError};
+use super::snapshots::SnapshotManager;
+use super::split::SplitChildren;
+use crate::panics::catch_panic;
+use crate::store::{AppliedPosition, Store, StoreError};
 use crate::sys::FileSystem;
 use crate::wal::{Wal, WalError};
 
@@ -33,16 +33,16 @@ use crate::wal::{Wal, WalError};
 pub(crate) struct Group {
     pub id: u32,
     /// The last index executed, whether or not it has been written to RocksDB.
-    pub evaluated: AtomicU64,
+    pub executed: AtomicU64,
     /// The last index whose results were queued for the caller.
-    pub answered: AtomicU64,
+    pub acknowledged: AtomicU64,
     /// The last index written to RocksDB, and so visible to reads.
     pub applied: AtomicU64,
     pub revision: AtomicU64,
     /// The index up to which the caller allows log compaction. Compaction is also limited by the
     /// store's flushed index.
-    pub truncatable: AtomicU64,
-    durable: Mutex<DurableTail>,
+    pub compactable: AtomicU64,
+    durable: Mutex<DurableTracker>,
     /// (index, ConfState) pairs in ascending order: the latest applied configuration, followed by
     /// those not yet applied.
     confs: Mutex<Vec<(u64, Vec<u8>)>>,
@@ -55,33 +55,33 @@ const CONFS_MAX: usize = 16;
 /// Derives a group's durable index from WAL sequence numbers. `in_flight` holds (WAL sequence
 /// number, last index) for each submission not yet known to be durable.
 #[derive(Default)]
-struct DurableTail {
+struct DurableTracker {
     index: u64,
-    underway: std::collections::VecDeque<(u64, u64)>,
+    in_flight: std::collections::VecDeque<(u64, u64)>,
 }
 
 impl Group {
     pub fn new(id: u32, applied: u64, revision: u64, durable: u64) -> Group {
         Group {
             id,
-            evaluated: AtomicU64::new(applied),
-            answered: AtomicU64::new(applied),
+            executed: AtomicU64::new(applied),
+            acknowledged: AtomicU64::new(applied),
             applied: AtomicU64::new(applied),
             revision: AtomicU64::new(revision),
-            truncatable: AtomicU64::new(0),
-            durable: Mutex::new(DurableTail {
+            compactable: AtomicU64::new(0),
+            durable: Mutex::new(DurableTracker {
                 index: durable,
-                underway: Default::default(),
+                in_flight: Default::default(),
             }),
             confs: Mutex::default(),
         }
     }
 
     /// Records a configuration, replacing any at the same or a higher index.
-    pub fn note_conf(&self, index: u64, conf: Vec<u8>) {
+    pub fn record_conf(&self, index: u64, conf: Vec<u8>) {
         let applied = self.applied.load(Ordering::Acquire);
         let mut confs = self.confs.lock();
-        confs.retain(|(known, _)| *known < index);
+        confs.retain(|(conf_index, _)| *conf_index < index);
         confs.push((index, conf));
         while confs.len() > CONFS_MAX || confs.get(1).is_some_and(|(next, _)| *next <= applied) {
             confs.remove(0);
@@ -91,72 +91,83 @@ impl Group {
     /// Returns the latest configuration at or before `index`.
     pub fn conf_at(&self, index: u64) -> Option<(u64, Vec<u8>)> {
         let confs = self.confs.lock();
-        confs.iter().rfind(|(of, _)| *of <= index).cloned()
+        confs
+            .iter()
+            .rfind(|(conf_index, _)| *conf_index <= index)
+            .cloned()
     }
 
     /// Resets the group to the state of an installed snapshot or a split. `last` is the last index
     /// that remains in the log.
-    pub fn installed(&self, applied: &Applied, conf: Option<(u64, Vec<u8>)>, last: u64) {
+    pub fn reset_to_snapshot(
+        &self,
+        applied: &AppliedPosition,
+        conf: Option<(u64, Vec<u8>)>,
+        last: u64,
+    ) {
         {
-            let mut tail = self.durable.lock();
+            let mut tracker = self.durable.lock();
             if last <= applied.index {
-                tail.underway.clear();
-                tail.index = 0;
+                tracker.in_flight.clear();
+                tracker.index = 0;
             }
-            tail.index = tail.index.max(applied.index);
+            tracker.index = tracker.index.max(applied.index);
         }
         {
             let mut confs = self.confs.lock();
             // Keep the configurations of the entries that remain after the snapshot.
-            confs.retain(|(of, _)| *of > applied.index && *of <= last);
+            confs.retain(|(conf_index, _)| *conf_index > applied.index && *conf_index <= last);
             confs.extend(conf);
-            confs.sort_by_key(|(of, _)| *of);
+            confs.sort_by_key(|(conf_index, _)| *conf_index);
         }
         self.revision.store(applied.revision, Ordering::Release);
-        self.answered.store(applied.index, Ordering::Release);
-        self.evaluated.store(applied.index, Ordering::Release);
+        self.acknowledged.store(applied.index, Ordering::Release);
+        self.executed.store(applied.index, Ordering::Release);
         self.applied.store(applied.index, Ordering::Release);
     }
 
-    pub fn submitted(&self, ticket: u64, last_index: u64) {
-        self.durable.lock().underway.push_back((ticket, last_index));
+    pub fn record_submission(&self, wal_seq: u64, last_index: u64) {
+        self.durable
+            .lock()
+            .in_flight
+            .push_back((wal_seq, last_index));
     }
 
     /// Returns the last durable index, given that all submissions up to `durable_seq` are durable.
-    pub fn durable_index(&self, durable: u64) -> u64 {
-        let mut tail = self.durable.lock();
-        while let Some(&(ticket, index)) = tail.underway.front()
-            && ticket <= durable
+    pub fn durable_index(&self, durable_seq: u64) -> u64 {
+        let mut tracker = self.durable.lock();
+        while let Some(&(wal_seq, index)) = tracker.in_flight.front()
+            && wal_seq <= durable_seq
         {
-            tail.index = index;
-            tail.underway.pop_front();
+            tracker.index = index;
+            tracker.in_flight.pop_front();
         }
-        tail.index
+        tracker.index
     }
 }
 
 /// The completion queues of all handles, for broadcasting wake-ups. Separate from `Core`, because
 /// the WAL needs it before the core exists.
 #[derive(Default)]
-pub(crate) struct Listeners(RwLock<Vec<Weak<Queues>>>);
+pub(crate) struct Subscribers(RwLock<Vec<Weak<CompletionQueues>>>);
 
-impl Listeners {
-    pub fn add(&self, queues: &Arc<Queues>) {
+impl Subscribers {
+    pub fn add(&self, queues: &Arc<CompletionQueues>) {
         let mut list = self.0.write();
         list.retain(|weak| weak.strong_count() > 0);
         list.push(Arc::downgrade(queues));
     }
 
-    pub fn for_each(&self, act: impl Fn(&Queues)) {
+    pub fn for_each(&self, action: impl Fn(&CompletionQueues)) {
         self.0
             .read()
             .iter()
             .filter_map(Weak::upgrade)
-            .for_each(|queues| act(&queues));
+            .for_each(|queues| action(&queues));
     }
 
     pub fn wake_all(&self) {
-        self.for_each(Queues::wake);
+        self.for_each(CompletionQueues::wake);
     }
 }
 
@@ -192,22 +203,22 @@ pub(crate) struct Core {
     pub fs: Arc<dyn FileSystem>,
     pub clock: Clock,
     pub identity: Mutex<Identity>,
-    pub openings: Mutex<Openings>,
+    pub incarnations: Mutex<Incarnations>,
     /// The groups that are not yet repaired after a suspected rollback of the data directory.
-    pub doubted: Mutex<BTreeSet<u32>>,
-    pub place: Place,
+    pub unrepaired_groups: Mutex<BTreeSet<u32>>,
+    pub dir_watch: DirWatch,
     /// The current size of the reserve file.
-    pub reserved: AtomicU64,
+    pub reserved_bytes: AtomicU64,
     /// True if the disk has too little space for the reserve file's target size.
-    pub reserve_short: AtomicBool,
+    pub is_reserve_short: AtomicBool,
     pub groups: RwLock<FxHashMap<u32, Arc<Group>>>,
-    pub births: Births,
-    pub listeners: Arc<Listeners>,
-    pub applying: ApplyQueue,
-    pub reading: ReadQueue,
-    pub upkeep: Upkeep,
-    pub snapshots: Snapshots,
-    pub removed: Stopping,
+    pub split_children: SplitChildren,
+    pub subscribers: Arc<Subscribers>,
+    pub apply_queue: ApplyQueue,
+    pub read_queue: ReadQueue,
+    pub maintenance: Maintenance,
+    pub snapshots: SnapshotManager,
+    pub reclaim_signal: StopSignal,
     /// True while the store cannot write because the disk is full; apply retries. Set by
     /// `set_store_full`.
     pub store_full: AtomicBool,
@@ -217,50 +228,50 @@ pub(crate) struct Core {
     pub store: Store,
     /// Must be the last field, so that the directory is unlocked only after the WAL and the store
     /// are closed.
-    _lock: FolderLock,
+    _lock: DirLock,
 }
 
-pub(crate) struct CoreParts {
+pub(crate) struct CoreDeps {
     pub options: Options,
     pub dir: PathBuf,
     pub fs: Arc<dyn FileSystem>,
     pub clock: Clock,
     pub identity: Identity,
-    pub openings: Openings,
+    pub incarnations: Incarnations,
     pub groups: FxHashMap<u32, Arc<Group>>,
-    pub listeners: Arc<Listeners>,
+    pub subscribers: Arc<Subscribers>,
     pub wal: Wal,
     pub store: Store,
-    pub lock: FolderLock,
+    pub lock: DirLock,
 }
 
 impl Core {
-    pub fn new(parts: CoreParts) -> Core {
+    pub fn new(deps: CoreDeps) -> Core {
         Core {
-            applying: ApplyQueue::default(),
-            reading: ReadQueue::default(),
-            upkeep: Upkeep::default(),
-            snapshots: Snapshots::default(),
-            removed: Stopping::default(),
+            apply_queue: ApplyQueue::default(),
+            read_queue: ReadQueue::default(),
+            maintenance: Maintenance::default(),
+            snapshots: SnapshotManager::default(),
+            reclaim_signal: StopSignal::default(),
             store_full: AtomicBool::new(false),
             stopping: AtomicBool::new(false),
             failure: OnceLock::new(),
-            doubted: Mutex::new(parts.groups.keys().copied().collect()),
-            openings: Mutex::new(parts.openings),
-            births: Births::default(),
-            place: Place::of(&*parts.fs, &parts.dir),
-            reserved: AtomicU64::new(0),
-            reserve_short: AtomicBool::new(false),
-            options: parts.options,
-            dir: parts.dir,
-            fs: parts.fs,
-            clock: parts.clock,
-            identity: Mutex::new(parts.identity),
-            groups: RwLock::new(parts.groups),
-            listeners: parts.listeners,
-            wal: parts.wal,
-            store: parts.store,
-            _lock: parts.lock,
+            unrepaired_groups: Mutex::new(deps.groups.keys().copied().collect()),
+            incarnations: Mutex::new(deps.incarnations),
+            split_children: SplitChildren::default(),
+            dir_watch: DirWatch::capture(&*deps.fs, &deps.dir),
+            reserved_bytes: AtomicU64::new(0),
+            is_reserve_short: AtomicBool::new(false),
+            options: deps.options,
+            dir: deps.dir,
+            fs: deps.fs,
+            clock: deps.clock,
+            identity: Mutex::new(deps.identity),
+            groups: RwLock::new(deps.groups),
+            subscribers: deps.subscribers,
+            wal: deps.wal,
+            store: deps.store,
+            _lock: deps.lock,
         }
     }
 
@@ -280,15 +291,17 @@ impl Core {
     /// durably clears the rollback suspicion.
     ///
     /// @throws ERAFT_IO, ERAFT_DISK_FULL
-    pub fn trust(&self, group: u32) -> Result<(), EngineError> {
-        let _writing = self.upkeep.openings_file.lock();
-        let mut doubted = self.doubted.lock();
-        doubted.remove(&group);
-        let mut openings = self.openings.lock().clone();
-        if doubted.is_empty() && !std::mem::take(&mut openings.doubt).is_empty() {
-            let written = openings.write(&*self.fs, &self.dir);
+    pub fn mark_repaired(&self, group: u32) -> Result<(), EngineError> {
+        let _file_lock = self.maintenance.incarnations_file_lock.lock();
+        let mut unrepaired_groups = self.unrepaired_groups.lock();
+        unrepaired_groups.remove(&group);
+        let mut incarnations = self.incarnations.lock().clone();
+        if unrepaired_groups.is_empty()
+            && !std::mem::take(&mut incarnations.rollback_reason).is_empty()
+        {
+            let written = incarnations.write(&*self.fs, &self.dir);
             written.map_err(|error| write_error(&self.dir, &error))?;
-            self.openings.lock().doubt.clear();
+            self.incarnations.lock().rollback_reason.clear();
         }
         Ok(())
     }
@@ -297,14 +310,14 @@ impl Core {
     /// preallocated space.
     pub fn set_store_full(&self, full: bool) {
         if self.store_full.swap(full, Ordering::Relaxed) != full {
-            self.wal.yield_space(full);
+            self.wal.set_store_disk_full(full);
         }
     }
 
     /// Stops the engine with a fatal error. Only the first error is kept.
     pub fn fail(&self, error: EngineError) {
         let _ = self.failure.set(error); // later errors are consequences of the first
-        self.wake_everybody();
+        self.wake_all_threads();
     }
 
     /// Returns the engine's fatal error, if any. A WAL failure also fails the engine.
@@ -312,13 +325,13 @@ impl Core {
         if self.failure.get().is_none()
             && let Some(error) = self.wal.failure()
         {
-            self.fail(log_failed(&error));
+            self.fail(wal_failure(&error));
         }
         self.failure.get()
     }
 
     /// @throws ERAFT_FAILED once the engine has failed, regardless of the original error code
-    pub fn check(&self) -> Result<(), EngineError> {
+    pub fn check_healthy(&self) -> Result<(), EngineError> {
         let failed = |error: &EngineError| EngineError::new(ErrorCode::Failed, &*error.message);
         self.failure().map_or(Ok(()), |error| Err(failed(error)))
     }
@@ -330,27 +343,31 @@ impl Core {
 
     pub fn stop(&self) {
         self.stopping.store(true, Ordering::SeqCst);
-        self.wake_everybody();
+        self.wake_all_threads();
     }
 
-    fn wake_everybody(&self) {
-        self.applying.interrupt();
-        self.reading.interrupt();
-        self.upkeep.interrupt();
+    fn wake_all_threads(&self) {
+        self.apply_queue.interrupt();
+        self.read_queue.interrupt();
+        self.maintenance.interrupt();
         self.snapshots.interrupt();
-        self.removed.interrupt();
-        self.listeners.for_each(|queues| {
+        self.reclaim_signal.interrupt();
+        self.subscribers.for_each(|queues| {
             queues.interrupt();
             queues.wake();
         });
     }
 
     /// Runs `work`. A panic fails the engine instead of the process.
-    pub fn guard<R>(&self, who: &str, work: impl FnOnce() -> R) -> Result<R, EngineError> {
-        caught(work).map_err(|panic| {
-            let error = EngineError::told(
+    pub fn catch_panic<R>(
+        &self,
+        component: &str,
+        work: impl FnOnce() -> R,
+    ) -> Result<R, EngineError> {
+        catch_panic(work).map_err(|panic| {
+            let error = EngineError::detailed(
                 ErrorCode::Failed,
-                &format!("internal error in {who}; this node has stopped"),
+                &format!("internal error in {component}; this node has stopped"),
                 &panic,
                 "report this message as a bug, then restart the node",
                 "no acknowledged write was lost",
@@ -361,7 +378,7 @@ impl Core {
     }
 }
 
-fn log_failed(error: &WalError) -> EngineError {
+fn wal_failure(error: &WalError) -> EngineError {
     if matches!(
         error,
         WalError::Io {
@@ -369,9 +386,9 @@ fn log_failed(error: &WalError) -> EngineError {
             ..
         }
     ) {
-        return place::gone("a log file", &error.to_string());
+        return data_dir::files_missing_error("a log file", &error.to_string());
     }
-    EngineError::told(
+    EngineError::detailed(
         ErrorCode::Failed,
         "cannot write the log; this node has stopped",
         &error.to_string(),
@@ -383,5 +400,5 @@ fn log_failed(error: &WalError) -> EngineError {
 
 /// Converts a store error into the error that the caller receives.
 pub(crate) fn store_error(error: &StoreError) -> EngineError {
-    EngineError::new(ErrorCode::from_wire(error.wire()), error.to_string())
+    EngineError::new(ErrorCode::from_wire(error.error_code()), error.to_string())
 }

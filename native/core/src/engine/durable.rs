@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::error::{EngineError, ErrorCode};
 use crate::wal::{Wal, WalError};
 
-const LOOK_AGAIN: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Blocks until the submission is durable. In stepped mode, drives the WAL on the calling thread.
 ///
@@ -15,19 +15,22 @@ pub(super) fn await_durable(
     stepped: bool,
     submitted: Result<u64, WalError>,
 ) -> Result<(), EngineError> {
-    let ticket = submitted.map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
-    while wal.durable() < ticket {
+    let wal_seq = submitted.map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
+    while wal.durable_seq() < wal_seq {
         if let Some(error) = wal.failure() {
             return Err(EngineError::new(ErrorCode::Io, error.to_string()));
         }
         if wal.progress().disk_full {
-            let why = "no disk space left for the log";
-            return Err(EngineError::new(ErrorCode::DiskFull, why));
+            let message = "no disk space left for the log";
+            return Err(EngineError::new(ErrorCode::DiskFull, message));
         }
         if !stepped {
-            std::thread::sleep(LOOK_AGAIN);
+            std::thread::sleep(POLL_INTERVAL);
         } else if !wal.step() && wal.failure().is_none() && !wal.progress().disk_full {
-            return Err(EngineError::new(ErrorCode::Failed, "the log is making no progress"));
+            return Err(EngineError::new(
+                ErrorCode::Failed,
+                "the log is making no progress",
+            ));
         }
     }
     Ok(())

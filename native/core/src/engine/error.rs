@@ -13,9 +13,9 @@ pub enum ErrorCode {
     DiskFull = 4,
     SnapshotLost = 10,
     Closed = 12,
-    NotHere = 13,
+    WrongShard = 13,
     HistoryLost = 14,
-    KeyLent = 19,
+    KeyLocked = 19,
     KeyEmpty = 20,
     KeyTooLarge = 21,
     ValueTooLarge = 22,
@@ -41,9 +41,9 @@ impl ErrorCode {
         ErrorCode::DiskFull,
         ErrorCode::SnapshotLost,
         ErrorCode::Closed,
-        ErrorCode::NotHere,
+        ErrorCode::WrongShard,
         ErrorCode::HistoryLost,
-        ErrorCode::KeyLent,
+        ErrorCode::KeyLocked,
         ErrorCode::KeyEmpty,
         ErrorCode::KeyTooLarge,
         ErrorCode::ValueTooLarge,
@@ -83,9 +83,9 @@ impl ErrorCode {
             ErrorCode::DiskFull => "ERAFT_DISK_FULL",
             ErrorCode::SnapshotLost => "ERAFT_SNAPSHOT_LOST",
             ErrorCode::Closed => "ERAFT_CLOSED",
-            ErrorCode::NotHere => "ERAFT_NOT_HERE",
+            ErrorCode::WrongShard => "ERAFT_NOT_HERE",
             ErrorCode::HistoryLost => "ERAFT_HISTORY_LOST",
-            ErrorCode::KeyLent => "ERAFT_KEY_LENT",
+            ErrorCode::KeyLocked => "ERAFT_KEY_LENT",
             ErrorCode::KeyEmpty => "ERAFT_KEY_EMPTY",
             ErrorCode::KeyTooLarge => "ERAFT_KEY_TOO_LARGE",
             ErrorCode::ValueTooLarge => "ERAFT_VALUE_TOO_LARGE",
@@ -140,15 +140,15 @@ impl EngineError {
 
     /// Builds a four-part message: the failure, its cause, the next step, and the effect on the
     /// data. See `docs/errors.md`.
-    pub fn told(
+    pub fn detailed(
         code: ErrorCode,
-        what: &str,
-        why: &str,
+        summary: &str,
+        reason: &str,
         remedy: &str,
-        touched: &str,
+        data_impact: &str,
     ) -> EngineError {
         let message = format!(
-            "eraft: {what}\n  why:  {why}\n  do:   {remedy}\n  code: {}; {touched}",
+            "eraft: {summary}\n  why:  {reason}\n  do:   {remedy}\n  code: {}; {data_impact}",
             code.name()
         );
         EngineError::new(code, message)

@@ -1,20 +1,20 @@
 //! Fuzzers for the data directory's small metadata files, ids and snapshot file names.
 //!
-//! Reaches: identity.rs openings.rs
+//! Reaches: identity.rs incarnations.rs
 
 use std::path::Path;
 
-use super::openings::Openings;
+use super::incarnations::Incarnations;
 use super::{ErrorCode, Hex, Identity, parse_id};
-use crate::fuzz::{Decoder, Samples, Target, repair_last, texts};
-use crate::snapshot::{snapshot_name, snapshot_of};
+use crate::fuzz::{Decoder, Samples, Target, fix_trailing_checksum, text_samples};
+use crate::snapshot::{parse_snapshot_name, snapshot_name};
 
 pub(crate) const FILES: Target = &[
     Decoder::new("identity", sample_identities, identity),
-    Decoder::new("openings", sample_openings, openings),
+    Decoder::new("openings", sample_incarnations, incarnations),
     Decoder::new(
         "id",
-        || texts(&["0123456789abcdef0123456789ABCDEF"]),
+        || text_samples(&["0123456789abcdef0123456789ABCDEF"]),
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
             parse_id(&text)
@@ -27,15 +27,15 @@ pub(crate) const FILES: Target = &[
         || vec![snapshot_name((1, 0xabc, 3)).into()],
         |bytes| {
             let text = String::from_utf8_lossy(bytes);
-            snapshot_of(&text)
-                .map(|place| assert!(text.eq_ignore_ascii_case(&snapshot_name(place))))
+            parse_snapshot_name(&text)
+                .map(|key| assert!(text.eq_ignore_ascii_case(&snapshot_name(key))))
                 .is_some()
         },
     ),
 ];
 
 fn identity(bytes: &mut [u8]) -> bool {
-    repair_last(bytes);
+    fix_trailing_checksum(bytes);
     let decode = |bytes: &[u8]| Identity::decode(bytes, Path::new(""));
     decode(bytes)
         .map(|identity| assert_eq!(decode(&identity.encode()).ok(), Some(identity)))
@@ -48,35 +48,39 @@ fn identity(bytes: &mut [u8]) -> bool {
         .is_ok()
 }
 
-fn openings(bytes: &mut [u8]) -> bool {
-    repair_last(bytes);
-    let Some(mut openings) = Openings::decode(bytes) else {
+fn incarnations(bytes: &mut [u8]) -> bool {
+    fix_trailing_checksum(bytes);
+    let Some(mut incarnations) = Incarnations::decode(bytes) else {
         return false;
     };
-    openings.begin(7);
-    assert!(openings.has(openings.current()));
-    assert_eq!(Openings::decode(&openings.encode()), Some(openings));
+    incarnations.begin(7);
+    assert!(incarnations.contains(incarnations.current()));
+    assert_eq!(
+        Incarnations::decode(&incarnations.encode()),
+        Some(incarnations)
+    );
     true
 }
 
 fn sample_identities() -> Samples {
     vec![
         Identity {
-            founders: [1; 16],
-            replica: 2,
+            bootstrap_id: [1; 16],
+            node_id: 2,
             uid: 3,
-            blank: true,
-            backup: [4; 16],
+            uninitialized: true,
+            origin_id: [4; 16],
         }
         .encode()
         .into(),
     ]
 }
 
-fn sample_openings() -> Samples {
-    let mut openings = Openings::default();
-    (openings.notes, openings.doubt) = ("{}".into(), "an old copy".into());
-    openings.begin(1);
-    openings.begin(u64::MAX);
-    vec![openings.encode()]
+fn sample_incarnations() -> Samples {
+    let mut incarnations = Incarnations::default();
+    (incarnations.membership_record, incarnations.rollback_reason) =
+        ("{}".into(), "an old copy".into());
+    incarnations.begin(1);
+    incarnations.begin(u64::MAX);
+    vec![incarnations.encode()]
 }

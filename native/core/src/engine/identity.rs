@@ -44,13 +44,13 @@ const VERSION: u32 = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Equal on all nodes that may bootstrap a cluster together.
-    pub founders: [u8; 16],
-    pub replica: u32,
+    pub bootstrap_id: [u8; 16],
+    pub node_id: u32,
     pub uid: u64,
-    pub blank: bool,
+    pub uninitialized: bool,
     /// The id of the backup snapshot or unsafe recovery that created the directory. All zeros if
     /// the directory started empty.
-    pub backup: [u8; 16],
+    pub origin_id: [u8; 16],
 }
 
 /// Displays bytes as lower-case hexadecimal.
@@ -72,13 +72,13 @@ pub fn parse_id(text: &str) -> Option<[u8; 16]> {
 
 /// Combines a configured bootstrap id with `origin_id` to give the bootstrap id of the restored
 /// cluster. The function is its own inverse.
-pub fn restored_founders(id: [u8; 16], backup: [u8; 16]) -> [u8; 16] {
-    (u128::from_le_bytes(id) ^ u128::from_le_bytes(backup)).to_le_bytes()
+pub fn restored_bootstrap_id(id: [u8; 16], origin_id: [u8; 16]) -> [u8; 16] {
+    (u128::from_le_bytes(id) ^ u128::from_le_bytes(origin_id)).to_le_bytes()
 }
 
 impl Identity {
-    pub fn founders_hex(&self) -> String {
-        Hex(&self.founders).to_string()
+    pub fn bootstrap_id_hex(&self) -> String {
+        Hex(&self.bootstrap_id).to_string()
     }
 
     pub fn uid_hex(&self) -> String {
@@ -89,11 +89,11 @@ impl Identity {
         let mut bytes = [0; IDENTITY_BYTES];
         bytes[0..8].copy_from_slice(&MAGIC);
         bytes[8..12].copy_from_slice(&VERSION.to_le_bytes());
-        bytes[12..16].copy_from_slice(&self.replica.to_le_bytes());
-        bytes[16..32].copy_from_slice(&self.founders);
+        bytes[12..16].copy_from_slice(&self.node_id.to_le_bytes());
+        bytes[16..32].copy_from_slice(&self.bootstrap_id);
         bytes[32..40].copy_from_slice(&self.uid.to_le_bytes());
-        bytes[40] = u8::from(self.blank);
-        bytes[44..60].copy_from_slice(&self.backup);
+        bytes[40] = u8::from(self.uninitialized);
+        bytes[44..60].copy_from_slice(&self.origin_id);
         let checksum = crc32c::crc32c(&bytes[..60]);
         bytes[60..64].copy_from_slice(&checksum.to_le_bytes());
         bytes
@@ -101,14 +101,14 @@ impl Identity {
 
     /// @throws ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION
     pub fn decode(bytes: &[u8], path: &Path) -> Result<Identity, EngineError> {
-        let damaged = |why: &str| {
-            EngineError::told(
+        let damaged = |reason: &str| {
+            EngineError::detailed(
                 ErrorCode::DataDamaged,
                 &format!(
                     "cannot open {}: the identity file is corrupt",
                     path.display()
                 ),
-                why,
+                reason,
                 "restore this file from a backup of the same data directory; do not copy it from another node",
                 "nothing was changed",
             )
@@ -124,7 +124,7 @@ impl Identity {
         }
         let version = u32_at(bytes, 8);
         if version != VERSION {
-            return Err(EngineError::told(
+            return Err(EngineError::detailed(
                 ErrorCode::DataVersion,
                 &format!(
                     "cannot open {}: unsupported format version {version}",
@@ -136,11 +136,11 @@ impl Identity {
             ));
         }
         Ok(Identity {
-            founders: bytes[16..32].try_into().expect("16 bytes"),
-            replica: u32_at(bytes, 12),
+            bootstrap_id: bytes[16..32].try_into().expect("16 bytes"),
+            node_id: u32_at(bytes, 12),
             uid: u64::from_le_bytes(bytes[32..40].try_into().expect("8 bytes")),
-            blank: bytes[40] != 0,
-            backup: bytes[44..60].try_into().expect("16 bytes"),
+            uninitialized: bytes[40] != 0,
+            origin_id: bytes[44..60].try_into().expect("16 bytes"),
         })
     }
 
@@ -156,11 +156,11 @@ impl Identity {
 
     /// Atomically and durably replaces the identity file.
     pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-        self.replace(fs, dir).map_err(|e| io_error(dir, &e))
+        self.write_io(fs, dir).map_err(|e| io_error(dir, &e))
     }
 
     /// Like `write`, but returns the raw I/O error.
-    pub fn replace(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+    pub fn write_io(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
         sys::write_file_durably(fs, &dir.join(IDENTITY_FILE), &self.encode())
     }
 
@@ -171,31 +171,33 @@ impl Identity {
     pub fn check(
         &self,
         dir: &Path,
-        replica: u32,
-        founders: Option<[u8; 16]>,
+        node_id: u32,
+        bootstrap_id: Option<[u8; 16]>,
     ) -> Result<(), EngineError> {
-        let mismatch = |cause: Cause, whose: &str, why: &str, remedy: &str| {
-            Err(EngineError::told(
+        let mismatch = |cause: Cause, owner: &str, reason: &str, remedy: &str| {
+            Err(EngineError::detailed(
                 ErrorCode::DataMismatch,
-                &format!("cannot open {}: it belongs to {whose}", dir.display()),
-                why,
+                &format!("cannot open {}: it belongs to {owner}", dir.display()),
+                reason,
                 remedy,
                 "nothing was changed",
             )
             .with_cause(cause))
         };
-        if replica != 0 && replica != self.replica {
+        if node_id != 0 && node_id != self.node_id {
             return mismatch(
-                Cause::WrongReplica {
-                    found: self.replica,
-                    expected: replica,
+                Cause::WrongNode {
+                    found: self.node_id,
+                    expected: node_id,
                 },
-                &format!("node {}, not to node {replica}", self.replica),
+                &format!("node {}, not to node {node_id}", self.node_id),
                 "each node needs its own data directory",
                 "correct the node id or the data directory",
             );
         }
-        if founders.is_some_and(|asked| asked != restored_founders(self.founders, self.backup)) {
+        if bootstrap_id.is_some_and(|expected| {
+            expected != restored_bootstrap_id(self.bootstrap_id, self.origin_id)
+        }) {
             return mismatch(
                 Cause::WrongCluster,
                 "another cluster",

@@ -7,9 +7,9 @@ use std::path::Path;
 use super::error::{EngineError, ErrorCode};
 use super::identity::{Hex, IDENTITY_FILE, Identity};
 use super::lock::io_error;
-use super::open::{LOG_FOLDER, STORE_FOLDER, log_error, store_open_error};
-use super::snapshots::{SNAPSHOT_FOLDER, missing, snapshot_error};
-use crate::snapshot::{Reader, snapshot_of};
+use super::open::{LOG_DIR, STORE_DIR, log_error, store_open_error};
+use super::snapshots::{SNAPSHOT_DIR, find_backup_defect, snapshot_error};
+use crate::snapshot::{Reader, parse_snapshot_name};
 use crate::store::{Store, inspect_store};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{GroupState, inspect_log};
@@ -22,14 +22,14 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
     let fs = RealFileSystem;
     let metadata = std::fs::metadata(path).map_err(|e| io_error(path, &e))?;
     if metadata.is_file() {
-        return backup(&fs, path).map(Object::end);
+        return inspect_backup(&fs, path).map(JsonObject::finish);
     }
     let names = fs.list(path).map_err(|e| io_error(path, &e))?;
     if names.iter().any(|name| name == IDENTITY_FILE) {
-        return folder(&fs, path).map(Object::end);
+        return inspect_data_dir(&fs, path).map(JsonObject::finish);
     }
     if names.iter().any(|name| name.ends_with(".log")) {
-        return log(&fs, path).map(Object::end);
+        return inspect_wal(&fs, path).map(JsonObject::finish);
     }
     Err(EngineError::new(
         ErrorCode::Config,
@@ -41,26 +41,26 @@ pub fn inspect_files(path: &Path) -> Result<String, EngineError> {
 }
 
 /// A minimal JSON object builder. Field names are not escaped.
-struct Object(String);
+struct JsonObject(String);
 
-impl Object {
-    fn of(kind: &str) -> Object {
-        let mut object = Object("{".to_owned());
-        object.text("kind", kind);
+impl JsonObject {
+    fn with_kind(kind: &str) -> JsonObject {
+        let mut object = JsonObject("{".to_owned());
+        object.string_field("kind", kind);
         object
     }
 
-    fn raw(&mut self, name: &str, value: impl Display) -> &mut Object {
+    fn raw_field(&mut self, name: &str, value: impl Display) -> &mut JsonObject {
         let comma = if self.0.len() > 1 { "," } else { "" };
         write!(self.0, "{comma}\"{name}\":{value}").expect("writing to a String cannot fail");
         self
     }
 
-    fn text(&mut self, name: &str, value: &str) -> &mut Object {
-        self.raw(name, quoted(value))
+    fn string_field(&mut self, name: &str, value: &str) -> &mut JsonObject {
+        self.raw_field(name, quoted(value))
     }
 
-    fn end(mut self) -> String {
+    fn finish(mut self) -> String {
         self.0.push('}');
         self.0
     }
@@ -81,128 +81,135 @@ fn quoted(text: &str) -> String {
     out
 }
 
-fn list(items: impl Iterator<Item = String>) -> String {
+fn json_array(items: impl Iterator<Item = String>) -> String {
     format!("[{}]", items.collect::<Vec<_>>().join(","))
 }
 
 /// Describes a file that holds one snapshot, or the snapshots of several shards.
-fn backup(fs: &dyn FileSystem, path: &Path) -> Result<Object, EngineError> {
+fn inspect_backup(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
     let mut shards = Reader::open_all(fs, path).map_err(|e| snapshot_error(&e))?;
-    let missing = missing(&shards).map_or_else(String::new, |defect| defect.to_string());
+    let defect_text =
+        find_backup_defect(&shards).map_or_else(String::new, |defect| defect.to_string());
     let mut object = match &mut shards[..] {
-        [only] => snapshot(only)?,
+        [single] => inspect_snapshot(single)?,
         shards => {
-            let mut object = Object::of("backup");
-            let told: Result<Vec<_>, _> = shards.iter_mut().map(snapshot).collect();
-            object.raw("snapshots", list(told?.into_iter().map(Object::end)));
+            let mut object = JsonObject::with_kind("backup");
+            let snapshots: Result<Vec<_>, _> = shards.iter_mut().map(inspect_snapshot).collect();
+            object.raw_field(
+                "snapshots",
+                json_array(snapshots?.into_iter().map(JsonObject::finish)),
+            );
             object
         }
     };
-    object.text("missing", &missing);
+    object.string_field("missing", &defect_text);
     Ok(object)
 }
 
-fn snapshot(reader: &mut Reader) -> Result<Object, EngineError> {
+fn inspect_snapshot(reader: &mut Reader) -> Result<JsonObject, EngineError> {
     let (mut sessions, mut keys) = (0u64, 0u64);
     let mut largest = 0;
-    let verified = reader.check_all(&mut |(key, value)| {
-        let row = Store::is_row(key, value);
+    let verified = reader.verify_all(&mut |(key, value)| {
+        let is_valid = Store::is_valid_row(key, value);
         match key.first() {
             Some(3) => keys += 1,
             Some(2) if key.get(1) == Some(&b'h') => sessions += 1,
             _ => {}
         }
         largest = largest.max(value.len());
-        row
+        is_valid
     });
     verified.map_err(|e| snapshot_error(&e))?;
     let (header, summary) = (reader.header(), reader.summary());
-    let mut object = Object::of("snapshot");
+    let mut object = JsonObject::with_kind("snapshot");
     object
-        .raw("version", crate::snapshot::VERSION)
-        .text("id", &Hex(&header.id).to_string())
-        .text("founders", &Hex(&header.founders).to_string())
-        .text("cluster", &cluster_text(header.cluster))
-        .raw("group", header.group)
-        .raw("index", header.index)
-        .raw("term", header.term)
-        .raw("time", header.time)
-        .raw("revision", header.revision)
-        .raw("nextRevision", header.next_revision)
-        .text("start", &Hex(&header.start).to_string())
-        .text("end", &Hex(&header.end).to_string())
-        .raw("system", header.system)
-        .raw("confIndex", header.conf_index)
-        .text("conf", &Hex(&header.conf).to_string())
-        .raw("bytes", reader.bytes())
-        .raw("chunks", summary.chunks)
-        .raw("rows", summary.rows)
-        .raw("rawBytes", summary.raw_bytes)
-        .raw("keys", keys)
-        .raw("sessions", sessions)
-        .raw("largestValueBytes", largest);
+        .raw_field("version", crate::snapshot::VERSION)
+        .string_field("id", &Hex(&header.id).to_string())
+        .string_field("founders", &Hex(&header.bootstrap_id).to_string())
+        .string_field("cluster", &cluster_text(header.cluster))
+        .raw_field("group", header.group)
+        .raw_field("index", header.index)
+        .raw_field("term", header.term)
+        .raw_field("time", header.time)
+        .raw_field("revision", header.revision)
+        .raw_field("nextRevision", header.next_revision)
+        .string_field("start", &Hex(&header.start).to_string())
+        .string_field("end", &Hex(&header.end).to_string())
+        .raw_field("system", header.system)
+        .raw_field("confIndex", header.conf_index)
+        .string_field("conf", &Hex(&header.conf).to_string())
+        .raw_field("bytes", reader.bytes())
+        .raw_field("chunks", summary.chunks)
+        .raw_field("rows", summary.rows)
+        .raw_field("rawBytes", summary.raw_bytes)
+        .raw_field("keys", keys)
+        .raw_field("sessions", sessions)
+        .raw_field("largestValueBytes", largest);
     Ok(object)
 }
 
-fn log(fs: &dyn FileSystem, path: &Path) -> Result<Object, EngineError> {
+fn inspect_wal(fs: &dyn FileSystem, path: &Path) -> Result<JsonObject, EngineError> {
     let found = inspect_log(fs, path).map_err(|e| log_error(path, &e))?;
-    let mut object = Object::of("log");
+    let mut object = JsonObject::with_kind("log");
     object
-        .raw("segments", found.segments)
-        .raw("bytes", found.bytes)
-        .raw("groups", list(found.groups.iter().map(log_group)));
+        .raw_field("segments", found.segments)
+        .raw_field("bytes", found.bytes)
+        .raw_field(
+            "groups",
+            json_array(found.groups.iter().map(log_group_json)),
+        );
     Ok(object)
 }
 
-fn log_group(state: &GroupState) -> String {
-    let mut object = Object("{".to_owned());
+fn log_group_json(state: &GroupState) -> String {
+    let mut object = JsonObject("{".to_owned());
     let bytes: u64 = state.sizes.iter().map(|&bytes| u64::from(bytes)).sum();
     object
-        .raw("group", state.group)
-        .raw("term", state.hard_state.term)
-        .raw("vote", state.hard_state.vote)
-        .raw("commit", state.hard_state.commit)
-        .raw("compactedIndex", state.compacted_index)
-        .raw("compactedTerm", state.compacted_term)
-        .raw("lastIndex", state.last_index)
-        .raw(
+        .raw_field("group", state.group)
+        .raw_field("term", state.hard_state.term)
+        .raw_field("vote", state.hard_state.vote)
+        .raw_field("commit", state.hard_state.commit)
+        .raw_field("compactedIndex", state.compacted_index)
+        .raw_field("compactedTerm", state.compacted_term)
+        .raw_field("lastIndex", state.last_index)
+        .raw_field(
             "lastTerm",
             state
                 .term_runs
                 .last()
                 .map_or(state.compacted_term, |run| run.1),
         )
-        .raw("lastTime", state.last_time)
-        .raw("nextRevision", state.next_revision)
-        .raw("recordBytes", bytes);
+        .raw_field("lastTime", state.last_time)
+        .raw_field("nextRevision", state.next_revision)
+        .raw_field("recordBytes", bytes);
     if let Some((index, conf)) = &state.conf {
         object
-            .raw("confIndex", index)
-            .text("conf", &Hex(conf).to_string());
+            .raw_field("confIndex", index)
+            .string_field("conf", &Hex(conf).to_string());
     }
-    object.end()
+    object.finish()
 }
 
-fn folder(fs: &dyn FileSystem, dir: &Path) -> Result<Object, EngineError> {
-    let mut object = Object::of("data");
+fn inspect_data_dir(fs: &dyn FileSystem, dir: &Path) -> Result<JsonObject, EngineError> {
+    let mut object = JsonObject::with_kind("data");
     if let Some(identity) = Identity::read(fs, dir)? {
         object
-            .text("founders", &identity.founders_hex())
-            .raw("replica", identity.replica)
-            .text("uid", &identity.uid_hex())
-            .raw("blank", identity.blank);
-        if identity.backup != [0; 16] {
-            object.text("backup", &Hex(&identity.backup).to_string());
+            .string_field("founders", &identity.bootstrap_id_hex())
+            .raw_field("replica", identity.node_id)
+            .string_field("uid", &identity.uid_hex())
+            .raw_field("blank", identity.uninitialized);
+        if identity.origin_id != [0; 16] {
+            object.string_field("backup", &Hex(&identity.origin_id).to_string());
         }
     }
-    let log_dir = dir.join(LOG_FOLDER);
+    let log_dir = dir.join(LOG_DIR);
     if log_dir.exists() {
-        object.raw("log", log(fs, &log_dir)?.end());
+        object.raw_field("log", inspect_wal(fs, &log_dir)?.finish());
     }
-    object.raw("store", store(&dir.join(STORE_FOLDER))?);
-    object.raw(
+    object.raw_field("store", store_json(&dir.join(STORE_DIR))?);
+    object.raw_field(
         "snapshots",
-        list(snapshots(fs, &dir.join(SNAPSHOT_FOLDER))?.into_iter()),
+        json_array(snapshots_json(fs, &dir.join(SNAPSHOT_DIR))?.into_iter()),
     );
     Ok(object)
 }
@@ -216,39 +223,41 @@ fn cluster_text(cluster: [u8; 16]) -> String {
 }
 
 /// Describes the store's flushed state. More recent entries are only in the log.
-fn store(path: &Path) -> Result<String, EngineError> {
+fn store_json(path: &Path) -> Result<String, EngineError> {
     if !path.join("CURRENT").exists() {
         return Ok("null".to_owned());
     }
     let groups = inspect_store(path).map_err(|e| store_open_error(path, &e))?;
-    Ok(list(groups.into_iter().map(|found| {
-        let mut object = Object("{".to_owned());
+    Ok(json_array(groups.into_iter().map(|found| {
+        let mut object = JsonObject("{".to_owned());
         object
-            .raw("group", found.group)
-            .raw("index", found.applied.index)
-            .raw("term", found.applied.term)
-            .raw("revision", found.applied.revision)
-            .text("cluster", &cluster_text(found.applied.cluster))
-            .text("start", &Hex(&found.scope.start).to_string())
-            .text("end", &Hex(&found.scope.end).to_string())
-            .raw("system", found.scope.system)
-            .raw("keys", found.keys)
-            .raw("sessions", found.sessions)
-            .raw("bytes", found.bytes);
-        object.end()
+            .raw_field("group", found.group)
+            .raw_field("index", found.applied.index)
+            .raw_field("term", found.applied.term)
+            .raw_field("revision", found.applied.revision)
+            .string_field("cluster", &cluster_text(found.applied.cluster_id))
+            .string_field("start", &Hex(&found.key_range.start).to_string())
+            .string_field("end", &Hex(&found.key_range.end).to_string())
+            .raw_field("system", found.key_range.system)
+            .raw_field("keys", found.keys)
+            .raw_field("sessions", found.sessions)
+            .raw_field("bytes", found.bytes);
+        object.finish()
     })))
 }
 
-fn snapshots(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, EngineError> {
+fn snapshots_json(fs: &dyn FileSystem, path: &Path) -> Result<Vec<String>, EngineError> {
     if !path.exists() {
         return Ok(Vec::new());
     }
     let names = fs.list(path).map_err(|e| io_error(path, &e))?;
-    let complete = names.iter().filter(|name| snapshot_of(name).is_some());
+    let complete = names
+        .iter()
+        .filter(|name| parse_snapshot_name(name).is_some());
     complete
         .map(|name| {
             let mut reader = Reader::open(fs, &path.join(name)).map_err(|e| snapshot_error(&e))?;
-            snapshot(&mut reader).map(Object::end)
+            inspect_snapshot(&mut reader).map(JsonObject::finish)
         })
         .collect()
 }

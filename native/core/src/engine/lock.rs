@@ -19,39 +19,43 @@ use crate::sys::{self, FileSystem, Lock};
 
 pub const LOCK_FILE: &str = "LOCK";
 
-static OPEN_HERE: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
+static OPEN_IN_PROCESS: Mutex<Option<HashSet<PathBuf>>> = Mutex::new(None);
 
 /// Held while a data directory is open. Released on drop.
-pub struct FolderLock {
+pub struct DirLock {
     file: Option<Box<dyn Lock>>,
     key: PathBuf,
 }
 
-impl FolderLock {
+impl DirLock {
     /// Locks the existing directory `dir`. `disk` names its in-memory disk, or is `None` for the
     /// real file system.
     ///
     /// @throws ERAFT_DATA_LOCKED with the holder's pid; ERAFT_IO if the lock file cannot be created
-    pub fn take(
+    pub fn acquire(
         fs: &dyn FileSystem,
         dir: &Path,
         disk: Option<&str>,
-    ) -> Result<FolderLock, EngineError> {
+    ) -> Result<DirLock, EngineError> {
         let key = match disk {
             // Do not use `join`: an absolute path would replace the disk's name.
             Some(name) => PathBuf::from(format!("memory:{name}:{}", dir.display())),
             None => dir.canonicalize().map_err(|e| io_error(dir, &e))?,
         };
-        if !OPEN_HERE.lock().get_or_insert_default().insert(key.clone()) {
-            return Err(locked(dir, &std::process::id().to_string()));
+        if !OPEN_IN_PROCESS
+            .lock()
+            .get_or_insert_default()
+            .insert(key.clone())
+        {
+            return Err(locked_error(dir, &std::process::id().to_string()));
         }
-        let mut lock = FolderLock { file: None, key };
+        let mut lock = DirLock { file: None, key };
         let path = dir.join(LOCK_FILE);
         match fs.lock(&path, &format!("{}\n", std::process::id())) {
             Ok(file) => lock.file = Some(file),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                 let text = sys::read_file(fs, &path).unwrap_or_default(); // the pid is optional
-                return Err(locked(dir, String::from_utf8_lossy(&text).trim()));
+                return Err(locked_error(dir, String::from_utf8_lossy(&text).trim()));
             }
             Err(error) => return Err(io_error(&path, &error)),
         }
@@ -59,33 +63,35 @@ impl FolderLock {
     }
 }
 
-impl Drop for FolderLock {
+impl Drop for DirLock {
     fn drop(&mut self) {
         self.file = None; // unlock before the registry admits the next opener
-        OPEN_HERE.lock().get_or_insert_default().remove(&self.key);
+        OPEN_IN_PROCESS
+            .lock()
+            .get_or_insert_default()
+            .remove(&self.key);
     }
 }
 
-fn locked(dir: &Path, holder: &str) -> EngineError {
-    let own = holder == std::process::id().to_string();
-    let (by, remedy) = match (holder, own) {
+fn locked_error(dir: &Path, holder: &str) -> EngineError {
+    let is_this_process = holder == std::process::id().to_string();
+    let (problem, remedy) = match (holder, is_this_process) {
         ("", _) => (
             "another process is using it".to_owned(),
             "stop the other process, or use another data directory".to_owned(),
         ),
         (_, true) => (
             format!("this process (pid {holder}) has already opened it"),
-            "close the first store, reuse it, or open both with `shared: true`"
-                .to_owned(),
+            "close the first store, reuse it, or open both with `shared: true`".to_owned(),
         ),
         (pid, false) => (
             format!("another eraft process is using it (pid {pid})"),
             format!("stop pid {pid}, or use another data directory"),
         ),
     };
-    EngineError::told(
+    EngineError::detailed(
         ErrorCode::DataLocked,
-        &format!("cannot open {}: {by}", dir.display()),
+        &format!("cannot open {}: {problem}", dir.display()),
         "two processes writing to one log would corrupt it",
         &remedy,
         "nothing was changed",
@@ -97,22 +103,22 @@ fn locked(dir: &Path, holder: &str) -> EngineError {
 
 /// Converts an I/O error on `path` into ERAFT_IO, with advice.
 pub fn io_error(path: &Path, error: &io::Error) -> EngineError {
-    refusal(ErrorCode::Io, path, error)
+    describe_io_error(ErrorCode::Io, path, error)
 }
 
 /// Like `io_error`, for a running node: resource exhaustion becomes ERAFT_DISK_FULL, so that the
 /// caller retries.
 pub fn write_error(path: &Path, error: &io::Error) -> EngineError {
-    let passes = sys::is_shortage(error);
-    let code = if passes {
+    let is_transient = sys::is_resource_exhaustion(error);
+    let code = if is_transient {
         ErrorCode::DiskFull
     } else {
         ErrorCode::Io
     };
-    refusal(code, path, error)
+    describe_io_error(code, path, error)
 }
 
-fn refusal(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
+fn describe_io_error(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "give the user that runs eraft read and write permission, or use another data directory"
@@ -124,7 +130,7 @@ fn refusal(code: ErrorCode, path: &Path, error: &io::Error) -> EngineError {
         io::ErrorKind::StorageFull => "free space on this file system",
         _ => "check the disk and the system log",
     };
-    EngineError::told(
+    EngineError::detailed(
         code,
         &format!("cannot use {}", path.display()),
         &error.to_string(),

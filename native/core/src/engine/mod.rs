@@ -14,37 +14,37 @@
 //!
 //! Start reading at `EngineHandle`, which the native boundary calls.
 
-mod agreement;
 mod apply;
-mod attachment;
-mod births;
+mod bit_rot;
 mod cause;
+mod completions;
 mod core;
-mod damaged;
-mod disk;
+mod data_dir;
+mod dir_swap;
 mod durable;
 mod error;
+mod file_reclaim;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
-mod identify;
+mod handle;
 mod identity;
+mod identity_check;
+mod incarnations;
 mod inspect;
 mod lock;
+mod maintenance;
+mod memory_disk;
 mod open;
-mod openings;
 mod options;
-mod place;
-mod queues;
 mod reads;
-mod recover;
-mod removed;
+mod reconcile;
+mod repair;
 mod replay;
 mod reserve;
 mod restore;
-mod rot;
 mod snapshots;
-mod succession;
-mod upkeep;
+mod split;
+mod unsafe_recovery;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
@@ -53,26 +53,26 @@ use std::thread::{self, JoinHandle};
 
 use parking_lot::{Mutex, RwLock};
 
-pub use self::attachment::{Attachment, Progress, ReadOutcome, Stats};
+pub use self::bit_rot::inject_bit_rot;
 pub use self::cause::{BackupDefect, Cause};
+pub use self::completions::{Notify, RESPONSE_HEAD_BYTES, RESULT_HEAD_BYTES};
 use self::core::Core;
-pub use self::disk::{
-    copy_memory, crash_memory, forget_memory, limit_memory, limit_memory_sessions, memory_files,
-    memory_notes, memory_store,
-};
+pub use self::dir_swap::{OLD_DATA_DIR, complete_dir_swap};
 pub use self::error::{EngineError, ErrorCode};
+pub use self::handle::{EngineHandle, Progress, ReadOutcome, Stats};
 pub use self::identity::{Hex, IDENTITY_BYTES, IDENTITY_FILE, Identity, parse_id};
+pub use self::incarnations::INCARNATIONS_FILE;
 pub use self::inspect::inspect_files;
 pub use self::lock::LOCK_FILE;
-pub use self::open::{DEFAULT_GROUP, GroupRecovery};
-pub use self::openings::OPENINGS_FILE;
+pub use self::memory_disk::{
+    copy_memory_disk, crash_memory_disk, delete_memory_disk, limit_memory_disk,
+    limit_memory_sessions, memory_files, memory_membership_record, memory_store,
+};
+pub use self::open::{GroupRecovery, META_GROUP};
 pub use self::options::{Compression, Options};
-pub use self::queues::{ANSWER_HEAD_BYTES, Notify, RESULT_HEAD_BYTES};
-pub use self::recover::recover_folder;
-pub use self::restore::{RESTORING_FILE, restore_folder};
-pub use self::rot::rot_memory;
+pub use self::restore::{RESTORING_FILE, restore_data_dir};
 pub use self::snapshots::SnapshotInfo;
-pub use self::succession::{KEPT_FOLDER, take_place};
+pub use self::unsafe_recovery::recover_data_dir;
 use crate::sys::Fault;
 
 static ENGINES: Mutex<BTreeMap<u32, Weak<Engine>>> = Mutex::new(BTreeMap::new());
@@ -86,7 +86,7 @@ pub struct Engine {
     /// running calls.
     core: RwLock<Option<Arc<Core>>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
-    attachments: AtomicUsize,
+    handle_count: AtomicUsize,
 }
 
 impl Engine {
@@ -96,7 +96,7 @@ impl Engine {
     /// @throws ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED, ERAFT_DATA_VERSION,
     ///   ERAFT_IO, ERAFT_CONFIG
     pub fn open(options: Options) -> Result<Arc<Engine>, EngineError> {
-        check(&options)?;
+        validate_options(&options)?;
         let (core, recovered) = open::open(options)?;
         let core = Arc::new(core);
         let threads = start_threads(&core).inspect_err(|_| core.stop())?;
@@ -105,7 +105,7 @@ impl Engine {
             recovered,
             core: RwLock::new(Some(core)),
             threads: Mutex::new(threads),
-            attachments: AtomicUsize::new(0),
+            handle_count: AtomicUsize::new(0),
         });
         ENGINES.lock().insert(engine.token, Arc::downgrade(&engine));
         Ok(engine)
@@ -128,13 +128,13 @@ impl Engine {
     /// Runs `work` on the open engine. A panic in it fails the engine.
     ///
     /// @throws ERAFT_CLOSED after `close`, ERAFT_FAILED if `work` panics
-    pub(crate) fn with<R>(
+    pub(crate) fn with_core<R>(
         &self,
         work: impl FnOnce(&Core) -> Result<R, EngineError>,
     ) -> Result<R, EngineError> {
         let core = self.core.read();
         let core = core.as_ref().ok_or_else(EngineError::closed)?;
-        core.guard("the storage engine", || work(core))?
+        core.catch_panic("the storage engine", || work(core))?
     }
 
     /// Stops the threads, writes a clean-shutdown marker to the WAL, closes all files and unlocks
@@ -154,10 +154,10 @@ impl Engine {
             return;
         };
         ENGINES.lock().remove(&self.token);
-        upkeep::finish(&core);
+        maintenance::finish(&core);
         // Queued reads hold read snapshots, which keep the store open.
-        core.reading.clear();
-        core.applying.clear();
+        core.read_queue.clear();
+        core.apply_queue.clear();
         core.snapshots.clear();
         if flush && core.failure().is_none() {
             // Errors are ignored: the next start replays the missing entries from the log.
@@ -172,41 +172,41 @@ impl Engine {
     /// Simulates a power loss and closes the engine. `seed` decides which unsynced writes are lost
     /// or torn. In-memory disks only.
     pub fn crash(&self, seed: u64) -> Result<(), EngineError> {
-        let (name, files) = self.with(|core| {
-            let name = core.options.memory.clone();
+        let (name, files) = self.with_core(|core| {
+            let name = core.options.memory_disk.clone();
             let name =
                 name.ok_or_else(|| EngineError::bad_request("only an in-memory disk can crash"))?;
-            let disk = disk::disk(&name)?;
+            let disk = memory_disk::disk(&name)?;
             Ok((name, disk.files))
         })?;
         // Cut off the disk first, so that closing the WAL cannot make more data durable.
-        disk::replace(&name, files.crash(seed));
-        files.fail_at(files.operations() + 1, Fault::PowerLoss);
+        memory_disk::replace_files(&name, files.crash(seed));
+        files.fail_at(files.operation_count() + 1, Fault::PowerLoss);
         self.close(false);
         Ok(())
     }
 
     /// Sets the capacity of an in-memory disk. See `limit_memory_disk`.
     pub fn set_capacity(&self, bytes: Option<u64>) -> Result<(), EngineError> {
-        self.with(|core| {
-            let name = core.options.memory.as_deref();
+        self.with_core(|core| {
+            let name = core.options.memory_disk.as_deref();
             let name = name.ok_or_else(|| {
                 EngineError::bad_request("only an in-memory disk has an adjustable capacity")
             })?;
-            disk::limit_memory(name, bytes)
+            memory_disk::limit_memory_disk(name, bytes)
         })
     }
 
     /// Injects `fault` into the n-th file operation from now (1 is the next one). In-memory disks
     /// only.
     pub fn fail_operation(&self, n: u64, fault: Fault) -> Result<(), EngineError> {
-        self.with(|core| {
-            let name = core.options.memory.as_deref();
+        self.with_core(|core| {
+            let name = core.options.memory_disk.as_deref();
             let name = name.ok_or_else(|| {
                 EngineError::bad_request("faults can be injected only into an in-memory disk")
             })?;
-            let files = disk::disk(name)?.files;
-            files.fail_at(files.operations() + n.max(1), fault);
+            let files = memory_disk::disk(name)?.files;
+            files.fail_at(files.operation_count() + n.max(1), fault);
             Ok(())
         })
     }
@@ -218,66 +218,67 @@ impl Drop for Engine {
     }
 }
 
-fn check(options: &Options) -> Result<(), EngineError> {
-    let demand = |holds: bool, text: &str| {
-        if holds {
+fn validate_options(options: &Options) -> Result<(), EngineError> {
+    let require = |condition: bool, message: &str| {
+        if condition {
             Ok(())
         } else {
-            Err(EngineError::new(ErrorCode::Config, text))
+            Err(EngineError::new(ErrorCode::Config, message))
         }
     };
-    demand(
+    require(
         options.stepped || options.read_threads > 0,
         "readThreads must be at least 1",
     )?;
-    demand(
-        options.stepped || options.memory.is_none() || options.read_threads <= 64,
+    require(
+        options.stepped || options.memory_disk.is_none() || options.read_threads <= 64,
         "readThreads must be at most 64",
     )?;
-    demand(
+    require(
         options.queue_bytes_max > 0,
         "queueBytesMax must be positive",
     )?;
-    demand(
+    require(
         options.results_bytes_max > 0,
         "resultsBytesMax must be positive",
     )?;
-    demand(
-        options.answers_bytes_max > 0,
+    require(
+        options.responses_bytes_max > 0,
         "answersBytesMax must be positive",
     )?;
-    demand(
+    require(
         options.flush_log_bytes > 0,
         "flushLogBytes must be positive",
     )
 }
 
-type Body = fn(&Core);
+type ThreadMain = fn(&Core);
 
 fn start_threads(core: &Arc<Core>) -> Result<Vec<JoinHandle<()>>, EngineError> {
     if core.options.stepped {
         return Ok(Vec::new());
     }
-    let mut bodies: Vec<(String, Body)> = vec![
+    let mut mains: Vec<(String, ThreadMain)> = vec![
         ("eraft-apply".to_owned(), apply::run),
-        ("eraft-upkeep".to_owned(), upkeep::run),
+        ("eraft-upkeep".to_owned(), maintenance::run),
         ("eraft-snapshot".to_owned(), snapshots::run),
     ];
-    if core.options.memory.is_none() {
-        bodies.push(("eraft-removed".to_owned(), removed::run));
+    if core.options.memory_disk.is_none() {
+        mains.push(("eraft-removed".to_owned(), file_reclaim::run));
     }
-    bodies.extend(
-        (0..core.options.read_threads).map(|n| (format!("eraft-read-{n}"), reads::run as Body)),
+    mains.extend(
+        (0..core.options.read_threads)
+            .map(|n| (format!("eraft-read-{n}"), reads::run as ThreadMain)),
     );
-    bodies
+    mains
         .into_iter()
-        .map(|(name, body)| {
+        .map(|(name, main)| {
             let core = core.clone();
             thread::Builder::new()
                 .name(name.clone())
                 .spawn(move || {
                     // a panic has already failed the engine
-                    let _ = core.guard(&name, || body(&core));
+                    let _ = core.catch_panic(&name, || main(&core));
                 })
                 .map_err(|e| EngineError::new(ErrorCode::Io, format!("cannot start a thread: {e}")))
         })

@@ -12,34 +12,36 @@ use std::time::{Duration, Instant};
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::cause::Cause;
-use super::core::{Clock, Core, CoreParts, Group, Listeners, store_error};
-use super::disk::{self, Disk};
+use super::core::{Clock, Core, CoreDeps, Group, Subscribers, store_error};
 use super::error::{EngineError, ErrorCode};
-use super::identify::{identify, is_ours, lost, note_opening};
 use super::identity::Identity;
-use super::lock::FolderLock;
+use super::identity_check::{
+    begin_incarnation, has_identity_file, incomplete_dir_error, load_or_create_identity,
+};
+use super::lock::DirLock;
+use super::memory_disk::{self, NamedDisk};
 use super::options::Options;
 use super::snapshots::Catalog;
-use super::{agreement, damaged, place, reserve, succession};
-use crate::store::{Applied, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
+use super::{data_dir, dir_swap, reconcile, repair, reserve};
+use crate::store::{AppliedPosition, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions};
 use crate::sys::{FileSystem, RealFileSystem};
 use crate::wal::{Damage, GroupState, Wal, WalError, WalOptions};
 
-pub(super) const LOG_FOLDER: &str = "log";
-pub(super) const STORE_FOLDER: &str = "store";
+pub(super) const LOG_DIR: &str = "log";
+pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
-const SEGMENT_BYTES_FIRST: u64 = 1024 * 1024;
+const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
 /// The value of `WalOptions::short_log_bytes` for a store that flushes after every small segment in
 /// order to open quickly. Up to this WAL size, new segments stay small.
-const SHORT_LOG_BYTES: u64 = 16 * SEGMENT_BYTES_FIRST;
+const SHORT_LOG_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group, the only group of a new store.
-pub const DEFAULT_GROUP: u32 = 1;
+pub const META_GROUP: u32 = 1;
 
 /// The state of one group in the WAL and the store at startup.
 #[derive(Clone, Debug)]
 pub struct GroupRecovery {
     pub log: GroupState,
-    pub applied: Applied,
+    pub applied: AppliedPosition,
     pub flushed: u64,
     /// True if the log was damaged and ended before the store's flushed index. The log is now empty
     /// and starts after that index.
@@ -49,28 +51,32 @@ pub struct GroupRecovery {
 /// Opens the data directory, or formats it if it is empty.
 pub(crate) fn open(options: Options) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
     let dir = options.dir.clone();
-    let memory = options.memory.as_deref().map(disk::disk).transpose()?;
+    let memory = options
+        .memory_disk
+        .as_deref()
+        .map(memory_disk::disk)
+        .transpose()?;
     let fs: Arc<dyn FileSystem> = match &memory {
         Some(disk) => disk.files.clone(),
         None => Arc::new(RealFileSystem),
     };
-    if options.must_exist && !succession::is_decided(&*fs, &dir)? {
-        place::demand_store(&*fs, &dir)?;
+    if options.must_exist && !dir_swap::is_committed(&*fs, &dir)? {
+        data_dir::require_store(&*fs, &dir)?;
     }
-    place::make_folder(&*fs, &dir)?;
-    let lock = FolderLock::take(&*fs, &dir, options.memory.as_deref())?;
-    succession::take_place(&*fs, &dir)?;
+    data_dir::create_dir_durably(&*fs, &dir)?;
+    let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
+    dir_swap::complete_dir_swap(&*fs, &dir)?;
     // Delete the reserve file only in a formatted directory. Elsewhere, a file with that name is
     // not ours.
-    let is_ours = is_ours(&*fs, &dir)?;
-    if is_ours {
+    let is_formatted = has_identity_file(&*fs, &dir)?;
+    if is_formatted {
         reserve::release(&*fs, &dir);
     }
     let opened = open_locked(options, dir.clone(), fs.clone(), memory, lock);
-    if is_ours || opened.is_ok() {
-        let reserved = reserve::keep(&*fs, &dir, reserve::RESERVE_BYTES);
+    if is_formatted || opened.is_ok() {
+        let reserved = reserve::reserve_up_to(&*fs, &dir, reserve::RESERVE_BYTES);
         if let Ok((core, _)) = &opened {
-            core.reserved.store(reserved, Ordering::Relaxed);
+            core.reserved_bytes.store(reserved, Ordering::Relaxed);
         }
     }
     opened
@@ -80,27 +86,28 @@ fn open_locked(
     options: Options,
     dir: PathBuf,
     fs: Arc<dyn FileSystem>,
-    memory: Option<Disk>,
-    lock: FolderLock,
+    memory: Option<NamedDisk>,
+    lock: DirLock,
 ) -> Result<(Core, Vec<GroupRecovery>), EngineError> {
-    let identity = identify(&*fs, &dir, &options)?;
-    let openings = note_opening(&*fs, &dir, &options)?;
+    let identity = load_or_create_identity(&*fs, &dir, &options)?;
+    let incarnations = begin_incarnation(&*fs, &dir, &options)?;
     let clock = if options.stepped {
         Clock::Simulated(Arc::new(AtomicU64::new(0)))
     } else {
         Clock::Real(Instant::now())
     };
-    let listeners = Arc::new(Listeners::default());
+    let subscribers = Arc::new(Subscribers::default());
     let store = open_store(&dir, &options, &identity, memory.map(|disk| disk.store))?;
-    let open = || open_log(&fs, &dir, &options, &clock, &listeners, &store);
-    let (wal, mut logs) = agreement::reach(&*fs, &dir, &store, options.stepped, &open)?;
-    let ahead = damaged::begin_behind_store(&dir, &wal, options.stepped, &store, &mut logs)?;
-    let mut recovered = recover(&dir, &store, logs)?;
+    let open_wal = || open_log(&fs, &dir, &options, &clock, &subscribers, &store);
+    let (wal, mut logs) =
+        reconcile::open_and_reconcile(&*fs, &dir, &store, options.stepped, &open_wal)?;
+    let store_ahead = repair::rebase_damaged_logs(&dir, &wal, options.stepped, &store, &mut logs)?;
+    let mut recovered = check_log_matches_store(&dir, &store, logs)?;
     for group in &mut recovered {
-        group.store_ahead = ahead.contains(&group.log.group);
-        if group.log.damage.is_none() && !openings.doubt.is_empty() {
+        group.store_ahead = store_ahead.contains(&group.log.group);
+        if group.log.damage.is_none() && !incarnations.rollback_reason.is_empty() {
             group.log.damage = Some(Damage {
-                description: openings.doubt.clone(),
+                description: incarnations.rollback_reason.clone(),
                 ..Damage::default()
             });
         }
@@ -108,34 +115,34 @@ fn open_locked(
     let catalog = Catalog::load(&*fs, &dir, &|group| store.applied(group).index)?;
     let groups = recovered
         .iter()
-        .map(|r| (r.log.group, Arc::new(follow(r))))
+        .map(|recovery| (recovery.log.group, Arc::new(group_from_recovery(recovery))))
         .collect::<FxHashMap<_, _>>();
-    let parts = CoreParts {
+    let deps = CoreDeps {
         options,
         dir,
         fs,
         clock,
         identity,
-        openings,
+        incarnations,
         groups,
-        listeners,
+        subscribers,
         wal,
         store,
         lock,
     };
-    let core = Core::new(parts);
+    let core = Core::new(deps);
     *core.snapshots.catalog.lock() = catalog;
     Ok((core, recovered))
 }
 
-fn follow(recovered: &GroupRecovery) -> Group {
-    let Applied {
+fn group_from_recovery(recovered: &GroupRecovery) -> Group {
+    let AppliedPosition {
         index, revision, ..
     } = recovered.applied;
     let log = &recovered.log;
     let group = Group::new(log.group, index, revision, log.last_index);
     if let Some((index, conf)) = &log.conf {
-        group.note_conf(*index, conf.clone());
+        group.record_conf(*index, conf.clone());
     }
     group
 }
@@ -145,16 +152,16 @@ fn open_log(
     dir: &Path,
     options: &Options,
     clock: &Clock,
-    listeners: &Arc<Listeners>,
+    subscribers: &Arc<Subscribers>,
     store: &Store,
-) -> Result<agreement::Opened, EngineError> {
-    let path = dir.join(LOG_FOLDER);
+) -> Result<reconcile::OpenedWal, EngineError> {
+    let path = dir.join(LOG_DIR);
     let clock = clock.clone();
-    let listeners = listeners.clone();
+    let subscribers = subscribers.clone();
     let log_options = WalOptions {
         segment_bytes: options.segment_bytes,
-        segment_bytes_first: Some(SEGMENT_BYTES_FIRST.min(options.segment_bytes)),
-        short_log_bytes: match options.flush_log_bytes <= SEGMENT_BYTES_FIRST {
+        segment_bytes_first: Some(FIRST_SEGMENT_BYTES.min(options.segment_bytes)),
+        growth_threshold_bytes: match options.flush_log_bytes <= FIRST_SEGMENT_BYTES {
             true => SHORT_LOG_BYTES,
             false => 0,
         },
@@ -162,10 +169,10 @@ fn open_log(
         frame_bytes_max: options.frame_bytes_max,
         threads: !options.stepped,
         direct_io: options.direct_io,
-        poll: Duration::from_micros(options.poll_micros),
+        busy_poll: Duration::from_micros(options.poll_micros),
         salt: options.entropy_u64(24),
-        repair: match options.repair {
-            true => may_hold(store),
+        repair_groups: match options.repair {
+            true => groups_to_repair(store),
             false => Vec::new(),
         },
         clock_micros: Arc::new(move || clock.micros()),
@@ -174,15 +181,15 @@ fn open_log(
         fs.clone(),
         &path,
         log_options,
-        Arc::new(move || listeners.wake_all()),
+        Arc::new(move || subscribers.wake_all()),
     )
     .map_err(|e| log_error(&path, &e))
 }
 
 /// Returns the groups that a corrupt WAL may have held entries for.
-fn may_hold(store: &Store) -> Vec<u32> {
+fn groups_to_repair(store: &Store) -> Vec<u32> {
     match store.groups() {
-        groups if groups.is_empty() => vec![DEFAULT_GROUP],
+        groups if groups.is_empty() => vec![META_GROUP],
         groups => groups,
     }
 }
@@ -193,40 +200,44 @@ pub(super) fn open_store(
     identity: &Identity,
     memory: Option<MemoryDisk>,
 ) -> Result<Store, EngineError> {
-    let path = dir.join(STORE_FOLDER);
+    let path = dir.join(STORE_DIR);
     let limits = StoreLimits::default();
     let sessions_max = memory.as_ref().map(MemoryDisk::sessions_max);
     let store_options = StoreOptions {
         cache_bytes: options.cache_bytes,
         memtable_bytes: options.memtable_bytes,
         compression: options.compression,
-        memory,
-        view_seed: options.entropy_u64(24).rotate_left(32),
+        memory_disk: memory,
+        snapshot_id_seed: options.entropy_u64(24).rotate_left(32),
         limits: StoreLimits {
-            views_max: options.views_max,
-            view_idle_ms: options.view_idle_ms,
+            read_snapshots_max: options.read_snapshots_max,
+            read_snapshot_idle_ms: options.read_snapshot_idle_ms,
             sessions_max: sessions_max.unwrap_or(limits.sessions_max),
             ..limits
         },
         ..StoreOptions::default()
     };
     let mut owner = Vec::with_capacity(28);
-    owner.extend_from_slice(&identity.founders);
-    owner.extend_from_slice(&identity.replica.to_le_bytes());
+    owner.extend_from_slice(&identity.bootstrap_id);
+    owner.extend_from_slice(&identity.node_id.to_le_bytes());
     owner.extend_from_slice(&identity.uid.to_le_bytes());
     Store::open(&path, &owner, store_options).map_err(|e| store_open_error(&path, &e))
 }
 
 /// Checks that each group's index in the store lies between the log's compacted and last indexes
 /// (safety rule 4). Otherwise the log or the store has been replaced.
-fn recover(
+fn check_log_matches_store(
     dir: &Path,
     store: &Store,
     logs: Vec<GroupState>,
 ) -> Result<Vec<GroupRecovery>, EngineError> {
-    let known: FxHashSet<u32> = logs.iter().map(|log| log.group).collect();
-    if store.groups().iter().any(|group| !known.contains(group)) {
-        return Err(lost(
+    let log_groups: FxHashSet<u32> = logs.iter().map(|log| log.group).collect();
+    if store
+        .groups()
+        .iter()
+        .any(|group| !log_groups.contains(group))
+    {
+        return Err(incomplete_dir_error(
             dir,
             Cause::GroupMissingFromLog,
             "the store has a group that is missing from the log; the log was emptied or replaced",
@@ -234,10 +245,10 @@ fn recover(
     }
     logs.into_iter()
         .map(|log| {
-            let (group, flushed) = (log.group, store.flushed(log.group));
+            let (group, flushed) = (log.group, store.flushed_index(log.group));
             let applied = store.applied(group);
             if applied.index < log.compacted_index {
-                return Err(lost(
+                return Err(incomplete_dir_error(
                     dir,
                     Cause::StoreBehindLog {
                         group,
@@ -252,7 +263,7 @@ fn recover(
                 ));
             }
             if flushed > log.last_index {
-                return Err(lost(
+                return Err(incomplete_dir_error(
                     dir,
                     Cause::LogBehindStore {
                         group,
@@ -272,14 +283,14 @@ fn recover(
 }
 
 pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
-    let what = format!("cannot open the log in {}", path.display());
+    let summary = format!("cannot open the log in {}", path.display());
     let (code, remedy) = match error {
-        WalError::Damaged { .. } => (
+        WalError::Corrupted { .. } => (
             ErrorCode::DataDamaged,
             "do not delete anything; other nodes may still have the damaged data. Replace this node through a membership \
              change, or restore the whole data directory from a backup",
         ),
-        WalError::Version { .. } => (
+        WalError::UnsupportedFormat { .. } => (
             ErrorCode::DataVersion,
             "use the version of eraft that wrote it, or a newer one",
         ),
@@ -287,15 +298,15 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
             ErrorCode::Io,
             "check permissions, free space and the disk, then start again",
         ),
-        WalError::Options { .. } => (ErrorCode::Config, "correct the log size options"),
+        WalError::InvalidOptions { .. } => (ErrorCode::Config, "correct the log size options"),
         _ => (
             ErrorCode::Failed,
             "start again; if that does not help, report it as a bug",
         ),
     };
-    EngineError::told(
+    EngineError::detailed(
         code,
-        &what,
+        &summary,
         &error.to_string(),
         remedy,
         "no acknowledged write was affected",
@@ -303,31 +314,31 @@ pub(super) fn log_error(path: &Path, error: &WalError) -> EngineError {
 }
 
 pub(super) fn store_open_error(path: &Path, error: &StoreError) -> EngineError {
-    let what = format!("cannot open the store in {}", path.display());
-    let plain = store_error(error);
+    let summary = format!("cannot open the store in {}", path.display());
+    let converted = store_error(error);
     let (code, remedy) = match error {
-        StoreError::Identity => (
+        StoreError::IdentityMismatch => (
             ErrorCode::DataMismatch,
             "use the log and the store of the same node",
         ),
-        StoreError::Version { .. } => (
+        StoreError::UnsupportedFormat { .. } => (
             ErrorCode::DataVersion,
             "use the version of eraft that wrote it, or a newer one",
         ),
-        StoreError::Damaged { .. } => (ErrorCode::DataDamaged, "restore a backup"),
+        StoreError::Corrupted { .. } => (ErrorCode::DataDamaged, "restore a backup"),
         StoreError::Io { .. } | StoreError::DiskFull { .. } => (
             ErrorCode::Io,
             "check permissions, free space and the disk, then start again",
         ),
         _ => (
-            plain.code,
+            converted.code,
             "start again; if that does not help, report it as a bug",
         ),
     };
-    EngineError::told(
+    EngineError::detailed(
         code,
-        &what,
-        &plain.message,
+        &summary,
+        &converted.message,
         remedy,
         "no acknowledged write was affected",
     )

@@ -11,23 +11,23 @@ pub struct Options {
     pub dir: PathBuf,
     /// From 1 to 2^32 - 1. Zero accepts the id stored in the directory, which must already be
     /// formatted.
-    pub replica: u32,
+    pub node_id: u32,
     /// The directory id to use when formatting. Zero derives it from `entropy`.
     pub uid: u64,
     /// A hash of the cluster name and the initial cluster. `None` accepts the stored value, or
     /// derives one from `entropy` when formatting.
-    pub founders: Option<[u8; 16]>,
+    pub bootstrap_id: Option<[u8; 16]>,
     /// Random bytes, new at each start. They seed generated ids and the WAL salt.
     pub entropy: [u8; 32],
     /// If true, no threads are started and all work happens in `step`.
     pub stepped: bool,
     /// The name of an in-memory disk to use instead of the real file system.
-    pub memory: Option<String>,
+    pub memory_disk: Option<String>,
     /// Whether to reject a directory that has no store, instead of creating one.
     pub must_exist: bool,
     /// Whether to record each start for rollback detection. Needed if the node has peers or may get
     /// some.
-    pub note_openings: bool,
+    pub track_incarnations: bool,
     /// Whether to open a directory with a corrupt log, so that peers can repair it. See
     /// `wal::GroupState::damage`.
     pub repair: bool,
@@ -50,18 +50,18 @@ pub struct Options {
     /// Apply waits while a handle has this many bytes of untaken results.
     pub results_bytes_max: usize,
     /// Reads are rejected while a handle has this many bytes of pending or untaken responses.
-    pub answers_bytes_max: usize,
+    pub responses_bytes_max: usize,
     /// The store is flushed after this many applied log bytes, so that the log can be compacted.
     pub flush_log_bytes: u64,
     /// Maximum number of read snapshots that scans may pin at a time.
-    pub views_max: usize,
+    pub read_snapshots_max: usize,
     /// An unused read snapshot is released after this time.
-    pub view_idle_ms: u64,
+    pub read_snapshot_idle_ms: u64,
 }
 
 impl Options {
     /// Returns 16 random bytes that are constant for this start.
-    pub(crate) fn drawn(&self) -> [u8; 16] {
+    pub(crate) fn random_id(&self) -> [u8; 16] {
         self.entropy[..16].try_into().expect("16 bytes")
     }
 
@@ -74,7 +74,11 @@ impl Options {
         }
     }
 
-    pub(crate) fn entropy_u64(&self, at: usize) -> u64 {
-        u64::from_le_bytes(self.entropy[at..at + 8].try_into().expect("eight bytes"))
+    pub(crate) fn entropy_u64(&self, offset: usize) -> u64 {
+        u64::from_le_bytes(
+            self.entropy[offset..offset + 8]
+                .try_into()
+                .expect("eight bytes"),
+        )
     }
 }

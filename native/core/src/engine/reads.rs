@@ -8,17 +8,20 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
+use super::completions::{CompletionQueues, Response};
 use super::core::{Core, store_error};
 use super::error::{EngineError, ErrorCode};
-use super::queues::{Answer, Queues};
 use super::snapshots;
 use crate::snapshot::SnapshotId;
-use crate::store::{ReadView, Tier};
+use crate::store::{ReadSnapshot, ReadTier};
 use crate::wal::WalError;
 
-pub(crate) enum Request {
+pub(crate) enum ReadRequest {
     /// A `ReadBatch`, on the same read snapshot as the other batches of its `read` call.
-    Read { view: ReadView, batch: Vec<u8> },
+    Read {
+        snapshot: ReadSnapshot,
+        batch: Vec<u8>,
+    },
     /// A `ScanRequest`.
     Scan { group: u32, request: Vec<u8> },
     /// A `ChangeRequest`.
@@ -26,9 +29,9 @@ pub(crate) enum Request {
     /// A search for expired keys.
     Expired { group: u32 },
     /// Measures the live size of about `bytes` of data, starting at `start_key`.
-    Weigh {
+    MeasureSize {
         group: u32,
-        first: Vec<u8>,
+        start_key: Vec<u8>,
         bytes: usize,
     },
     /// Log records `from..=to`: whole records up to `bytes_max`, but at least one.
@@ -46,26 +49,28 @@ pub(crate) enum Request {
     },
 }
 
-impl Request {
+impl ReadRequest {
     /// Returns the bytes to reserve while the request is in flight: its own size, or the expected
     /// response size for bulk reads.
     fn bytes(&self) -> usize {
         match self {
-            Request::Read { batch, .. } => batch.len(),
-            Request::Scan { request, .. } | Request::Changes { request, .. } => request.len(),
-            Request::Expired { .. } => 0,
-            Request::Weigh { first, .. } => first.len(),
-            Request::Fetch { bytes_max, .. } => *bytes_max,
-            Request::SnapshotPart { bytes, .. } => *bytes,
+            ReadRequest::Read { batch, .. } => batch.len(),
+            ReadRequest::Scan { request, .. } | ReadRequest::Changes { request, .. } => {
+                request.len()
+            }
+            ReadRequest::Expired { .. } => 0,
+            ReadRequest::MeasureSize { start_key, .. } => start_key.len(),
+            ReadRequest::Fetch { bytes_max, .. } => *bytes_max,
+            ReadRequest::SnapshotPart { bytes, .. } => *bytes,
         }
     }
 }
 
 struct Job {
-    request: Request,
-    bytes: usize,
+    request: ReadRequest,
+    reserved_bytes: usize,
     tag: u32,
-    asker: Arc<Queues>,
+    completions: Arc<CompletionQueues>,
 }
 
 #[derive(Default)]
@@ -76,7 +81,7 @@ pub(crate) struct ReadQueue {
 
 impl ReadQueue {
     pub fn interrupt(&self) {
-        let _held = self.jobs.lock();
+        let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
 
@@ -86,19 +91,19 @@ impl ReadQueue {
     }
 
     /// Queues a request. If too many are pending, responds with ERAFT_OVERLOADED instead.
-    pub fn ask(&self, request: Request, tag: u32, asker: &Arc<Queues>) {
+    pub fn submit(&self, request: ReadRequest, tag: u32, completions: &Arc<CompletionQueues>) {
         let bytes = request.bytes();
-        match asker.reserve_answer(bytes) {
+        match completions.reserve_response(bytes) {
             Ok(()) => {
                 self.jobs.lock().push_back(Job {
                     request,
-                    bytes,
+                    reserved_bytes: bytes,
                     tag,
-                    asker: asker.clone(),
+                    completions: completions.clone(),
                 });
                 self.wake.notify_one();
             }
-            Err(error) => asker.push_answer(Answer::refused(tag, &error), None),
+            Err(error) => completions.push_response(Response::from_error(tag, &error), None),
         }
     }
 }
@@ -107,60 +112,61 @@ impl ReadQueue {
 pub(crate) fn run(core: &Core) {
     while !core.stopped() {
         let job = {
-            let mut jobs = core.reading.jobs.lock();
+            let mut jobs = core.read_queue.jobs.lock();
             match jobs.pop_front() {
                 Some(job) => job,
                 None if core.stopped() => return,
                 None => {
-                    core.reading.wake.wait(&mut jobs);
+                    core.read_queue.wake.wait(&mut jobs);
                     continue;
                 }
             }
         };
-        job.asker.wait_for_answers_room(&|| core.stopped());
-        answer(core, job);
+        job.completions
+            .wait_for_responses_capacity(&|| core.stopped());
+        response(core, job);
     }
 }
 
 /// Serves the oldest request in stepped mode. Returns false if there is none.
 pub(crate) fn step(core: &Core) -> bool {
-    let job = core.reading.jobs.lock().pop_front();
-    let found = job.is_some();
+    let job = core.read_queue.jobs.lock().pop_front();
+    let had_job = job.is_some();
     if let Some(job) = job {
-        answer(core, job);
+        response(core, job);
     }
-    found
+    had_job
 }
 
-fn answer(core: &Core, job: Job) {
-    let mut answer = Answer::new(job.tag);
+fn response(core: &Core, job: Job) {
+    let mut response = Response::new(job.tag);
     let outcome = match job.request {
-        Request::Read { view, batch } => core
+        ReadRequest::Read { snapshot, batch } => core
             .store
-            .read(&view, &batch, Tier::All, &mut answer.bytes)
+            .read(&snapshot, &batch, ReadTier::All, &mut response.bytes)
             .map(drop)
             .map_err(|e| store_error(&e)),
-        Request::Scan { group, request } => core
+        ReadRequest::Scan { group, request } => core
             .store
-            .scan(group, &request, core.clock.ms(), &mut answer.bytes)
+            .scan(group, &request, core.clock.ms(), &mut response.bytes)
             .map_err(|e| store_error(&e)),
-        Request::Changes { group, request } => core
+        ReadRequest::Changes { group, request } => core
             .store
-            .changes(group, &request, &mut answer.bytes)
+            .changes(group, &request, &mut response.bytes)
             .map_err(|e| store_error(&e)),
-        Request::Expired { group } => core
+        ReadRequest::Expired { group } => core
             .store
-            .expired(group, &mut answer.bytes)
+            .find_expired_keys(group, &mut response.bytes)
             .map_err(|e| store_error(&e)),
-        Request::Weigh {
+        ReadRequest::MeasureSize {
             group,
-            first,
+            start_key,
             bytes,
         } => core
             .store
-            .weigh(group, &first, bytes, &mut answer.bytes)
+            .measure_live_bytes(group, &start_key, bytes, &mut response.bytes)
             .map_err(|e| store_error(&e)),
-        Request::Fetch {
+        ReadRequest::Fetch {
             group,
             from,
             to,
@@ -168,30 +174,31 @@ fn answer(core: &Core, job: Job) {
         } => core
             .wal
             .read(group, from, to, bytes_max)
-            .map(|records| answer.bytes.extend_from_slice(&records))
-            .map_err(|e| log_error(&e)),
-        Request::SnapshotPart { id, number, .. } => {
-            snapshots::read_part(core, &id, number, &mut answer.bytes)
+            .map(|records| response.bytes.extend_from_slice(&records))
+            .map_err(|e| wal_read_error(&e)),
+        ReadRequest::SnapshotPart { id, number, .. } => {
+            snapshots::read_part(core, &id, number, &mut response.bytes)
         }
     };
     if let Err(error) = outcome {
-        answer = Answer::refused(job.tag, &error);
+        response = Response::from_error(job.tag, &error);
     }
-    job.asker.push_answer(answer, Some(job.bytes));
+    job.completions
+        .push_response(response, Some(job.reserved_bytes));
 }
 
 /// Converts a WAL read error into the error that the caller receives.
-fn log_error(error: &WalError) -> EngineError {
+fn wal_read_error(error: &WalError) -> EngineError {
     let code = match error {
-        WalError::Damaged { .. } => ErrorCode::DataDamaged,
-        WalError::Version { .. } => ErrorCode::DataVersion,
+        WalError::Corrupted { .. } => ErrorCode::DataDamaged,
+        WalError::UnsupportedFormat { .. } => ErrorCode::DataVersion,
         WalError::Io { .. } => ErrorCode::Io,
         WalError::Closed => ErrorCode::Closed,
         WalError::Panicked { .. } => ErrorCode::Failed,
-        WalError::Options { .. } => ErrorCode::Config,
-        WalError::Invalid { .. } | WalError::Compacted { .. } | WalError::OutOfRange { .. } => {
-            ErrorCode::BadRequest
-        }
+        WalError::InvalidOptions { .. } => ErrorCode::Config,
+        WalError::InvalidBatch { .. }
+        | WalError::Compacted { .. }
+        | WalError::OutOfRange { .. } => ErrorCode::BadRequest,
     };
     EngineError::new(code, error.to_string())
 }

@@ -7,7 +7,7 @@ use crate::store::{ApplyMode, Store, StoreError};
 use crate::wal::Wal;
 
 /// The bytes of log entries that are read and applied at a time.
-const PIECE_BYTES: usize = 4 * 1024 * 1024;
+const READ_BATCH_BYTES: usize = 4 * 1024 * 1024;
 
 /// Applies the group's entries from its applied index + 1 up to `last`.
 ///
@@ -19,28 +19,35 @@ pub(super) fn replay(wal: &Wal, store: &Store, group: u32, last: u64) -> Result<
     };
     let mut next = store.applied(group).index + 1;
     while next <= last {
-        let entries = wal.read(group, next, last, PIECE_BYTES);
-        let entries = entries.map_err(|e| refusal(next, ErrorCode::DataDamaged, &e.to_string()))?;
+        let entries = wal.read(group, next, last, READ_BATCH_BYTES);
+        let entries =
+            entries.map_err(|e| replay_error(next, ErrorCode::DataDamaged, &e.to_string()))?;
         let mut records = record::records_trusted(&entries).map_while(Result::ok);
         let applied = store
             .apply(group, &mut records, mode, &mut Vec::new())
             .map_err(|error| match error {
-                StoreError::Log { .. } => refusal(next, ErrorCode::CannotApply, &error.to_string()),
+                StoreError::InvalidEntry { .. } => {
+                    replay_error(next, ErrorCode::CannotApply, &error.to_string())
+                }
                 other => store_error(&other),
             })?;
         if applied.index < next {
-            return Err(refusal(next, ErrorCode::DataDamaged, "the entry is missing"));
+            return Err(replay_error(
+                next,
+                ErrorCode::DataDamaged,
+                "the entry is missing",
+            ));
         }
         next = applied.index + 1;
     }
     Ok(())
 }
 
-fn refusal(from: u64, code: ErrorCode, why: &str) -> EngineError {
-    EngineError::told(
+fn replay_error(from: u64, code: ErrorCode, reason: &str) -> EngineError {
+    EngineError::detailed(
         code,
         &format!("cannot replay the log from entry {from}"),
-        why,
+        reason,
         "use the newest version of eraft that this node has run; if the log is corrupt, use another surviving node or a backup",
         "nothing was changed",
     )

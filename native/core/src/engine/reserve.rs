@@ -15,30 +15,31 @@
 //!          restored. Entries that are already in flight go into an empty memtable.
 //! Limits: another process may take the released space before the flush, and the memtable may
 //! briefly outgrow the reserve.
-//! Tested:  tests/engine/disks.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
+//! Tested:  tests/engine/memory_disk.rs, what_is_in_memory_is_written_when_the_disk_runs_out.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
 
-use crate::sys::{self, FileSystem, Open};
+use crate::sys::{self, FileSystem, OpenMode};
 
 pub(super) const RESERVE_FILE: &str = "reserve";
 /// The space needed to open the data directory.
 pub(super) const RESERVE_BYTES: u64 = 1024 * 1024;
-const RESERVE_BYTES_LEAST: u64 = 64 * 1024;
-const STEP_BYTES: u64 = 4 * 1024 * 1024;
+const RESERVE_BYTES_MIN: u64 = 64 * 1024;
+const GROWTH_STEP_BYTES: u64 = 4 * 1024 * 1024;
 
 /// Returns the target size of the reserve for a store with this much unflushed data.
-pub(super) fn wanted_bytes(in_memory: u64) -> u64 {
-    match in_memory {
+pub(super) fn target_bytes(unflushed_bytes: u64) -> u64 {
+    match unflushed_bytes {
         0..RESERVE_BYTES => RESERVE_BYTES,
-        _ => in_memory.next_multiple_of(STEP_BYTES) + STEP_BYTES,
+        _ => unflushed_bytes.next_multiple_of(GROWTH_STEP_BYTES) + GROWTH_STEP_BYTES,
     }
 }
 
 /// Returns true if the free space, not counting the reserve, is too small to flush the store.
-pub(super) fn is_low(dir: &Path, in_memory: u64) -> bool {
-    in_memory >= RESERVE_BYTES && sys::free_bytes(dir).is_some_and(|free| free < in_memory)
+pub(super) fn is_space_low(dir: &Path, unflushed_bytes: u64) -> bool {
+    unflushed_bytes >= RESERVE_BYTES
+        && sys::free_bytes(dir).is_some_and(|free| free < unflushed_bytes)
 }
 
 /// Deletes the reserve file to free its space.
@@ -49,11 +50,11 @@ pub(super) fn release(fs: &dyn FileSystem, dir: &Path) {
 
 /// Creates the reserve file with `target` bytes, halving the size until it fits. Returns the bytes
 /// reserved, which may be 0. Never fails, because the reserve is best effort.
-pub(crate) fn keep(fs: &dyn FileSystem, dir: &Path, wanted: u64) -> u64 {
-    let mut bytes = wanted;
-    while bytes >= RESERVE_BYTES_LEAST {
+pub(crate) fn reserve_up_to(fs: &dyn FileSystem, dir: &Path, target: u64) -> u64 {
+    let mut bytes = target;
+    while bytes >= RESERVE_BYTES_MIN {
         release(fs, dir);
-        if take(fs, dir, bytes).is_ok() {
+        if allocate(fs, dir, bytes).is_ok() {
             return bytes;
         }
         bytes /= 2;
@@ -62,17 +63,21 @@ pub(crate) fn keep(fs: &dyn FileSystem, dir: &Path, wanted: u64) -> u64 {
     0
 }
 
-fn take(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
-    let file = fs.open(&dir.join(RESERVE_FILE), Open::Create)?;
+fn allocate(fs: &dyn FileSystem, dir: &Path, bytes: u64) -> io::Result<()> {
+    let file = fs.open(&dir.join(RESERVE_FILE), OpenMode::Create)?;
     file.allocate(bytes)?;
-    let mut at = file.len()?;
-    if at < bytes {
+    let mut offset = file.len()?;
+    if offset < bytes {
         // This file system does not support preallocation, so write zeros.
         let zeros = vec![0; RESERVE_BYTES as usize];
-        while at < bytes {
-            let piece = RESERVE_BYTES.min(bytes - at);
-            sys::write_all_at(&*file, at, &mut [IoSlice::new(&zeros[..piece as usize])])?;
-            at += piece;
+        while offset < bytes {
+            let length = RESERVE_BYTES.min(bytes - offset);
+            sys::write_all_at(
+                &*file,
+                offset,
+                &mut [IoSlice::new(&zeros[..length as usize])],
+            )?;
+            offset += length;
         }
     }
     Ok(())

@@ -19,16 +19,16 @@ use std::sync::Arc;
 use super::Engine;
 use super::cause::Cause;
 use super::core::store_error;
-use super::disk;
+use super::data_dir::create_dir_durably;
 use super::error::{EngineError, ErrorCode};
-use super::identity::{IDENTITY_FILE, Identity, restored_founders};
-use super::lock::{FolderLock, LOCK_FILE, io_error};
-use super::open::{DEFAULT_GROUP, LOG_FOLDER, STORE_FOLDER, open_store};
+use super::identity::{IDENTITY_FILE, Identity, restored_bootstrap_id};
+use super::lock::{DirLock, LOCK_FILE, io_error};
+use super::memory_disk;
+use super::open::{LOG_DIR, META_GROUP, STORE_DIR, open_store};
 use super::options::Options;
-use super::place::make_folder;
-use super::snapshots::{SNAPSHOT_FOLDER, applied_of, missing, scope_of, snapshot_error};
+use super::snapshots::{SNAPSHOT_DIR, applied_of, find_backup_defect, scope_of, snapshot_error};
 use crate::snapshot::{CONF_BYTES_MAX, Reader};
-use crate::store::{Applied, LogBase, Store, Successor};
+use crate::store::{AppliedPosition, LogBase, StagedState, Store};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The marker file that exists while a restore is in progress.
@@ -46,75 +46,81 @@ const NEXT_REVISION_MAX: u64 = 1 << 52;
 ///
 /// @throws ERAFT_DATA_DAMAGED or ERAFT_DATA_VERSION before anything is written; ERAFT_CONFIG,
 ///   ERAFT_IO, ERAFT_DISK_FULL
-pub fn restore_folder(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
-    if options.founders.is_none() {
+pub fn restore_data_dir(file: &Path, conf: Vec<u8>, options: Options) -> Result<(), EngineError> {
+    if options.bootstrap_id.is_none() {
         return Err(EngineError::new(
             ErrorCode::Config,
             "a restore requires the bootstrap id of the new cluster",
         ));
     }
-    let fs = files_of(&options)?;
+    let fs = file_system_for(&options)?;
     let mut shards = Reader::open_all(&*fs, file).map_err(|e| snapshot_error(&e))?;
     for shard in &mut shards {
         shard
-            .check_all(&mut |(key, value)| Store::is_row(key, value))
+            .verify_all(&mut |(key, value)| Store::is_valid_row(key, value))
             .map_err(|e| snapshot_error(&e))?;
     }
-    check_whole(&shards, file)?;
+    check_backup_complete(&shards, file)?;
     let applied = shards.iter().map(|shard| applied_of(shard.header()));
-    check_next(
-        applied.reduce(Applied::with).unwrap_or_default(),
+    check_restorable(
+        applied
+            .reduce(AppliedPosition::max_with)
+            .unwrap_or_default(),
         &conf,
         file,
     )?;
     let id = shards[0].header().id; // unique to this backup
-    begin_cluster(options, id, |store| {
-        let whole = store.successor();
+    create_cluster_dir(options, id, |store| {
+        let merged = store.create_staged_state();
         for shard in &mut shards {
             let (group, scope) = (shard.header().group, scope_of(shard.header()));
-            let own = store.successor_in(&whole, &scope, group == DEFAULT_GROUP);
-            fill(store, group, &own.map_err(|e| store_error(&e))?, shard)?;
+            let staged = store.stage_shard_for_merge(&merged, &scope, group == META_GROUP);
+            load_snapshot(store, group, &staged.map_err(|e| store_error(&e))?, shard)?;
         }
         store
-            .unite(DEFAULT_GROUP, &whole)
+            .merge_shards(META_GROUP, &merged)
             .map_err(|e| store_error(&e))?;
         Ok(conf)
     })
 }
 
-fn files_of(options: &Options) -> Result<Arc<dyn FileSystem>, EngineError> {
-    Ok(match options.memory.as_deref() {
-        Some(name) => disk::disk(name)?.files,
+fn file_system_for(options: &Options) -> Result<Arc<dyn FileSystem>, EngineError> {
+    Ok(match options.memory_disk.as_deref() {
+        Some(name) => memory_disk::disk(name)?.files,
         None => Arc::new(RealFileSystem),
     })
 }
 
 /// Checks that the snapshots cover every key exactly once.
-fn check_whole(shards: &[Reader], of: &Path) -> Result<(), EngineError> {
-    let Some(missing) = missing(shards) else {
+fn check_backup_complete(shards: &[Reader], source: &Path) -> Result<(), EngineError> {
+    let Some(defect) = find_backup_defect(shards) else {
         return Ok(());
     };
-    Err(EngineError::told(
+    Err(EngineError::detailed(
         ErrorCode::DataDamaged,
-        &format!("cannot restore {}", of.display()),
-        &format!("the backup is incomplete: {missing}"),
+        &format!("cannot restore {}", source.display()),
+        &format!("the backup is incomplete: {defect}"),
         "use another backup",
         "nothing was changed",
     )
-    .with_cause(Cause::InvalidBackup(missing)))
+    .with_cause(Cause::InvalidBackup(defect)))
 }
 
 /// Checks that a new cluster can start from this state with the configuration `conf`. `source` is
 /// used in messages.
-pub(super) fn check_next(applied: Applied, conf: &[u8], of: &Path) -> Result<(), EngineError> {
-    let refuse = |why: String| Err(EngineError::new(ErrorCode::Config, why));
+pub(super) fn check_restorable(
+    applied: AppliedPosition,
+    conf: &[u8],
+    source: &Path,
+) -> Result<(), EngineError> {
+    let reject = |message: String| Err(EngineError::new(ErrorCode::Config, message));
     if conf.len() > CONF_BYTES_MAX {
-        return refuse("the membership configuration is too large".to_owned());
+        return reject("the membership configuration is too large".to_owned());
     }
     if applied.revision >= NEXT_REVISION_MAX {
-        let of = of.display();
-        return refuse(format!(
-            "cannot restore {of}: its revision has reached the limit of 2^52"
+        let source = source.display();
+        return reject(format!(
+            "cannot restore {source}: its revision has reached the limit of 2^52"
         ));
     }
     Ok(())
@@ -123,76 +129,80 @@ pub(super) fn check_next(applied: Applied, conf: &[u8], of: &Path) -> Result<(),
 /// Formats `options.dir`, which must be missing or empty, for a node of a new cluster. `populate`
 /// writes the initial state to the store and returns the configuration. The random id `origin`
 /// distinguishes this cluster from others with the same name and initial members.
-pub(super) fn begin_cluster(
+pub(super) fn create_cluster_dir(
     options: Options,
     origin: [u8; 16],
-    fill: impl FnOnce(&Store) -> Result<Vec<u8>, EngineError>,
+    populate: impl FnOnce(&Store) -> Result<Vec<u8>, EngineError>,
 ) -> Result<(), EngineError> {
-    let fs = files_of(&options)?;
+    let fs = file_system_for(&options)?;
     let dir = options.dir.clone();
-    make_folder(&*fs, &dir)?;
-    let lock = FolderLock::take(&*fs, &dir, options.memory.as_deref())?;
-    clear_unfinished(&*fs, &dir)?;
+    create_dir_durably(&*fs, &dir)?;
+    let lock = DirLock::acquire(&*fs, &dir, options.memory_disk.as_deref())?;
+    clear_unfinished_restore(&*fs, &dir)?;
     check_empty(&*fs, &dir)?;
     sys::write_file_durably(&*fs, &dir.join(RESTORING_FILE), b"")
         .map_err(|e| io_error(&dir, &e))?;
     let identity = Identity {
-        founders: restored_founders(options.founders.unwrap_or_default(), origin),
-        replica: options.replica,
+        bootstrap_id: restored_bootstrap_id(options.bootstrap_id.unwrap_or_default(), origin),
+        node_id: options.node_id,
         uid: options.new_uid(),
-        blank: true,
-        backup: origin,
+        uninitialized: true,
+        origin_id: origin,
     };
-    let memory = options.memory.as_deref().map(disk::disk).transpose()?;
+    let memory = options
+        .memory_disk
+        .as_deref()
+        .map(memory_disk::disk)
+        .transpose()?;
     let store = open_store(&dir, &options, &identity, memory.map(|disk| disk.store))?;
-    let conf = fill(&store)?;
-    count_on(&store, conf)?;
+    let conf = populate(&store)?;
+    start_new_history(&store, conf)?;
     drop(store);
     identity.write(&*fs, &dir)?;
-    complete(&*fs, &dir)?;
+    remove_restore_marker(&*fs, &dir)?;
     drop(lock);
     Engine::open(options)?.close(true);
     Ok(())
 }
 
 /// Verifies and loads a whole snapshot, and makes it the state of `group`.
-pub(super) fn fill(
+pub(super) fn load_snapshot(
     store: &Store,
     group: u32,
-    successor: &Successor,
+    staged: &StagedState,
     reader: &mut Reader,
 ) -> Result<(), EngineError> {
-    let mut last = false;
-    while !last {
-        let next = reader.check_next(&mut |(key, value)| Store::is_row(key, value));
-        last = next.map_err(|e| snapshot_error(&e))?;
+    let mut is_last = false;
+    while !is_last {
+        let checked = reader.verify_next(&mut |(key, value)| Store::is_valid_row(key, value));
+        is_last = checked.map_err(|e| snapshot_error(&e))?;
         store
-            .add_rows(successor, &mut reader.rows().flatten())
+            .add_rows(staged, &mut reader.rows().flatten())
             .map_err(|e| store_error(&e))?;
     }
     let header = reader.header();
     store
-        .succeed(group, successor, scope_of(header), applied_of(header), &[])
+        .install_state(group, staged, scope_of(header), applied_of(header), &[])
         .map_err(|e| store_error(&e))
 }
 
 /// Turns the loaded state into the start of a new cluster: skips revisions, clears the cluster id,
 /// and records that the log starts after the applied index.
-fn count_on(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
-    let before = store.applied(DEFAULT_GROUP);
-    let applied = Applied {
+fn start_new_history(store: &Store, conf: Vec<u8>) -> Result<(), EngineError> {
+    let before = store.applied(META_GROUP);
+    let applied = AppliedPosition {
         revision: before.revision + REVISIONS_SKIPPED,
-        cluster: [0; 16],
+        cluster_id: [0; 16],
         ..before
     };
-    let base = LogBase::behind(&applied, (applied.index, conf));
+    let base = LogBase::after(&applied, (applied.index, conf));
     store
-        .count_as(DEFAULT_GROUP, applied, &base.encode())
+        .override_applied_position(META_GROUP, applied, &base.encode())
         .map_err(|e| store_error(&e))
 }
 
 /// Durably removes the marker file, which completes the restore.
-pub(super) fn complete(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+pub(super) fn remove_restore_marker(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
     let path = dir.join(RESTORING_FILE);
     fs.remove(&path)
         .and_then(|()| fs.sync_dir(dir))
@@ -200,18 +210,18 @@ pub(super) fn complete(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineErro
 }
 
 /// Lists the files in the data directory and its known subdirectories, except for the lock file.
-fn files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
+fn list_files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
     let mut found = Vec::new();
-    for folder in [
+    for directory in [
         dir.to_path_buf(),
-        dir.join(LOG_FOLDER),
-        dir.join(STORE_FOLDER),
-        dir.join(SNAPSHOT_FOLDER),
+        dir.join(LOG_DIR),
+        dir.join(STORE_DIR),
+        dir.join(SNAPSHOT_DIR),
     ] {
-        match fs.list(&folder) {
-            Ok(names) => found.extend(names.iter().map(|name| folder.join(name))),
+        match fs.list(&directory) {
+            Ok(names) => found.extend(names.iter().map(|name| directory.join(name))),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(io_error(&folder, &error)),
+            Err(error) => return Err(io_error(&directory, &error)),
         }
     }
     found.retain(|path| *path != dir.join(LOCK_FILE));
@@ -220,10 +230,10 @@ fn files(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<PathBuf>, EngineError> {
 
 /// Deletes the remains of an interrupted restore, if the marker file exists. That data was never
 /// served, because `open` removes the marker first.
-fn clear_unfinished(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    let files = files(fs, dir)?;
-    let mark = dir.join(RESTORING_FILE);
-    if !files.contains(&mark) {
+fn clear_unfinished_restore(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+    let paths = list_files(fs, dir)?;
+    let marker = dir.join(RESTORING_FILE);
+    if !paths.contains(&marker) {
         return Ok(());
     }
     let remove = |path: &Path| match fs.remove(path) {
@@ -234,19 +244,25 @@ fn clear_unfinished(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> 
     // retried.
     remove(&dir.join(IDENTITY_FILE))?;
     fs.sync_dir(dir).map_err(|e| io_error(dir, &e))?;
-    for path in files.iter().filter(|path| **path != mark) {
+    for path in paths.iter().filter(|path| **path != marker) {
         remove(path)?;
     }
-    complete(fs, dir)
+    remove_restore_marker(fs, dir)
 }
 
 fn check_empty(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
-    let unwritten = dir.join(format!("{RESTORING_FILE}.tmp")); // left if writing the marker failed
-    match files(fs, dir)?.iter().find(|path| **path != unwritten) {
+    let temp_marker = dir.join(format!("{RESTORING_FILE}.tmp")); // left if writing the marker failed
+    match list_files(fs, dir)?
+        .iter()
+        .find(|path| **path != temp_marker)
+    {
         None => Ok(()),
-        Some(path) => Err(EngineError::told(
+        Some(path) => Err(EngineError::detailed(
             ErrorCode::Config,
-            &format!("cannot restore into {}: the directory is not empty", dir.display()),
+            &format!(
+                "cannot restore into {}: the directory is not empty",
+                dir.display()
+            ),
             &format!("it contains {}", path.display()),
             "use an empty directory, or one that does not exist yet",
             "nothing was changed",

@@ -3,11 +3,11 @@
 
 use super::*;
 use crate::engine::Hex;
-use crate::panics::caught;
-use crate::sys::Random;
+use crate::panics::catch_panic;
+use crate::sys::Prng;
 
 /// Each mutation is kept if the decoder accepts it, so a sequence can move far from its sample.
-const EDITS_IN_A_WALK: usize = 32;
+const MUTATIONS_PER_SEQUENCE: usize = 32;
 
 macro_rules! tests {
     ($($name:ident: $target:expr, $walks:expr;)*) => {$(
@@ -32,23 +32,27 @@ tests! {
 
 #[test]
 #[should_panic(expected = "bytes allocated")]
-fn a_length_that_is_believed_is_found() {
-    let believe = |input: &mut [u8]| {
+fn detects_a_decoder_that_allocates_an_unchecked_length() {
+    let unchecked_decoder = |input: &mut [u8]| {
         let length = length_at(input, 0).unwrap_or(0).min(1 << 20);
         std::hint::black_box(Vec::<u8>::with_capacity(length)).is_empty()
     };
     fuzz(
-        &Decoder::new("credulous", || vec![vec![0; 8]], believe),
+        &Decoder::new("credulous", || vec![vec![0; 8]], unchecked_decoder),
         1,
         10,
     );
 }
 
-fn fuzz(decoder: &Decoder, seed: u64, walks: usize) {
+fn fuzz(decoder: &Decoder, seed: u64, sequences: usize) {
     let name = decoder.name;
     let run = |input: &[u8]| {
-        caught(|| decoder.run(input))
-            .unwrap_or_else(|why| panic!("{why}\nadd this line to test/fuzz/corpus.txt: {name}:{}", Hex(input)))
+        catch_panic(|| decoder.run(input)).unwrap_or_else(|message| {
+            panic!(
+                "{message}\nadd this line to test/fuzz/corpus.txt: {name}:{}",
+                Hex(input)
+            )
+        })
     };
     for (number, sample) in (decoder.samples)().iter().enumerate() {
         assert!(run(sample), "{name} rejects its sample {number}");
@@ -57,22 +61,22 @@ fn fuzz(decoder: &Decoder, seed: u64, walks: usize) {
     for input in &corpus {
         (0..=input.len()).for_each(|end| _ = run(&input[..end]));
     }
-    let (mut random, mut accepted) = (Random::new(seed), 0);
-    let mut below = |bound: usize| random.below(bound as u64) as usize;
-    for mut input in corpus.iter().cycle().take(walks).cloned() {
-        for _ in 0..EDITS_IN_A_WALK {
-            let mut edited = input.clone();
+    let (mut prng, mut accepted) = (Prng::new(seed), 0);
+    let mut below = |bound: usize| prng.below(bound as u64) as usize;
+    for mut input in corpus.iter().cycle().take(sequences).cloned() {
+        for _ in 0..MUTATIONS_PER_SEQUENCE {
+            let mut mutated = input.clone();
             for _ in 0..=below(3) / 2 {
-                edit(&mut edited, &corpus[below(corpus.len())], &mut below);
+                mutate(&mut mutated, &corpus[below(corpus.len())], &mut below);
             }
-            if run(&edited) {
-                accepted += usize::from(edited != input);
-                input = edited;
+            if run(&mutated) {
+                accepted += usize::from(mutated != input);
+                input = mutated;
             }
         }
     }
     assert!(
-        accepted >= walks / 20,
+        accepted >= sequences / 20,
         "{name} accepts almost no mutated input; check that its fuzzer recomputes all checksums"
     );
 }

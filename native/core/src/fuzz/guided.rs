@@ -65,7 +65,10 @@ fn watch() {
         if EXECUTIONS.load(Relaxed) != seen {
             (seen, since) = (EXECUTIONS.load(Relaxed), seconds());
         }
-        assert!(seconds() - since < HANG_SECONDS, "an input exceeded the CPU time limit");
+        assert!(
+            seconds() - since < HANG_SECONDS,
+            "an input exceeded the CPU time limit"
+        );
     }
 }
 

@@ -17,7 +17,11 @@ pub type Target = &'static [Decoder];
 
 pub const REQUESTS: Target = command::fuzz::REQUESTS;
 pub const RECORDS: Target = command::fuzz::RECORDS;
-pub const LOG: Target = &[wal::fuzz::SEGMENT, wal::fuzz::ITEMS, wal::fuzz::NOTE];
+pub const LOG: Target = &[
+    wal::fuzz::SEGMENT,
+    wal::fuzz::ITEMS,
+    wal::fuzz::REPAIR_STATE,
+];
 pub const FILES: Target = engine::fuzz::FILES;
 pub const SNAPSHOT: Target = &[snapshot::fuzz::PARTS];
 pub const ROWS: Target = store::fuzz::ROWS;
@@ -25,9 +29,9 @@ pub const REDIS: Target = redis::fuzz::REDIS;
 /// Fuzzers that also execute the decoded input, using RocksDB, Lua or files. They are slower than
 /// the others.
 pub const MACHINE: Target = &[
-    store::fuzz::EVALUATE,
-    store::fuzz::ANSWER,
-    store::fuzz::FORGED,
+    store::fuzz::EXECUTE,
+    store::fuzz::READ_REQUESTS,
+    store::fuzz::FORGED_ROWS,
     redis::fuzz::SCRIPT,
     wal::fuzz::REPAIR,
     snapshot::fuzz::FILE,
@@ -35,7 +39,7 @@ pub const MACHINE: Target = &[
 
 /// The memory that a decoder may allocate per byte of input. LZ4 can expand one byte to 255, and a
 /// growing buffer briefly exists twice.
-const GROWTH_MAX: usize = 1024;
+const ALLOCATION_FACTOR_MAX: usize = 1024;
 
 pub(crate) type Samples = Vec<Vec<u8>>;
 
@@ -47,7 +51,7 @@ pub struct Decoder {
     /// first fix the input's checksums.
     check: fn(&mut [u8]) -> bool,
     /// The memory that the decoder may allocate regardless of the input's size.
-    spare_bytes: usize,
+    base_allowance_bytes: usize,
 }
 
 impl Decoder {
@@ -60,21 +64,21 @@ impl Decoder {
             name,
             samples,
             check,
-            spare_bytes: 16 * 1024,
+            base_allowance_bytes: 16 * 1024,
         }
     }
 
-    pub(crate) const fn with_memory(self, spare_bytes: usize) -> Decoder {
+    pub(crate) const fn with_memory(self, base_allowance_bytes: usize) -> Decoder {
         Decoder {
-            spare_bytes,
+            base_allowance_bytes,
             ..self
         }
     }
 
     fn run(&self, input: &[u8]) -> bool {
-        let (is_accepted, peak) = memory::peak_of(|| (self.check)(&mut input.to_vec()));
+        let (is_accepted, peak) = memory::measure_peak(|| (self.check)(&mut input.to_vec()));
         assert!(
-            peak <= self.spare_bytes + GROWTH_MAX * input.len(),
+            peak <= self.base_allowance_bytes + ALLOCATION_FACTOR_MAX * input.len(),
             "{peak} bytes allocated for an input of {} bytes",
             input.len()
         );
@@ -85,73 +89,84 @@ impl Decoder {
     fn corpus(&self) -> Samples {
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../test/fuzz/corpus.txt");
         let text = std::fs::read_to_string(path).expect("cannot read test/fuzz/corpus.txt");
-        let own = text
+        let hex_inputs = text
             .lines()
             .filter_map(|line| line.strip_prefix(self.name)?.strip_prefix(':'));
-        let found = own.map(|hex| {
-            let byte = |at| u8::from_str_radix(&hex[at..at + 2], 16).expect("hexadecimal");
+        let regressions = hex_inputs.map(|hex| {
+            let byte =
+                |offset| u8::from_str_radix(&hex[offset..offset + 2], 16).expect("hexadecimal");
             (0..hex.len()).step_by(2).map(byte).collect()
         });
-        (self.samples)().into_iter().chain(found).collect()
+        (self.samples)().into_iter().chain(regressions).collect()
     }
 }
 
-pub(crate) fn texts(all: &[&str]) -> Samples {
-    all.iter().map(|text| text.as_bytes().to_vec()).collect()
+pub(crate) fn text_samples(strings: &[&str]) -> Samples {
+    strings
+        .iter()
+        .map(|text| text.as_bytes().to_vec())
+        .collect()
 }
 
-pub(crate) fn length_at(bytes: &[u8], at: usize) -> Option<usize> {
-    Some(u32::from_le_bytes(*bytes.get(at..)?.first_chunk()?) as usize)
+pub(crate) fn length_at(bytes: &[u8], offset: usize) -> Option<usize> {
+    Some(u32::from_le_bytes(*bytes.get(offset..)?.first_chunk()?) as usize)
 }
 
 /// Stores the correct checksum, so that a mutated input passes verification. A checksum whose first
 /// byte is 0xff is left unchanged, so that corruption is tested too.
-pub(crate) fn repair(bytes: &mut [u8], at: usize, checksum: u32) -> u32 {
-    if bytes[at] != 0xff {
-        bytes[at..at + 4].copy_from_slice(&checksum.to_le_bytes());
+pub(crate) fn fix_checksum(bytes: &mut [u8], offset: usize, checksum: u32) -> u32 {
+    if bytes[offset] != 0xff {
+        bytes[offset..offset + 4].copy_from_slice(&checksum.to_le_bytes());
     }
     checksum
 }
 
 /// Fixes a checksum in the first 4 bytes that covers the remaining bytes.
-pub(crate) fn repair_first(bytes: &mut [u8]) -> Option<u32> {
+pub(crate) fn fix_leading_checksum(bytes: &mut [u8]) -> Option<u32> {
     let checksum = crc32c::crc32c(bytes.get(4..)?);
-    Some(repair(bytes, 0, checksum))
+    Some(fix_checksum(bytes, 0, checksum))
 }
 
 /// Fixes a checksum in the last 4 bytes that covers the preceding bytes.
-pub(crate) fn repair_last(bytes: &mut [u8]) -> Option<u32> {
-    let at = bytes.len().checked_sub(4)?;
-    Some(repair(bytes, at, crc32c::crc32c(&bytes[..at])))
+pub(crate) fn fix_trailing_checksum(bytes: &mut [u8]) -> Option<u32> {
+    let offset = bytes.len().checked_sub(4)?;
+    Some(fix_checksum(
+        bytes,
+        offset,
+        crc32c::crc32c(&bytes[..offset]),
+    ))
 }
 
 /// Applies one small mutation: overwrites a byte, writes an aligned boundary value, deletes a
 /// range, or splices in bytes from `other`.
-fn edit(input: &mut Vec<u8>, other: &[u8], below: &mut impl FnMut(usize) -> usize) {
-    let at = below(input.len() + 1);
-    let end = input.len().min(at + below(16));
-    let mut put = |at: usize, bytes: &[u8]| {
-        input[at..]
+fn mutate(input: &mut Vec<u8>, other: &[u8], random_below: &mut impl FnMut(usize) -> usize) {
+    let offset = random_below(input.len() + 1);
+    let end = input.len().min(offset + random_below(16));
+    let mut put = |offset: usize, bytes: &[u8]| {
+        input[offset..]
             .iter_mut()
             .zip(bytes)
             .for_each(|(old, new)| *old = *new)
     };
-    match below(6) {
-        0 => put(at, &[below(256) as u8]),
-        1 => put(at, &[below(16) as u8]),
+    match random_below(6) {
+        0 => put(offset, &[random_below(256) as u8]),
+        1 => put(offset, &[random_below(16) as u8]),
         2 | 3 => {
-            let width = 2 << below(3);
-            let edge = (1u128 << below(8 * width + 1)) - below(2) as u128;
-            put(at - at % width, &edge.to_le_bytes()[..width]);
+            let width = 2 << random_below(3);
+            let boundary_value = (1u128 << random_below(8 * width + 1)) - random_below(2) as u128;
+            put(
+                offset - offset % width,
+                &boundary_value.to_le_bytes()[..width],
+            );
         }
-        4 => drop(input.drain(at..end)),
+        4 => drop(input.drain(offset..end)),
         _ => drop(
             input.splice(
-                at..end,
+                offset..end,
                 other
                     .iter()
-                    .skip(below(other.len() + 1))
-                    .take(below(32))
+                    .skip(random_below(other.len() + 1))
+                    .take(random_below(32))
                     .copied(),
             ),
         ),

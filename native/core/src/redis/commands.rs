@@ -1,60 +1,66 @@
 //! Dispatches commands by name, and implements the generic key commands such as DEL, RENAME and
 //! SCAN.
 
-use super::arguments::{SYNTAX, demand_entry, demand_size, integer, lower};
-use super::lifetimes::Unit;
-use super::{Done, Event, Fault, Reply, Request, glob, refuse};
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name, validate_entry, validate_size};
+use super::expiry::TimeUnit;
+use super::{Event, RedisError, RedisResult, Reply, Request, command_error, glob};
 use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 
 const COMMAND_COST: usize = 256;
-const READS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
-const WRITES: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
+const READ_COMMANDS: &str = "get mget strlen getrange substr exists touch type ttl pttl expiretime pexpiretime keys scan dbsize ping echo time select";
+const WRITE_COMMANDS: &str = "set setnx setex psetex getset getdel getex mset msetnx append setrange incr decr incrby decrby incrbyfloat \
     del unlink delex rename renamenx copy expire pexpire expireat pexpireat persist flushdb flushall publish";
 
 pub(super) fn is_write(name: &str) -> bool {
-    WRITES.split(' ').any(|each| each == name)
+    WRITE_COMMANDS
+        .split(' ')
+        .any(|command_name| command_name == name)
 }
 
 impl Request<'_> {
     /// Executes a command from a client. `Err` means that the whole request must be rolled back,
     /// and holds the error message.
     pub(crate) fn run(&mut self, name: &[u8], args: &[&[u8]]) -> Result<Reply, &'static str> {
-        let done = match (lower(name).as_str(), args) {
-            ("eval", [source, count, rest @ ..]) => self.eval(source, count, rest, false),
-            ("eval_ro", [source, count, rest @ ..]) => self.eval(source, count, rest, true),
+        let result = match (lowercase_name(name).as_str(), args) {
+            ("eval", [source, key_count, script_args @ ..]) => {
+                self.eval(source, key_count, script_args, false)
+            }
+            ("eval_ro", [source, key_count, script_args @ ..]) => {
+                self.eval(source, key_count, script_args, true)
+            }
             ("script", [_load, source]) => self.compile(source),
-            ("watch", [key]) => self.stamp(key).map(Reply::Bulk),
-            (name, _) => self.command(name, args),
+            ("watch", [key]) => self.watch_token(key).map(Reply::Bulk),
+            (name, _) => self.dispatch(name, args),
         };
-        match done {
+        match result {
             Ok(reply) => Ok(reply),
-            Err(Fault::Error(text)) => Ok(Reply::Error(text.into())),
-            Err(Fault::Abort(why)) => Err(why),
+            Err(RedisError::Error(text)) => Ok(Reply::Error(text.into())),
+            Err(RedisError::Abort(message)) => Err(message),
         }
     }
 
     /// Returns a token for WATCH, which changes whenever the key's value is written or its expiry
     /// time changes.
-    pub(crate) fn stamp(&mut self, key: &[u8]) -> Done<Vec<u8>> {
+    pub(crate) fn watch_token(&mut self, key: &[u8]) -> RedisResult<Vec<u8>> {
         let entry = self.keys.get(key)?;
-        let end = |expires| self.keys.owners_time(key, expires);
+        let expiry_time = |expires| self.keys.to_shard_time(key, expires);
         let numbers = entry.map_or([0; 2], |entry| {
-            [entry.revision, entry.expires.map_or(0, end)]
+            [entry.revision, entry.expires.map_or(0, expiry_time)]
         });
         Ok(numbers.map(u64::to_le_bytes).concat())
     }
 
     /// Executes one of the commands that are available to both clients and scripts.
-    pub(super) fn command(&mut self, name: &str, args: &[&[u8]]) -> Done {
-        self.keys.spend(COMMAND_COST)?;
+    pub(super) fn dispatch(&mut self, name: &str, args: &[&[u8]]) -> RedisResult {
+        self.keys.charge(COMMAND_COST)?;
         match (name, args) {
             ("get", [key]) => self.get(key),
             ("mget", [_, ..]) => args
                 .iter()
                 .map(|key| self.get(key))
-                .collect::<Done<_>>()
+                .collect::<RedisResult<_>>()
                 .map(Reply::Array),
-            ("strlen", [key]) => Ok(Reply::count(self.text(key)?.0.len())),
+            ("strlen", [key]) => Ok(Reply::count(self.value_or_empty(key)?.0.len())),
             ("getrange" | "substr", [key, from, to]) => {
                 self.get_range(key, integer(from)?, integer(to)?)
             }
@@ -69,46 +75,52 @@ impl Request<'_> {
                 self.set_many(name, args, true).map(Reply::count)
             }
             ("append", [key, suffix]) => self.append(key, suffix),
-            ("setrange", [key, at, part]) => self.set_range(key, integer(at)?, part),
+            ("setrange", [key, offset, patch]) => self.set_range(key, integer(offset)?, patch),
             ("incr", [key]) => self.add(key, 1),
             ("decr", [key]) => self.add(key, -1),
-            ("incrby", [key, by]) => self.add(key, integer(by)?),
-            ("decrby", [key, by]) => self.subtract(key, integer(by)?),
-            ("incrbyfloat", [key, by]) => self.add_float(key, by),
-            ("del" | "unlink", [_, ..]) | ("delex", [_]) => self.count(args, true),
-            ("delex", [key, test, value]) => self.delete_if(key, test, value),
-            ("delex", _) => refuse("wrong number of arguments for 'delex' command"),
-            ("exists" | "touch", [_, ..]) => self.count(args, false),
+            ("incrby", [key, delta]) => self.add(key, integer(delta)?),
+            ("decrby", [key, delta]) => self.subtract(key, integer(delta)?),
+            ("incrbyfloat", [key, delta]) => self.add_float(key, delta),
+            ("del" | "unlink", [_, ..]) | ("delex", [_]) => self.count_existing(args, true),
+            ("delex", [key, condition, value]) => self.delete_if(key, condition, value),
+            ("delex", _) => command_error("wrong number of arguments for 'delex' command"),
+            ("exists" | "touch", [_, ..]) => self.count_existing(args, false),
             ("type", [key]) => Ok(Reply::status(
                 self.keys.get(key)?.map_or("none", |_| "string"),
             )),
             ("rename", [from, to]) => self.rename(from, to, true).map(|_| Reply::ok()),
             ("renamenx", [from, to]) => self.rename(from, to, false).map(Reply::count),
             ("copy", [from, to, options @ ..]) => self.copy(from, to, options).map(Reply::count),
-            ("expire", [key, time, tests @ ..]) => self.expire(name, key, Unit::EX, time, tests),
-            ("pexpire", [key, time, tests @ ..]) => self.expire(name, key, Unit::PX, time, tests),
-            ("expireat", [key, time, tests @ ..]) => {
-                self.expire(name, key, Unit::EXAT, time, tests)
+            ("expire", [key, time, conditions @ ..]) => {
+                self.expire(name, key, TimeUnit::EX, time, conditions)
             }
-            ("pexpireat", [key, time, tests @ ..]) => {
-                self.expire(name, key, Unit::PXAT, time, tests)
+            ("pexpire", [key, time, conditions @ ..]) => {
+                self.expire(name, key, TimeUnit::PX, time, conditions)
+            }
+            ("expireat", [key, time, conditions @ ..]) => {
+                self.expire(name, key, TimeUnit::EXAT, time, conditions)
+            }
+            ("pexpireat", [key, time, conditions @ ..]) => {
+                self.expire(name, key, TimeUnit::PXAT, time, conditions)
             }
             ("persist", [key]) => self.persist(key),
-            ("ttl", [key]) => self.ttl(key, Unit::EX),
-            ("pttl", [key]) => self.ttl(key, Unit::PX),
-            ("expiretime", [key]) => self.ttl(key, Unit::EXAT),
-            ("pexpiretime", [key]) => self.ttl(key, Unit::PXAT),
-            _ => self.without_key(name, args),
+            ("ttl", [key]) => self.ttl(key, TimeUnit::EX),
+            ("pttl", [key]) => self.ttl(key, TimeUnit::PX),
+            ("expiretime", [key]) => self.ttl(key, TimeUnit::EXAT),
+            ("pexpiretime", [key]) => self.ttl(key, TimeUnit::PXAT),
+            _ => self.dispatch_keyless(name, args),
         }
     }
 
-    fn without_key(&mut self, name: &str, args: &[&[u8]]) -> Done {
+    fn dispatch_keyless(&mut self, name: &str, args: &[&[u8]]) -> RedisResult {
         match (name, args) {
-            ("keys", [pattern]) => self.matching(pattern).map(Reply::Array),
+            ("keys", [pattern]) => self.matching_keys(pattern).map(Reply::Array),
             ("scan", [_cursor, options @ ..]) => self.scan(options),
             ("dbsize", []) => Ok(Reply::count(self.keys.list(b"")?.len())),
-            ("flushdb" | "flushall", [mode]) if !matches!(&*lower(mode), "sync" | "async") => {
-                refuse(SYNTAX)
+            ("flushdb" | "flushall", [mode])
+                if !matches!(&*lowercase_name(mode), "sync" | "async") =>
+            {
+                command_error(SYNTAX_ERROR)
             }
             ("flushdb" | "flushall", [] | [_]) => {
                 for key in self.keys.list(b"")? {
@@ -117,28 +129,35 @@ impl Request<'_> {
                 Ok(Reply::ok())
             }
             ("publish", [channel, message]) => {
-                demand_size("channel", channel.len(), KEY_BYTES_MAX)?;
-                demand_size("message", message.len(), VALUE_BYTES_MAX)?;
+                validate_size("channel", channel.len(), KEY_BYTES_MAX)?;
+                validate_size("message", message.len(), VALUE_BYTES_MAX)?;
                 self.keys.publish(channel, message)?;
                 Ok(Reply::Integer(0)) // subscribers are not replicated state
             }
             ("ping", []) => Ok(Reply::status("PONG")),
             ("ping" | "echo", [text]) => Ok(Reply::Bulk(text.to_vec())),
-            ("select", [index]) => database(index).map(|()| Reply::ok()),
+            ("select", [index]) => validate_db_index(index).map(|()| Reply::ok()),
             ("time", []) => {
-                let parts = [self.arrived / 1000, self.arrived % 1000 * 1000];
+                let time_fields = [
+                    self.received_at_ms / 1000,
+                    self.received_at_ms % 1000 * 1000,
+                ];
                 Ok(Reply::Array(
-                    parts
-                        .map(|part| Reply::Bulk(part.to_string().into()))
+                    time_fields
+                        .map(|field| Reply::Bulk(field.to_string().into()))
                         .into(),
                 ))
             }
             // Only scripts get here, because commands from clients are validated before they are
             // proposed.
-            _ if is_write(name) || READS.split(' ').any(|each| each == name) => {
-                refuse("Wrong number of args calling Redis command from script")
+            _ if is_write(name)
+                || READ_COMMANDS
+                    .split(' ')
+                    .any(|command_name| command_name == name) =>
+            {
+                command_error("Wrong number of args calling Redis command from script")
             }
-            _ => refuse("Unknown Redis command called from script"),
+            _ => command_error("Unknown Redis command called from script"),
         }
     }
 
@@ -148,53 +167,55 @@ impl Request<'_> {
         value: &[u8],
         expires: Option<u64>,
         event: Event,
-    ) -> Done<()> {
-        demand_entry(key, value.len())?;
+    ) -> RedisResult<()> {
+        validate_entry(key, value.len())?;
         self.keys.put(key, value, expires, event)
     }
 
-    fn count(&mut self, keys: &[&[u8]], deletes: bool) -> Done {
-        let mut count = 0;
+    fn count_existing(&mut self, keys: &[&[u8]], should_delete: bool) -> RedisResult {
+        let mut count_existing = 0;
         for key in keys {
             if self.keys.get(key)?.is_some() {
-                count += 1;
-                if deletes {
+                count_existing += 1;
+                if should_delete {
                     self.keys.delete(key, Event::Plain)?;
                 }
             }
         }
-        Ok(Reply::Integer(count))
+        Ok(Reply::Integer(count_existing))
     }
 
-    fn rename(&mut self, from: &[u8], to: &[u8], replaces: bool) -> Done<bool> {
+    fn rename(&mut self, from: &[u8], to: &[u8], overwrite: bool) -> RedisResult<bool> {
         let Some(entry) = self.keys.get(from)? else {
-            return refuse("no such key");
+            return command_error("no such key");
         };
-        if from == to || (!replaces && self.keys.get(to)?.is_some()) {
+        if from == to || (!overwrite && self.keys.get(to)?.is_some()) {
             return Ok(false);
         }
-        demand_entry(to, 0)?;
+        validate_entry(to, 0)?;
         self.keys.delete(from, Event::RenameFrom)?;
         self.put(to, &entry.value, entry.expires, Event::RenameTo)?;
         Ok(true)
     }
 
-    fn copy(&mut self, from: &[u8], to: &[u8], options: &[&[u8]]) -> Done<bool> {
-        let (mut replaces, mut options) = (false, options.iter());
+    fn copy(&mut self, from: &[u8], to: &[u8], options: &[&[u8]]) -> RedisResult<bool> {
+        let (mut overwrite, mut options) = (false, options.iter());
         while let Some(option) = options.next() {
-            match lower(option).as_str() {
-                "replace" => replaces = true,
+            match lowercase_name(option).as_str() {
+                "replace" => overwrite = true,
                 "db" => options
                     .next()
-                    .map_or(refuse(SYNTAX), |index| database(index))?,
-                _ => return refuse(SYNTAX),
+                    .map_or(command_error(SYNTAX_ERROR), |index| {
+                        validate_db_index(index)
+                    })?,
+                _ => return command_error(SYNTAX_ERROR),
             }
         }
         if from == to {
-            return refuse("source and destination objects are the same");
+            return command_error("source and destination objects are the same");
         }
         match self.keys.get(from)? {
-            Some(entry) if replaces || self.keys.get(to)?.is_none() => {
+            Some(entry) if overwrite || self.keys.get(to)?.is_none() => {
                 self.put(to, &entry.value, entry.expires, Event::CopyTo)?;
                 Ok(true)
             }
@@ -202,31 +223,31 @@ impl Request<'_> {
         }
     }
 
-    fn matching(&mut self, pattern: &[u8]) -> Done<Vec<Reply>> {
-        let prefix = glob::prefix(pattern);
-        let (rest, mut found) = (&pattern[prefix.len()..], Vec::new());
+    fn matching_keys(&mut self, pattern: &[u8]) -> RedisResult<Vec<Reply>> {
+        let prefix = glob::literal_prefix(pattern);
+        let (pattern_suffix, mut matches) = (&pattern[prefix.len()..], Vec::new());
         for key in self.keys.list(prefix)? {
-            self.keys.spend(key.len() * rest.len())?;
-            if glob::matches(rest, &key[prefix.len()..]) {
-                found.push(Reply::Bulk(key));
+            self.keys.charge(key.len() * pattern_suffix.len())?;
+            if glob::matches(pattern_suffix, &key[prefix.len()..]) {
+                matches.push(Reply::Bulk(key));
             }
         }
-        Ok(found)
+        Ok(matches)
     }
 
     /// Returns all matching keys in one page. Redis allows that, because COUNT is only a hint.
-    fn scan(&mut self, options: &[&[u8]]) -> Done {
-        let (mut pattern, mut is_wanted) = (&b"*"[..], true);
+    fn scan(&mut self, options: &[&[u8]]) -> RedisResult {
+        let (mut pattern, mut type_matches) = (&b"*"[..], true);
         for option in options.chunks(2) {
-            match (lower(option[0]).as_str(), option.get(1)) {
-                ("match", Some(given)) => pattern = given,
-                ("type", Some(given)) => is_wanted = lower(given) == "string",
-                ("count", Some(given)) if integer(given)? > 0 => {}
-                _ => return refuse(SYNTAX),
+            match (lowercase_name(option[0]).as_str(), option.get(1)) {
+                ("match", Some(value)) => pattern = value,
+                ("type", Some(value)) => type_matches = lowercase_name(value) == "string",
+                ("count", Some(value)) if integer(value)? > 0 => {}
+                _ => return command_error(SYNTAX_ERROR),
             }
         }
-        let keys = if is_wanted {
-            self.matching(pattern)?
+        let keys = if type_matches {
+            self.matching_keys(pattern)?
         } else {
             Vec::new()
         };
@@ -237,9 +258,9 @@ impl Request<'_> {
     }
 }
 
-fn database(index: &[u8]) -> Done<()> {
+fn validate_db_index(index: &[u8]) -> RedisResult<()> {
     match integer(index)? {
         0 => Ok(()),
-        _ => refuse("DB index is out of range"),
+        _ => command_error("DB index is out of range"),
     }
 }

@@ -4,27 +4,27 @@
 
 use std::collections::BTreeMap;
 
-use super::lua::{Value, library};
-use super::{Done, Entry, Event, Keys, Reply, Request, TOO_COSTLY, glob};
-use crate::fuzz::{Decoder, Target, texts};
+use super::lua::{Value, call_library};
+use super::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisResult, Reply, Request, glob};
+use crate::fuzz::{Decoder, Target, text_samples};
 
 pub(crate) const REDIS: Target = &[
     // SETRANGE can create a value of the maximum size from a few bytes of input.
-    Decoder::new("redis-command", || texts(COMMANDS), command).with_memory(2 << 20),
+    Decoder::new("redis-command", || text_samples(COMMANDS), command).with_memory(2 << 20),
     Decoder::new(
         "glob",
-        || texts(&["user:*:[a-c]? user:12:bx", "\\*[^x\\]]* *ab"]),
+        || text_samples(&["user:*:[a-c]? user:12:bx", "\\*[^x\\]]* *ab"]),
         |bytes| {
-            let (pattern, text) = two_words(bytes);
+            let (pattern, text) = split_at_space(bytes);
             glob::matches(pattern, text)
-                .then(|| assert!(text.starts_with(glob::prefix(pattern))))
+                .then(|| assert!(text.starts_with(glob::literal_prefix(pattern))))
                 .is_some()
         },
     ),
     Decoder::new(
         "lua-pattern",
         || {
-            texts(&[
+            text_samples(&[
                 "^(%a+)=(%d*)%1$ ab=12ab",
                 "%b()()[^%s,a-c]-%f[%w].? (x(y))--z",
             ])
@@ -33,13 +33,13 @@ pub(crate) const REDIS: Target = &[
     ),
     Decoder::new(
         "cjson",
-        || texts(&[r#"{"a":[1,-2.5e3,null],"\u00e9":true}"#, r#"[{},"x\n"]"#]),
+        || text_samples(&[r#"{"a":[1,-2.5e3,null],"\u00e9":true}"#, r#"[{},"x\n"]"#]),
         json,
     ),
 ];
 /// Needs extra memory because the sandbox caches compiled scripts.
 pub(crate) const SCRIPT: Decoder =
-    Decoder::new("script", || texts(SCRIPTS), script).with_memory(4 << 20);
+    Decoder::new("script", || text_samples(SCRIPTS), script).with_memory(4 << 20);
 
 const COMMANDS: &[&str] = &[
     "set a b xx get ex 10",
@@ -78,13 +78,13 @@ const SCRIPTS: &[&str] = &[
 ];
 
 fn command(bytes: &mut [u8]) -> bool {
-    let words: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
-    let mut keys = Few::new(4 * 1024);
-    match keys.request().run(words[0], &words[1..]) {
-        Ok(Reply::Error(_)) if !words[0].eq_ignore_ascii_case(b"eval") => {
+    let args: Vec<&[u8]> = bytes.split(|&byte| byte == b' ').collect();
+    let mut keys = MockKeys::new(4 * 1024);
+    match keys.request().run(args[0], &args[1..]) {
+        Ok(Reply::Error(_)) if !args[0].eq_ignore_ascii_case(b"eval") => {
             assert!(keys.written.is_empty())
         }
-        Ok(reply) => return !resp(&reply).starts_with(b"-"),
+        Ok(reply) => return !encode_resp3(&reply).starts_with(b"-"),
         Err(_) => {}
     }
     false
@@ -94,68 +94,69 @@ fn command(bytes: &mut [u8]) -> bool {
 /// cache, as another replica might.
 fn script(source: &mut [u8]) -> bool {
     let run = || {
-        let mut keys = Few::new(64 * 1024);
+        let mut keys = MockKeys::new(64 * 1024);
         let reply = keys.request().run(b"eval", &[source, b"1", b"n", b"word"]);
-        reply.map(|reply| (resp(&reply), keys.written, keys.budget))
+        reply.map(|reply| (encode_resp3(&reply), keys.written, keys.budget))
     };
-    let done = run();
-    assert_eq!(done, run());
-    done.is_ok_and(|(reply, ..)| !reply.starts_with(b"-"))
+    let result = run();
+    assert_eq!(result, run());
+    result.is_ok_and(|(reply, ..)| !reply.starts_with(b"-"))
 }
 
 fn pattern(bytes: &mut [u8]) -> bool {
-    let (pattern, text) = two_words(bytes);
+    let (pattern, text) = split_at_space(bytes);
     let args = [
         Value::text(text),
         Value::text(pattern),
         Value::Number(0.0),
         Value::Boolean(false),
     ];
-    let found = library(&mut Few::new(2 * 1024).request(), b"search", &args);
-    if let Ok([Value::Number(from), Value::Number(to), ..]) = found.as_deref() {
+    let result = call_library(&mut MockKeys::new(2 * 1024).request(), b"search", &args);
+    if let Ok([Value::Number(from), Value::Number(to), ..]) = result.as_deref() {
         assert!(*from - 1.0 <= *to && *to <= text.len() as f64);
     }
-    found.is_ok()
+    result.is_ok()
 }
 
 fn json(text: &mut [u8]) -> bool {
-    let call =
-        |name: &[u8], args: &[Value<'_>]| library(&mut Few::new(4 * 1024).request(), name, args);
+    let call = |name: &[u8], args: &[Value<'_>]| {
+        call_library(&mut MockKeys::new(4 * 1024).request(), name, args)
+    };
     let Ok(value) = call(b"decode", &[Value::text(text)]) else {
         return false;
     };
-    let again = call(b"encode", &value).and_then(|text| call(b"decode", &text));
-    assert!(!matches!(again, Err(super::Fault::Error(_))));
+    let round_trip = call(b"encode", &value).and_then(|text| call(b"decode", &text));
+    assert!(!matches!(round_trip, Err(super::RedisError::Error(_))));
     true
 }
 
-fn two_words(bytes: &[u8]) -> (&[u8], &[u8]) {
-    let mut words = bytes.splitn(2, |&byte| byte == b' ');
+fn split_at_space(bytes: &[u8]) -> (&[u8], &[u8]) {
+    let mut args = bytes.splitn(2, |&byte| byte == b' ');
     (
-        words.next().unwrap_or_default(),
-        words.next().unwrap_or_default(),
+        args.next().unwrap_or_default(),
+        args.next().unwrap_or_default(),
     )
 }
 
-fn resp(reply: &Reply) -> Vec<u8> {
+fn encode_resp3(reply: &Reply) -> Vec<u8> {
     let mut out = Vec::new();
     reply.encode(true, &mut out);
     out
 }
 
 /// A value and its expiry time.
-type Held = (Vec<u8>, Option<u64>);
+type MockEntry = (Vec<u8>, Option<u64>);
 
 /// A mock store with a small cost budget. Initially, key `a` holds a string and key `n` holds a
 /// number with a TTL.
-struct Few {
-    written: BTreeMap<Vec<u8>, Option<Held>>,
+struct MockKeys {
+    written: BTreeMap<Vec<u8>, Option<MockEntry>>,
     budget: usize,
 }
 
-impl Few {
-    fn new(budget: usize) -> Few {
-        Few {
+impl MockKeys {
+    fn new(budget: usize) -> MockKeys {
+        MockKeys {
             written: BTreeMap::new(),
             budget,
         }
@@ -164,11 +165,11 @@ impl Few {
     fn request(&mut self) -> Request<'_> {
         Request {
             keys: self,
-            arrived: 1_000,
+            received_at_ms: 1_000,
         }
     }
 
-    fn find(&self, key: &[u8]) -> Option<Held> {
+    fn find(&self, key: &[u8]) -> Option<MockEntry> {
         match (self.written.get(key), key) {
             (Some(written), _) => written.clone(),
             (_, b"a") => Some(("text".into(), None)),
@@ -178,12 +179,12 @@ impl Few {
     }
 }
 
-impl Keys for Few {
+impl KeyAccess for MockKeys {
     fn now(&self) -> u64 {
         2_000
     }
 
-    fn get(&mut self, key: &[u8]) -> Done<Option<Entry>> {
+    fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
         Ok(self.find(key).map(|(value, expires)| Entry {
             value,
             revision: 1,
@@ -191,37 +192,37 @@ impl Keys for Few {
         }))
     }
 
-    fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>> {
-        let mut keys = texts(&["a", "n"]);
+    fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
+        let mut keys = text_samples(&["a", "n"]);
         keys.retain(|key| key.starts_with(prefix) && self.find(key).is_some());
         Ok(keys)
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, _: Event) -> Done<()> {
-        assert!(!key.is_empty() && expires.is_none_or(|end| end > self.now()));
-        self.spend(value.len())?;
+    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, _: Event) -> RedisResult<()> {
+        assert!(!key.is_empty() && expires.is_none_or(|expires_at| expires_at > self.now()));
+        self.charge(value.len())?;
         self.written
             .insert(key.into(), Some((value.into(), expires)));
         Ok(())
     }
 
-    fn delete(&mut self, key: &[u8], _: Event) -> Done<()> {
+    fn delete(&mut self, key: &[u8], _: Event) -> RedisResult<()> {
         self.find(key).expect("the key must exist");
         self.written.insert(key.into(), None);
         Ok(())
     }
 
-    fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
+    fn set_expiry(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> RedisResult<()> {
         let (value, _) = self.find(key).expect("the key must exist");
         self.put(key, &value, expires, event)
     }
 
-    fn publish(&mut self, _: &[u8], message: &[u8]) -> Done<()> {
-        self.spend(message.len())
+    fn publish(&mut self, _: &[u8], message: &[u8]) -> RedisResult<()> {
+        self.charge(message.len())
     }
 
-    fn spend(&mut self, bytes: usize) -> Done<()> {
-        self.budget = self.budget.checked_sub(bytes).ok_or(TOO_COSTLY)?;
+    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.budget = self.budget.checked_sub(bytes).ok_or(BUDGET_EXCEEDED)?;
         Ok(())
     }
 }

@@ -2,22 +2,22 @@
 //! implements the same syntax for commands that do not go through the log.
 
 /// Returns the literal prefix that all matches share.
-pub(super) fn prefix(pattern: &[u8]) -> &[u8] {
-    let plain = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
-    &pattern[..plain.count()]
+pub(super) fn literal_prefix(pattern: &[u8]) -> &[u8] {
+    let literal = pattern.iter().take_while(|byte| !b"*?[\\".contains(byte));
+    &pattern[..literal.count()]
 }
 
 /// Returns true if `text` matches. Backtracks only to the last `*`, so it takes O(pattern length ×
 /// text length) steps.
 pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
-    let mut star = None;
-    while let [byte, behind @ ..] = text {
+    let mut last_star = None;
+    while let [byte, text_rest @ ..] = text {
         if let [b'*', rest @ ..] = pattern {
-            (star, pattern) = (Some((rest, text)), rest);
-        } else if let Some(rest) = step(pattern, *byte) {
-            (pattern, text) = (rest, behind);
-        } else if let Some((rest, [_, later @ ..])) = star {
-            (star, pattern, text) = (Some((rest, later)), rest, later);
+            (last_star, pattern) = (Some((rest, text)), rest);
+        } else if let Some(rest) = match_one(pattern, *byte) {
+            (pattern, text) = (rest, text_rest);
+        } else if let Some((rest, [_, retry_text @ ..])) = last_star {
+            (last_star, pattern, text) = (Some((rest, retry_text)), rest, retry_text);
         } else {
             return false;
         }
@@ -27,26 +27,26 @@ pub(super) fn matches(mut pattern: &[u8], mut text: &[u8]) -> bool {
 
 /// Matches the pattern's first element against `byte`, and returns the remaining pattern on
 /// success.
-fn step(pattern: &[u8], byte: u8) -> Option<&[u8]> {
+fn match_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
         [b'?', rest @ ..] => Some(rest),
-        [b'[', b'^', rest @ ..] => set(rest, byte, false),
-        [b'[', rest @ ..] => set(rest, byte, true),
-        [b'\\', plain, rest @ ..] | [plain, rest @ ..] => (*plain == byte).then_some(rest),
+        [b'[', b'^', rest @ ..] => match_set(rest, byte, false),
+        [b'[', rest @ ..] => match_set(rest, byte, true),
+        [b'\\', literal, rest @ ..] | [literal, rest @ ..] => (*literal == byte).then_some(rest),
     }
 }
 
-fn set(mut items: &[u8], byte: u8, wanted: bool) -> Option<&[u8]> {
-    let mut is_in = false;
+fn match_set(mut items: &[u8], byte: u8, expect_member: bool) -> Option<&[u8]> {
+    let mut is_member = false;
     loop {
         let (a, b, rest) = match items {
-            [b']', rest @ ..] | rest @ [] => return (is_in == wanted).then_some(rest),
-            [b'\\', plain, rest @ ..] => (plain, plain, rest),
+            [b']', rest @ ..] | rest @ [] => return (is_member == expect_member).then_some(rest),
+            [b'\\', literal, rest @ ..] => (literal, literal, rest),
             [a, b'-', b, rest @ ..] => (a, b, rest),
-            [plain, rest @ ..] => (plain, plain, rest),
+            [literal, rest @ ..] => (literal, literal, rest),
         };
-        is_in |= (a.min(b)..=a.max(b)).contains(&&byte);
+        is_member |= (a.min(b)..=a.max(b)).contains(&&byte);
         items = rest;
     }
 }

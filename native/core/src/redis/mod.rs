@@ -14,10 +14,10 @@
 
 mod arguments;
 mod commands;
+mod expiry;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod glob;
-mod lifetimes;
 mod lua;
 mod reply;
 mod script;
@@ -49,7 +49,7 @@ pub(crate) enum Event {
     Persist,
 }
 
-pub(crate) enum Fault {
+pub(crate) enum RedisError {
     /// This command failed and changed nothing. A transaction continues, and a script may catch the
     /// error.
     Error(String),
@@ -57,41 +57,47 @@ pub(crate) enum Fault {
     Abort(&'static str),
 }
 
-pub(crate) type Done<T = Reply> = Result<T, Fault>;
+pub(crate) type RedisResult<T = Reply> = Result<T, RedisError>;
 
-pub(crate) const TOO_COSTLY: Fault = Fault::Abort(
+pub(crate) const BUDGET_EXCEEDED: RedisError = RedisError::Abort(
     "ERR the command, script or transaction needs too many instructions or too much memory; nothing was changed. Divide the work",
 );
 
-fn refuse<T>(why: impl std::fmt::Display) -> Done<T> {
-    Err(Fault::Error(format!("ERR {why}")))
+fn command_error<T>(message: impl std::fmt::Display) -> RedisResult<T> {
+    Err(RedisError::Error(format!("ERR {message}")))
 }
 
 /// A request's access to the stored keys.
-pub(crate) trait Keys {
+pub(crate) trait KeyAccess {
     /// Returns the current log time.
     fn now(&self) -> u64;
     /// Converts a log time to the log time of the shard that owns `key`. The result does not depend
     /// on which shard executes the request.
-    fn owners_time(&self, _key: &[u8], time: u64) -> u64 {
+    fn to_shard_time(&self, _key: &[u8], time: u64) -> u64 {
         time
     }
-    fn get(&mut self, key: &[u8]) -> Done<Option<Entry>>;
+    fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>>;
     /// Returns all keys that start with `prefix`, in order.
-    fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>>;
-    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
+    fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>>;
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()>;
     /// Deletes a key, which must exist.
-    fn delete(&mut self, key: &[u8], event: Event) -> Done<()>;
+    fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()>;
     /// Sets or clears the expiry time of a key, which must exist.
-    fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()>;
-    fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()>;
+    fn set_expiry(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> RedisResult<()>;
+    fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()>;
     /// Charges `cost` to the request's budget. One unit corresponds to copying one byte.
-    fn spend(&mut self, bytes: usize) -> Done<()>;
+    fn charge(&mut self, cost: usize) -> RedisResult<()>;
 }
 
 /// The context in which one client request executes.
 pub(crate) struct Request<'k> {
-    pub keys: &'k mut dyn Keys,
+    pub keys: &'k mut dyn KeyAccess,
     /// The Unix time at which a node received the request, by that node's clock.
-    pub arrived: i64,
+    pub received_at_ms: i64,
 }

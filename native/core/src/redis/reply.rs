@@ -35,20 +35,22 @@ impl Reply {
 
     pub(crate) fn encode(&self, resp3: bool, out: &mut Vec<u8>) {
         match self {
-            Reply::Null if resp3 => line(b'_', b"", out),
+            Reply::Null if resp3 => write_line(b'_', b"", out),
             Reply::Null => number('$', -1, out),
-            Reply::Status(text) => line(b'+', text, out),
-            Reply::Error(text) => line(b'-', text, out),
+            Reply::Status(text) => write_line(b'+', text, out),
+            Reply::Error(text) => write_line(b'-', text, out),
             Reply::Integer(integer) => number(':', *integer, out),
             Reply::Bulk(bytes) => {
                 number('$', bytes.len() as i64, out);
                 out.extend_from_slice(bytes);
                 out.extend_from_slice(b"\r\n");
             }
-            Reply::Boolean(is) if resp3 => line(b'#', if *is { b"t" } else { b"f" }, out),
-            Reply::Boolean(is) => number(':', (*is).into(), out),
+            Reply::Boolean(boolean) if resp3 => {
+                write_line(b'#', if *boolean { b"t" } else { b"f" }, out)
+            }
+            Reply::Boolean(boolean) => number(':', (*boolean).into(), out),
             Reply::Double(double) => match double.to_string().to_lowercase() {
-                text if resp3 => line(b',', text.as_bytes(), out),
+                text if resp3 => write_line(b',', text.as_bytes(), out),
                 text => Reply::Bulk(text.into()).encode(resp3, out),
             },
             Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
@@ -68,7 +70,7 @@ fn number(kind: char, number: i64, out: &mut Vec<u8>) {
     write!(out, "{kind}{number}\r\n").expect("writing to a Vec cannot fail");
 }
 
-fn line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
+fn write_line(kind: u8, text: &[u8], out: &mut Vec<u8>) {
     out.push(kind);
     out.extend(text.iter().map(|&byte| match byte {
         b'\r' | b'\n' => b' ',

@@ -1,16 +1,16 @@
 //! EVAL: passes arguments to a script, executes the commands that it calls, and converts its result
 //! to a reply.
 
-use super::arguments::{demand_size, integer, lower};
+use super::arguments::{integer, lowercase_name, validate_size};
 use super::commands::is_write;
-use super::lua::{self, Host, VALUE_COST, Value};
-use super::{Done, Fault, Reply, Request, refuse};
+use super::lua::{self, ScriptHost, VALUE_COST, Value};
+use super::{RedisError, RedisResult, Reply, Request, command_error};
 
 /// Kept small because every execution writes the source to the log.
 const SOURCE_BYTES_MAX: usize = 64 * 1024;
 /// The flags accepted in a first line such as `#!lua flags=no-writes`. Only `no-writes` has an
 /// effect.
-const FLAGS: [&str; 6] = [
+const SHEBANG_FLAGS: [&str; 6] = [
     "",
     "no-writes",
     "allow-oom",
@@ -23,17 +23,17 @@ impl Request<'_> {
     pub(super) fn eval(
         &mut self,
         source: &[u8],
-        count: &[u8],
-        words: &[&[u8]],
+        key_count: &[u8],
+        keys_and_args: &[&[u8]],
         is_read_only: bool,
-    ) -> Done {
-        let Ok(count) = usize::try_from(integer(count)?) else {
-            return refuse("Number of keys can't be negative");
+    ) -> RedisResult {
+        let Ok(key_count) = usize::try_from(integer(key_count)?) else {
+            return command_error("Number of keys can't be negative");
         };
-        let Some((keys, args)) = words.split_at_checked(count) else {
-            return refuse("Number of keys can't be greater than number of args");
+        let Some((keys, args)) = keys_and_args.split_at_checked(key_count) else {
+            return command_error("Number of keys can't be greater than number of args");
         };
-        let (code, no_writes) = self.code_of(source)?;
+        let (code, no_writes) = self.strip_shebang(source)?;
         let mut script = Script {
             request: self,
             source,
@@ -48,33 +48,33 @@ impl Request<'_> {
 
     /// Implements SCRIPT LOAD: checks that the script compiles and returns its SHA-1. The node that
     /// received the command stores the source.
-    pub(super) fn compile(&mut self, source: &[u8]) -> Done {
-        lua::check(self.code_of(source)?.0, self)?;
+    pub(super) fn compile(&mut self, source: &[u8]) -> RedisResult {
+        lua::check_compiles(self.strip_shebang(source)?.0, self)?;
         Ok(Reply::Bulk(lua::sha1(source).into()))
     }
 
     /// Validates the script's size and shebang line. Returns the code after the shebang, and
     /// whether the `no-writes` flag is set.
-    fn code_of<'s>(&mut self, source: &'s [u8]) -> Done<(&'s [u8], bool)> {
-        demand_size("script", source.len(), SOURCE_BYTES_MAX)?;
-        self.keys.spend(lua::cost_of_start(source))?;
+    fn strip_shebang<'s>(&mut self, source: &'s [u8]) -> RedisResult<(&'s [u8], bool)> {
+        validate_size("script", source.len(), SOURCE_BYTES_MAX)?;
+        self.keys.charge(lua::startup_cost(source))?;
         if !source.starts_with(b"#!") {
             return Ok((source, false));
         }
         let Some(end) = source.iter().position(|&byte| byte == b'\n') else {
-            return refuse("Invalid script shebang");
+            return command_error("Invalid script shebang");
         };
         let line = String::from_utf8_lossy(&source[..end]);
-        let mut words = line.split_ascii_whitespace();
-        if words.next() != Some("#!lua") {
-            return refuse(format!("Unexpected engine in script shebang: {line}"));
+        let mut tokens = line.split_ascii_whitespace();
+        if tokens.next() != Some("#!lua") {
+            return command_error(format!("Unexpected engine in script shebang: {line}"));
         }
-        for word in words {
-            let Some(flags) = word.strip_prefix("flags=") else {
-                return refuse(format!("Unknown lua shebang option: {word}"));
+        for token in tokens {
+            let Some(flags) = token.strip_prefix("flags=") else {
+                return command_error(format!("Unknown lua shebang option: {token}"));
             };
-            if let Some(flag) = flags.split(',').find(|flag| !FLAGS.contains(flag)) {
-                return refuse(format!("Unexpected flag in script shebang: {flag}"));
+            if let Some(flag) = flags.split(',').find(|flag| !SHEBANG_FLAGS.contains(flag)) {
+                return command_error(format!("Unexpected flag in script shebang: {flag}"));
             }
         }
         Ok((&source[end..], line.contains("no-writes")))
@@ -82,13 +82,13 @@ impl Request<'_> {
 }
 
 /// A host that provides only the library functions, which do not access keys.
-impl Host for Request<'_> {
-    fn spend(&mut self, bytes: usize) -> Done<()> {
-        self.keys.spend(bytes)
+impl ScriptHost for Request<'_> {
+    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.keys.charge(bytes)
     }
 
-    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> Done<Vec<Value<'static>>> {
-        lua::library(self, name, args)
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
+        lua::call_library(self, name, args)
     }
 }
 
@@ -103,32 +103,31 @@ struct Script<'s, 'k> {
     reply: Reply,
 }
 
-impl Host for Script<'_, '_> {
-    fn spend(&mut self, bytes: usize) -> Done<()> {
-        self.request.keys.spend(bytes)
+impl ScriptHost for Script<'_, '_> {
+    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.request.keys.charge(bytes)
     }
 
-    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> Done<Vec<Value<'static>>> {
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>> {
         match (name, args) {
             (b"input", _) => {
-                let list =
-                    |words: &[&[u8]]| Value::list(words.iter().map(|word| Value::text(*word)));
+                let list = |argv: &[&[u8]]| Value::list(argv.iter().map(|arg| Value::text(*arg)));
                 return Ok(self.input.map(list).into());
             }
             (b"command", _) => {
                 let reply = match self.command(args) {
-                    Err(Fault::Error(text)) => Reply::Error(text.into()),
+                    Err(RedisError::Error(text)) => Reply::Error(text.into()),
                     other => other?,
                 };
                 let has_failed = Value::Boolean(matches!(reply, Reply::Error(_)));
-                return Ok(vec![self.value_of(reply), has_failed]);
+                return Ok(vec![self.reply_to_lua(reply), has_failed]);
             }
             (b"setresp", [Value::Number(version @ (2.0 | 3.0))]) => self.resp3 = *version == 3.0,
-            (b"setresp", _) => return lua::fail("RESP version must be 2 or 3."),
-            (b"return", [value]) => self.reply = self.reply_of(value)?,
-            (b"fail", [Value::Text(why)]) => {
-                let place = format!(" script: {}", lua::sha1(self.source));
-                self.reply = Reply::Error([why, place.as_bytes()].concat());
+            (b"setresp", _) => return lua::script_error("RESP version must be 2 or 3."),
+            (b"return", [value]) => self.reply = self.lua_to_reply(value)?,
+            (b"fail", [Value::Text(message)]) => {
+                let suffix = format!(" script: {}", lua::sha1(self.source));
+                self.reply = Reply::Error([message, suffix.as_bytes()].concat());
             }
             _ => return self.request.call(name, args),
         }
@@ -137,63 +136,63 @@ impl Host for Script<'_, '_> {
 }
 
 impl Script<'_, '_> {
-    fn command(&mut self, args: &[Value<'_>]) -> Done {
-        let Some(words) = args.iter().map(Value::as_word).collect::<Option<Vec<_>>>() else {
-            return refuse("Lua redis lib command arguments must be strings or integers");
+    fn command(&mut self, args: &[Value<'_>]) -> RedisResult {
+        let Some(argv) = args.iter().map(Value::as_bytes).collect::<Option<Vec<_>>>() else {
+            return command_error("Lua redis lib command arguments must be strings or integers");
         };
-        let words: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        self.spend(words.iter().map(|word| word.len()).sum())?;
-        let [name, args @ ..] = &words[..] else {
-            return refuse("Please specify at least one argument for this redis lib call");
+        let argv: Vec<&[u8]> = argv.iter().map(|arg| &**arg).collect();
+        self.charge(argv.iter().map(|arg| arg.len()).sum())?;
+        let [name, args @ ..] = &argv[..] else {
+            return command_error("Please specify at least one argument for this redis lib call");
         };
-        let name = lower(name);
+        let name = lowercase_name(name);
         if self.is_read_only && is_write(&name) {
-            return refuse("Write commands are not allowed from read-only scripts.");
+            return command_error("Write commands are not allowed from read-only scripts.");
         }
-        self.request.command(&name, args)
+        self.request.dispatch(&name, args)
     }
 
-    fn value_of(&self, reply: Reply) -> Value<'static> {
+    fn reply_to_lua(&self, reply: Reply) -> Value<'static> {
         let field = |name: &str, text| Value::Table(vec![(Value::text(name), Value::text(text))]);
         match reply {
             Reply::Null if self.resp3 => Value::Nil,
             Reply::Null => Value::Boolean(false),
-            Reply::Boolean(is) => Value::Boolean(is),
+            Reply::Boolean(boolean) => Value::Boolean(boolean),
             Reply::Status(text) => field("ok", text),
             Reply::Error(text) => field("err", text),
             Reply::Integer(number) => Value::Number(number as f64),
             Reply::Double(number) => Value::Number(number),
             Reply::Bulk(bytes) => Value::text(bytes),
             Reply::Array(items) | Reply::Map(items) | Reply::Set(items) => {
-                Value::list(items.into_iter().map(|item| self.value_of(item)))
+                Value::list(items.into_iter().map(|item| self.reply_to_lua(item)))
             }
         }
     }
 
-    fn reply_of(&mut self, value: &Value<'_>) -> Done {
+    fn lua_to_reply(&mut self, value: &Value<'_>) -> RedisResult {
         Ok(match value {
-            Value::Boolean(is) if self.resp3 => Reply::Boolean(*is),
+            Value::Boolean(boolean) if self.resp3 => Reply::Boolean(*boolean),
             Value::Boolean(true) => Reply::Integer(1),
             Value::Number(number) => Reply::Integer(*number as i64),
-            Value::Text(text) => Reply::Bulk(self.copy(text)?),
-            Value::Table(pairs) => self.reply_of_table(pairs)?,
+            Value::Text(text) => Reply::Bulk(self.copy_charged(text)?),
+            Value::Table(pairs) => self.table_to_reply(pairs)?,
             Value::TooDeep => Reply::Error("ERR reached lua stack limit".into()),
             _ => Reply::Null,
         })
     }
 
-    fn reply_of_table(&mut self, pairs: &[(Value<'_>, Value<'_>)]) -> Done {
+    fn table_to_reply(&mut self, pairs: &[(Value<'_>, Value<'_>)]) -> RedisResult {
         let field = |name: &str| {
-            let is_it =
+            let is_field =
                 |key: &Value<'_>| matches!(key, Value::Text(text) if **text == *name.as_bytes());
             pairs
                 .iter()
-                .find(|(key, _)| is_it(key))
+                .find(|(key, _)| is_field(key))
                 .map(|(_, value)| value)
         };
         match ["err", "ok", "double", "map", "set"].map(field) {
-            [Some(Value::Text(text)), ..] => self.copy(text).map(Reply::Error),
-            [_, Some(Value::Text(text)), ..] => self.copy(text).map(Reply::Status),
+            [Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Error),
+            [_, Some(Value::Text(text)), ..] => self.copy_charged(text).map(Reply::Status),
             [_, _, Some(Value::Number(number)), ..] => Ok(Reply::Double(*number)),
             [.., Some(Value::Table(map)), _] => self
                 .replies(map.iter().flat_map(|(key, value)| [key, value]))
@@ -211,13 +210,16 @@ impl Script<'_, '_> {
         }
     }
 
-    fn replies<'v>(&mut self, values: impl Iterator<Item = &'v Value<'v>>) -> Done<Vec<Reply>> {
-        values.map(|value| self.reply_of(value)).collect()
+    fn replies<'v>(
+        &mut self,
+        values: impl Iterator<Item = &'v Value<'v>>,
+    ) -> RedisResult<Vec<Reply>> {
+        values.map(|value| self.lua_to_reply(value)).collect()
     }
 
     /// Copies a string and charges for it, because a table can refer to one long string many times.
-    fn copy(&mut self, text: &[u8]) -> Done<Vec<u8>> {
-        self.spend(VALUE_COST + text.len())?;
+    fn copy_charged(&mut self, text: &[u8]) -> RedisResult<Vec<u8>> {
+        self.charge(VALUE_COST + text.len())?;
         Ok(text.to_vec())
     }
 }

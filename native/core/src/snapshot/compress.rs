@@ -47,10 +47,11 @@ pub(super) fn decompress(
 
 /// Returns the bytes written, or 0 if the input is empty or the output does not fit.
 fn lz4_compress(raw: &[u8], out: &mut [u8]) -> usize {
-    let (Ok(length), Ok(room)) = (c_int::try_from(raw.len()), c_int::try_from(out.len())) else {
+    let (Ok(length), Ok(capacity)) = (c_int::try_from(raw.len()), c_int::try_from(out.len()))
+    else {
         return 0;
     };
-    if length == 0 || room == 0 {
+    if length == 0 || capacity == 0 {
         return 0;
     }
     // SAFETY: an FFI call with two buffers.
@@ -61,7 +62,12 @@ fn lz4_compress(raw: &[u8], out: &mut [u8]) -> usize {
     // Assumes: the contract of LZ4_compress_default in lz4.h.
     // Tested:  the tests below, with output buffers that are too small.
     let written = unsafe {
-        lz4_sys::LZ4_compress_default(raw.as_ptr().cast(), out.as_mut_ptr().cast(), length, room)
+        lz4_sys::LZ4_compress_default(
+            raw.as_ptr().cast(),
+            out.as_mut_ptr().cast(),
+            length,
+            capacity,
+        )
     };
     usize::try_from(written).unwrap_or(0)
 }
@@ -69,7 +75,7 @@ fn lz4_compress(raw: &[u8], out: &mut [u8]) -> usize {
 /// Returns the bytes written, or `None` if `stored` is malformed or the output does not fit.
 fn lz4_decompress(stored: &[u8], out: &mut [u8]) -> Option<usize> {
     let length = c_int::try_from(stored.len()).ok()?;
-    let room = c_int::try_from(out.len()).ok()?;
+    let capacity = c_int::try_from(out.len()).ok()?;
     // SAFETY: an FFI call with two buffers; the input is untrusted.
     // Claim:   it reads `length` bytes of `stored`, writes at most `capacity` bytes of `out`, and
     //          retains neither pointer.
@@ -84,7 +90,7 @@ fn lz4_decompress(stored: &[u8], out: &mut [u8]) -> Option<usize> {
             stored.as_ptr().cast(),
             out.as_mut_ptr().cast(),
             length,
-            room,
+            capacity,
         )
     };
     usize::try_from(written).ok()
@@ -94,20 +100,25 @@ fn lz4_decompress(stored: &[u8], out: &mut [u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    fn round(raw: &[u8]) -> (u32, usize) {
+    fn round_trip(raw: &[u8]) -> (u32, usize) {
         let mut stored = b"before".to_vec();
         let compression = compress(raw, &mut stored);
-        let mut back = b"something else".to_vec();
-        assert!(decompress(compression, &stored[6..], raw.len(), &mut back));
-        assert_eq!(back, raw);
+        let mut decompressed = b"something else".to_vec();
+        assert!(decompress(
+            compression,
+            &stored[6..],
+            raw.len(),
+            &mut decompressed
+        ));
+        assert_eq!(decompressed, raw);
         (compression, stored.len() - 6)
     }
 
     #[test]
-    fn what_comes_back_is_what_went_in_and_never_grows() {
-        assert_eq!(round(b""), (COMPRESSION_NONE, 0));
-        assert_eq!(round(b"a"), (COMPRESSION_NONE, 1));
-        let (compression, bytes) = round(&[7; 100_000]);
+    fn compression_round_trips_and_never_grows_the_data() {
+        assert_eq!(round_trip(b""), (COMPRESSION_NONE, 0));
+        assert_eq!(round_trip(b"a"), (COMPRESSION_NONE, 1));
+        let (compression, bytes) = round_trip(&[7; 100_000]);
         assert!(compression == COMPRESSION_LZ4 && bytes < 1000, "{bytes}");
         let mut state = 1u32;
         let noise: Vec<u8> = std::iter::repeat_with(|| {
@@ -116,19 +127,19 @@ mod tests {
         })
         .take(10_000)
         .collect();
-        assert_eq!(round(&noise), (COMPRESSION_NONE, 10_000));
+        assert_eq!(round_trip(&noise), (COMPRESSION_NONE, 10_000));
     }
 
     #[test]
-    fn bytes_that_are_nothing_are_refused() {
+    fn malformed_input_is_rejected() {
         let raw: Vec<u8> = (0..5000u32).map(|at| (at / 50) as u8).collect();
         let mut stored = Vec::new();
         assert_eq!(compress(&raw, &mut stored), COMPRESSION_LZ4);
         let mut out = Vec::new();
-        for cut in 0..stored.len() {
+        for length in 0..stored.len() {
             assert!(
-                !decompress(COMPRESSION_LZ4, &stored[..cut], raw.len(), &mut out),
-                "truncated at {cut}"
+                !decompress(COMPRESSION_LZ4, &stored[..length], raw.len(), &mut out),
+                "truncated at {length}"
             );
         }
         assert!(

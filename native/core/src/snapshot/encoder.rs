@@ -12,10 +12,10 @@ use super::verify::Summary;
 /// Each call appends whole parts to its `out`. Their concatenation is the snapshot.
 pub struct Encoder {
     raw: Vec<u8>,
-    rows: u32,
-    seen: Summary,
+    chunk_rows: u32,
+    summary: Summary,
     /// The running checksum over the checksums of all parts so far.
-    all: u32,
+    combined_checksum: u32,
 }
 
 impl Encoder {
@@ -24,7 +24,7 @@ impl Encoder {
     /// Errors: `Rejected` if the configuration is too large.
     pub fn begin(header: &Header, out: &mut Vec<u8>) -> Result<Encoder, SnapshotError> {
         if header.conf.len() > CONF_BYTES_MAX {
-            return Err(SnapshotError::refused(
+            return Err(SnapshotError::rejected(
                 "the membership configuration is too large for a snapshot",
             ));
         }
@@ -33,9 +33,9 @@ impl Encoder {
         out.extend_from_slice(&encoded);
         Ok(Encoder {
             raw: Vec::with_capacity(CHUNK_TARGET_BYTES),
-            rows: 0,
-            seen: Summary::default(),
-            all: crc32c::crc32c(&checksum.to_le_bytes()),
+            chunk_rows: 0,
+            summary: Summary::default(),
+            combined_checksum: crc32c::crc32c(&checksum.to_le_bytes()),
         })
     }
 
@@ -44,51 +44,52 @@ impl Encoder {
     ///
     /// Panics if the row does not fit in a chunk, which cannot happen within the key and value size
     /// limits.
-    pub fn row(&mut self, key: &[u8], value: &[u8]) -> bool {
+    pub fn add_row(&mut self, key: &[u8], value: &[u8]) -> bool {
         assert!(
             row_bytes(key, value) <= CHUNK_BYTES_MAX - CHUNK_TARGET_BYTES,
             "row exceeds the key and value size limits"
         );
         push_row(&mut self.raw, key, value);
-        self.rows += 1;
+        self.chunk_rows += 1;
         self.raw.len() >= CHUNK_TARGET_BYTES
     }
 
     /// Appends the buffered rows as a chunk. Does nothing if there are none.
     pub fn end_chunk(&mut self, out: &mut Vec<u8>) {
-        if self.rows == 0 {
+        if self.chunk_rows == 0 {
             return;
         }
         let start = out.len();
         out.resize(start + CHUNK_HEAD_BYTES, 0);
         let compression = compress(&self.raw, out);
         let head = ChunkHead {
-            sequence: self.seen.chunks,
+            sequence: self.summary.chunks,
             compression,
-            rows: self.rows,
+            rows: self.chunk_rows,
             raw_length: self.raw.len() as u32,
             stored_length: (out.len() - start - CHUNK_HEAD_BYTES) as u32,
         };
         out.resize(start + head.part_bytes(), 0);
-        let checksum = head.seal(&mut out[start..]);
-        self.all = crc32c::crc32c_append(self.all, &checksum.to_le_bytes());
-        self.seen.chunks += 1;
-        self.seen.rows += u64::from(self.rows);
-        self.seen.raw_bytes += u64::from(head.raw_length);
+        let checksum = head.write_into(&mut out[start..]);
+        self.combined_checksum =
+            crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
+        self.summary.chunks += 1;
+        self.summary.rows += u64::from(self.chunk_rows);
+        self.summary.raw_bytes += u64::from(head.raw_length);
         self.raw.clear();
-        self.rows = 0;
+        self.chunk_rows = 0;
     }
 
     /// Appends the last chunk, if rows are left, and the trailer.
     pub fn finish(mut self, out: &mut Vec<u8>) -> Summary {
         self.end_chunk(out);
         let trailer = Trailer {
-            chunks: self.seen.chunks,
-            rows: self.seen.rows,
-            raw_bytes: self.seen.raw_bytes,
-            all: self.all,
+            chunks: self.summary.chunks,
+            rows: self.summary.rows,
+            raw_bytes: self.summary.raw_bytes,
+            combined_checksum: self.combined_checksum,
         };
         out.extend_from_slice(&trailer.encode());
-        self.seen
+        self.summary
     }
 }

@@ -35,7 +35,7 @@ const _: () =
 const _: () = assert!(HEADER_BYTES_MAX <= PART_BYTES_MAX && PART_BYTES_MAX < u32::MAX as usize);
 
 /// A decoding error: the offset within the part, and a description.
-pub(super) type Fault = (usize, &'static str);
+pub(super) type FormatError = (usize, &'static str);
 
 /// The header of a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl ChunkHead {
 
     /// Writes this header into `part`, which must already contain the stored bytes and the padding.
     /// Returns the checksum.
-    pub fn seal(&self, part: &mut [u8]) -> u32 {
+    pub fn write_into(&self, part: &mut [u8]) -> u32 {
         assert_eq!(
             part.len(),
             self.part_bytes(),
@@ -83,7 +83,7 @@ impl ChunkHead {
 
     /// Decodes the chunk header at the start of `bytes`. Checks its length against `raw_bytes_max`,
     /// but not its checksum.
-    pub fn decode(bytes: &[u8], raw_max: usize) -> Result<ChunkHead, Fault> {
+    pub fn decode(bytes: &[u8], raw_bytes_max: usize) -> Result<ChunkHead, FormatError> {
         if bytes.len() < CHUNK_HEAD_BYTES {
             return Err((bytes.len(), "a chunk is truncated"));
         }
@@ -97,15 +97,18 @@ impl ChunkHead {
             raw_length: get_u32(bytes, 16),
             stored_length: get_u32(bytes, 20),
         };
-        if head.raw_length as usize > raw_max || head.stored_length > head.raw_length {
+        if head.raw_length as usize > raw_bytes_max || head.stored_length > head.raw_length {
             return Err((16, "a chunk exceeds the size limit in the snapshot header"));
         }
         Ok(head)
     }
 
     /// Verifies the whole chunk `part`, and returns its header and checksum.
-    pub fn open(part: &[u8], raw_max: usize) -> Result<(ChunkHead, u32), Fault> {
-        let head = ChunkHead::decode(part, raw_max)?;
+    pub fn decode_verified(
+        part: &[u8],
+        raw_bytes_max: usize,
+    ) -> Result<(ChunkHead, u32), FormatError> {
+        let head = ChunkHead::decode(part, raw_bytes_max)?;
         if part.len() != head.part_bytes() {
             return Err((20, "a chunk's length does not match its header"));
         }
@@ -131,7 +134,7 @@ pub(super) struct Trailer {
     pub chunks: u32,
     pub rows: u64,
     pub raw_bytes: u64,
-    pub all: u32,
+    pub combined_checksum: u32,
 }
 
 impl Trailer {
@@ -141,13 +144,13 @@ impl Trailer {
         put_u32(&mut out, 8, self.chunks);
         put_u64(&mut out, 16, self.rows);
         put_u64(&mut out, 24, self.raw_bytes);
-        put_u32(&mut out, 32, self.all);
+        put_u32(&mut out, 32, self.combined_checksum);
         let checksum = crc32c::crc32c(&out[..36]);
         put_u32(&mut out, 36, checksum);
         out
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Trailer, Fault> {
+    pub fn decode(bytes: &[u8]) -> Result<Trailer, FormatError> {
         if bytes.len() != TRAILER_BYTES {
             return Err((
                 bytes.len().min(TRAILER_BYTES),
@@ -164,7 +167,7 @@ impl Trailer {
             chunks: get_u32(bytes, 8),
             rows: get_u64(bytes, 16),
             raw_bytes: get_u64(bytes, 24),
-            all: get_u32(bytes, 32),
+            combined_checksum: get_u32(bytes, 32),
         })
     }
 }
@@ -172,14 +175,14 @@ impl Trailer {
 /// Returns the length of the part that starts with `prefix`, or `None` if no part starts there. The
 /// length is at most `PART_BYTES_MAX`; checksums are not verified. `prefix` must have at least
 /// `HEADER_BYTES_MIN` bytes, or all remaining bytes of the file.
-pub(super) fn part_bytes(begin: &[u8], first: bool) -> Option<usize> {
-    if first {
-        return header_length(begin).ok();
+pub(super) fn part_bytes(prefix: &[u8], is_first: bool) -> Option<usize> {
+    if is_first {
+        return header_length(prefix).ok();
     }
-    if is_trailer(begin) {
+    if is_trailer(prefix) {
         return Some(TRAILER_BYTES);
     }
-    let head = ChunkHead::decode(begin, CHUNK_BYTES_READ_MAX).ok()?;
+    let head = ChunkHead::decode(prefix, CHUNK_BYTES_READ_MAX).ok()?;
     Some(head.part_bytes())
 }
 
@@ -189,42 +192,44 @@ pub(super) fn is_trailer(bytes: &[u8]) -> bool {
 }
 
 /// The (group, index, term) of a snapshot.
-pub type Place = (u32, u64, u64);
+pub type SnapshotKey = (u32, u64, u64);
 
 /// Returns the snapshot's file name. It is built from numbers only, so a peer cannot influence the
 /// path.
-pub fn snapshot_name((group, index, term): Place) -> String {
+pub fn snapshot_name((group, index, term): SnapshotKey) -> String {
     format!("{group:08x}-{index:016x}-{term:016x}.snap")
 }
 
 /// The inverse of `snapshot_name`. The name must end in `.snap`.
-pub fn snapshot_of(name: &str) -> Option<Place> {
+pub fn parse_snapshot_name(name: &str) -> Option<SnapshotKey> {
     let mut numbers = name.strip_suffix(".snap")?.split('-');
     let mut number = |length: usize| {
         let digits = numbers.next()?;
-        let ours = digits.len() == length && digits.bytes().all(|b| b.is_ascii_hexdigit());
-        ours.then(|| u64::from_str_radix(digits, 16).ok()).flatten()
+        let is_valid = digits.len() == length && digits.bytes().all(|b| b.is_ascii_hexdigit());
+        is_valid
+            .then(|| u64::from_str_radix(digits, 16).ok())
+            .flatten()
     };
-    let place = (number(8)? as u32, number(16)?, number(16)?);
-    numbers.next().is_none().then_some(place)
+    let key = (number(8)? as u32, number(16)?, number(16)?);
+    numbers.next().is_none().then_some(key)
 }
 
 pub(super) fn is_zero(bytes: &[u8]) -> bool {
     bytes.iter().all(|&byte| byte == 0)
 }
 
-pub(super) fn put_u32(bytes: &mut [u8], at: usize, number: u32) {
-    bytes[at..at + 4].copy_from_slice(&number.to_le_bytes());
+pub(super) fn put_u32(bytes: &mut [u8], offset: usize, number: u32) {
+    bytes[offset..offset + 4].copy_from_slice(&number.to_le_bytes());
 }
 
-pub(super) fn put_u64(bytes: &mut [u8], at: usize, number: u64) {
-    bytes[at..at + 8].copy_from_slice(&number.to_le_bytes());
+pub(super) fn put_u64(bytes: &mut [u8], offset: usize, number: u64) {
+    bytes[offset..offset + 8].copy_from_slice(&number.to_le_bytes());
 }
 
-pub(super) fn get_u32(bytes: &[u8], at: usize) -> u32 {
-    u32::from_le_bytes(bytes[at..at + 4].try_into().expect("four bytes"))
+pub(super) fn get_u32(bytes: &[u8], offset: usize) -> u32 {
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("four bytes"))
 }
 
-pub(super) fn get_u64(bytes: &[u8], at: usize) -> u64 {
-    u64::from_le_bytes(bytes[at..at + 8].try_into().expect("eight bytes"))
+pub(super) fn get_u64(bytes: &[u8], offset: usize) -> u64 {
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("eight bytes"))
 }

@@ -13,7 +13,7 @@ use std::path::Path;
 
 use super::SnapshotError;
 use super::format::{
-    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, Fault, get_u32, get_u64, is_zero, put_u32, put_u64,
+    CHUNK_BYTES_MAX, CHUNK_BYTES_READ_MAX, FormatError, get_u32, get_u64, is_zero, put_u32, put_u64,
 };
 use crate::command::limits::KEY_BYTES_MAX;
 pub use crate::record::CONF_BYTES_MAX;
@@ -33,7 +33,7 @@ pub type SnapshotId = [u8; 16];
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
     /// The bootstrap id of the node that created the snapshot.
-    pub founders: [u8; 16],
+    pub bootstrap_id: [u8; 16],
     /// The cluster's id.
     pub cluster: [u8; 16],
     /// The group that the snapshot was taken from. Its rows do not contain the group id.
@@ -61,8 +61,8 @@ pub struct Header {
 
 impl Header {
     pub(super) fn bytes(&self) -> usize {
-        let text = self.conf.len() + self.start.len() + self.end.len();
-        HEADER_BYTES_MIN + text.next_multiple_of(8)
+        let variable_bytes = self.conf.len() + self.start.len() + self.end.len();
+        HEADER_BYTES_MIN + variable_bytes.next_multiple_of(8)
     }
 
     /// Panics if `conf` is longer than `CONF_BYTES_MAX`, or a range bound is longer than
@@ -81,7 +81,7 @@ impl Header {
         put_u32(&mut out, 12, bytes as u32);
         put_u32(&mut out, 16, CHUNK_BYTES_MAX as u32);
         put_u32(&mut out, 20, self.group);
-        out[24..40].copy_from_slice(&self.founders);
+        out[24..40].copy_from_slice(&self.bootstrap_id);
         out[40..56].copy_from_slice(&self.cluster);
         out[56..72].copy_from_slice(&self.id);
         let numbers = [
@@ -96,8 +96,8 @@ impl Header {
             put_u64(&mut out, 72 + position * 8, number);
         }
         put_u32(&mut out, 120, self.conf.len() as u32);
-        let keys = self.start.len() | self.end.len() << 15 | usize::from(self.system) << 31;
-        put_u32(&mut out, 124, keys as u32);
+        let bounds = self.start.len() | self.end.len() << 15 | usize::from(self.system) << 31;
+        put_u32(&mut out, 124, bounds as u32);
         let mut at = HEADER_FIXED_BYTES;
         for part in [&self.conf, &self.start, &self.end] {
             out[at..at + part.len()].copy_from_slice(part);
@@ -111,10 +111,10 @@ impl Header {
     /// Decodes and verifies a whole header. Also returns the maximum uncompressed chunk size and
     /// the header's checksum.
     pub(super) fn decode(bytes: &[u8], file: &Path) -> Result<(Header, usize, u32), SnapshotError> {
-        let damaged = |(offset, what): Fault| SnapshotError::Damaged {
+        let damaged = |(offset, reason): FormatError| SnapshotError::Damaged {
             file: file.to_path_buf(),
             offset: offset as u64,
-            what,
+            reason,
         };
         let length = header_length(bytes).map_err(damaged)?;
         if length != bytes.len() {
@@ -130,31 +130,31 @@ impl Header {
             return Err(SnapshotError::Version {
                 file: file.to_path_buf(),
                 found,
-                known: VERSION,
+                supported: VERSION,
             });
         }
         let chunk_bytes_max = get_u32(bytes, 16) as usize;
-        let keys = get_u32(bytes, 124);
-        let lengths = [get_u32(bytes, 120), keys & 0x7fff, keys >> 15 & 0x7fff];
-        let mut rest = &bytes[HEADER_FIXED_BYTES..end];
+        let bounds = get_u32(bytes, 124);
+        let lengths = [get_u32(bytes, 120), bounds & 0x7fff, bounds >> 15 & 0x7fff];
+        let mut remaining = &bytes[HEADER_FIXED_BYTES..end];
         let mut parts = lengths.map(|length| {
-            let part = rest.split_off(..length as usize);
+            let part = remaining.split_off(..length as usize);
             part.map(<[u8]>::to_vec)
         });
-        let [Some(conf), Some(start), Some(stop)] = parts.each_mut().map(Option::take) else {
+        let [Some(conf), Some(start), Some(end_key)] = parts.each_mut().map(Option::take) else {
             return Err(damaged((0, "the header is malformed")));
         };
-        let zeros = [rest, &bytes[end + 4..]];
-        if rest.len() >= 8
+        let zeros = [remaining, &bytes[end + 4..]];
+        if remaining.len() >= 8
             || chunk_bytes_max > CHUNK_BYTES_READ_MAX
-            || keys >> 30 & 1 != 0
-            || start.len().max(stop.len()) > KEY_BYTES_MAX
+            || bounds >> 30 & 1 != 0
+            || start.len().max(end_key.len()) > KEY_BYTES_MAX
             || !zeros.iter().all(|part| is_zero(part))
         {
             return Err(damaged((0, "the header is malformed")));
         }
         let header = Header {
-            founders: bytes[24..40].try_into().expect("16 bytes"),
+            bootstrap_id: bytes[24..40].try_into().expect("16 bytes"),
             cluster: bytes[40..56].try_into().expect("16 bytes"),
             group: get_u32(bytes, 20),
             id: bytes[56..72].try_into().expect("16 bytes"),
@@ -166,12 +166,12 @@ impl Header {
             conf_index: get_u64(bytes, 112),
             conf,
             start,
-            end: stop,
-            system: keys >> 31 != 0,
+            end: end_key,
+            system: bounds >> 31 != 0,
         };
         // The fields must be consistent, and each number must still be a safe JavaScript integer
         // after an increment.
-        let sane = header.index > 0
+        let is_valid = header.index > 0
             && header.index < INTEGER_MAX
             && header.term < INTEGER_MAX
             && header.time < INTEGER_MAX
@@ -179,7 +179,7 @@ impl Header {
             && header.next_revision < INTEGER_MAX
             && header.conf_index <= header.index
             && (header.end.is_empty() || header.start < header.end);
-        if !sane {
+        if !is_valid {
             return Err(damaged((72, "the header contains invalid values")));
         }
         Ok((header, chunk_bytes_max, checksum))
@@ -191,7 +191,7 @@ const INTEGER_MAX: u64 = (1 << 53) - 1;
 
 /// Returns the length of the header that starts with `bytes`, which must have at least
 /// `HEADER_BYTES_MIN` bytes. Checks the length's range, but not the checksum.
-pub(super) fn header_length(bytes: &[u8]) -> Result<usize, Fault> {
+pub(super) fn header_length(bytes: &[u8]) -> Result<usize, FormatError> {
     if bytes.len() < HEADER_BYTES_MIN {
         return Err((bytes.len(), "the header is truncated"));
     }

@@ -29,11 +29,12 @@ mod writer;
 pub use encoder::Encoder;
 pub use error::SnapshotError;
 pub use format::{
-    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, Place, snapshot_name, snapshot_of,
+    CHUNK_BYTES_MAX, CHUNK_TARGET_BYTES, PART_BYTES_MAX, SnapshotKey, parse_snapshot_name,
+    snapshot_name,
 };
 pub use header::{CONF_BYTES_MAX, Header, SnapshotId, VERSION};
 pub use reader::{Reader, verify};
-pub use receiver::{Received, Receiver};
+pub use receiver::{Announcement, Receiver};
 pub use rows::{Row, Rows};
 pub use verify::Summary;
 pub use writer::Writer;

@@ -8,7 +8,7 @@ use super::format::{CHUNK_HEAD_BYTES, ChunkHead, TRAILER_BYTES, Trailer, is_trai
 use super::header::{HEADER_BYTES_MIN, Header, header_length};
 use super::rows::{Row, Rows};
 use super::verify::{Summary, Verifier};
-use crate::sys::{self, File, FileSystem, Open};
+use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// An open snapshot with a valid header and trailer and a consistent sequence of chunk headers. A
 /// chunk's contents are verified only when it is read.
@@ -16,12 +16,12 @@ pub struct Reader {
     file: Arc<dyn File>,
     path: PathBuf,
     header: Header,
-    raw_max: usize,
+    raw_bytes_max: usize,
     summary: Summary,
     /// The offset of each part, followed by the end offset of the last one.
     offsets: Vec<u64>,
-    checking: Verifier,
-    checked: usize,
+    verifier: Verifier,
+    verified_parts: usize,
     part: Vec<u8>,
 }
 
@@ -32,12 +32,12 @@ impl Reader {
     /// Errors: `Damaged`, `Version`, `Io`.
     pub fn open(fs: &dyn FileSystem, path: &Path) -> Result<Reader, SnapshotError> {
         let (file, length) = open(fs, path)?;
-        let reader = Reader::begin(&file, path, 0, length)?;
+        let reader = Reader::open_at(&file, path, 0, length)?;
         if reader.end() < length {
             return Err(SnapshotError::Damaged {
                 file: path.to_path_buf(),
                 offset: reader.end(),
-                what: "extra data after the trailer",
+                reason: "extra data after the trailer",
             });
         }
         Ok(reader)
@@ -48,34 +48,34 @@ impl Reader {
     /// Errors: the same as `open`.
     pub fn open_all(fs: &dyn FileSystem, path: &Path) -> Result<Vec<Reader>, SnapshotError> {
         let (file, length) = open(fs, path)?;
-        let mut all = vec![Reader::begin(&file, path, 0, length)?];
-        while let Some(from) = all.last().map(Reader::end).filter(|end| *end < length) {
-            all.push(Reader::begin(&file, path, from, length)?);
+        let mut readers = vec![Reader::open_at(&file, path, 0, length)?];
+        while let Some(from) = readers.last().map(Reader::end).filter(|end| *end < length) {
+            readers.push(Reader::open_at(&file, path, from, length)?);
         }
-        Ok(all)
+        Ok(readers)
     }
 
-    fn begin(
+    fn open_at(
         file: &Arc<dyn File>,
         path: &Path,
         from: u64,
         length: u64,
     ) -> Result<Reader, SnapshotError> {
-        let whole = Scan {
+        let scanner = PartScanner {
             file: &**file,
             path,
             length,
         };
-        let header = whole.header(from)?;
-        let decoded = Header::decode(&header, path).map_err(|error| error.behind(from));
-        let (header, raw_max, _) = decoded?;
+        let header = scanner.header(from)?;
+        let decoded = Header::decode(&header, path).map_err(|error| error.offset_by(from));
+        let (header, raw_bytes_max, _) = decoded?;
         let mut offsets = vec![from];
         let mut end = from + header.bytes() as u64;
         let summary = loop {
             offsets.push(end);
-            match whole.next(end, offsets.len() as u32 - 2, raw_max)? {
-                Found::Chunk(bytes) => end += bytes,
-                Found::Trailer(trailer) => break trailer,
+            match scanner.part_at(end, offsets.len() as u32 - 2, raw_bytes_max)? {
+                ScannedPart::Chunk(bytes) => end += bytes,
+                ScannedPart::Trailer(trailer) => break trailer,
             }
         };
         offsets.push(end + TRAILER_BYTES as u64);
@@ -83,15 +83,15 @@ impl Reader {
             file: file.clone(),
             path: path.to_path_buf(),
             header,
-            raw_max,
+            raw_bytes_max,
             summary: Summary {
                 chunks: summary.chunks,
                 rows: summary.rows,
                 raw_bytes: summary.raw_bytes,
             },
             offsets,
-            checking: Verifier::new(path, from),
-            checked: 0,
+            verifier: Verifier::new(path, from),
+            verified_parts: 0,
             part: Vec::new(),
         })
     }
@@ -133,18 +133,18 @@ impl Reader {
         let number = number as usize;
         let read = self.read_raw(number, out).and_then(|()| {
             let part = &out[start..];
-            let sound = match number {
+            let verified = match number {
                 0 => {
                     let decoded = Header::decode(part, &self.path).map(drop);
-                    return decoded.map_err(|error| error.behind(self.offsets[0]));
+                    return decoded.map_err(|error| error.offset_by(self.offsets[0]));
                 }
                 last if last == self.offsets.len() - 2 => Trailer::decode(part).map(drop),
-                _ => ChunkHead::open(part, self.raw_max).map(drop),
+                _ => ChunkHead::decode_verified(part, self.raw_bytes_max).map(drop),
             };
-            sound.map_err(|(at, what)| SnapshotError::Damaged {
+            verified.map_err(|(at, reason)| SnapshotError::Damaged {
                 file: self.path.clone(),
                 offset: self.offsets[number] + at as u64,
-                what,
+                reason,
             })
         });
         if read.is_err() {
@@ -155,7 +155,7 @@ impl Reader {
 
     fn read_raw(&self, number: usize, out: &mut Vec<u8>) -> Result<(), SnapshotError> {
         let Some(&[from, to]) = self.offsets.get(number..number + 2) else {
-            return Err(SnapshotError::refused(format!(
+            return Err(SnapshotError::rejected(format!(
                 "part {number} does not exist: the snapshot has {} parts",
                 self.parts()
             )));
@@ -168,8 +168,8 @@ impl Reader {
 
     /// Restarts `verify_next` at the first part.
     pub fn rewind(&mut self) {
-        self.checking = Verifier::new(&self.path, self.offsets[0]);
-        self.checked = 0;
+        self.verifier = Verifier::new(&self.path, self.offsets[0]);
+        self.verified_parts = 0;
         self.part = Vec::new();
     }
 
@@ -177,12 +177,12 @@ impl Reader {
     /// as corruption.
     ///
     /// Errors: the same as `verify_next`.
-    pub fn check_all(
+    pub fn verify_all(
         &mut self,
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
         self.rewind();
-        while !self.check_next(check)? {}
+        while !self.verify_next(is_valid_row)? {}
         self.rewind();
         Ok(())
     }
@@ -191,75 +191,75 @@ impl Reader {
     /// was the last part, which means that the whole snapshot is valid.
     ///
     /// Errors: `Damaged`, `Io`. The next call retries the same part.
-    pub fn check_next(
+    pub fn verify_next(
         &mut self,
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<bool, SnapshotError> {
         let mut part = std::mem::take(&mut self.part);
         part.clear();
-        let taken = self
-            .read_raw(self.checked, &mut part)
-            .and_then(|()| self.checking.part(&part, check));
+        let result = self
+            .read_raw(self.verified_parts, &mut part)
+            .and_then(|()| self.verifier.part(&part, is_valid_row));
         self.part = part;
-        taken?;
-        self.checked += 1;
-        Ok(self.checking.is_whole())
+        result?;
+        self.verified_parts += 1;
+        Ok(self.verifier.is_complete())
     }
 
     /// Returns the rows of the part that `verify_next` has just read. The header and the trailer
     /// have no rows.
     pub fn rows(&self) -> Rows<'_> {
-        match self.checked {
+        match self.verified_parts {
             0 | 1 => Rows::of(&[]),
-            _ if self.checking.is_whole() => Rows::of(&[]),
-            _ => self.checking.rows(),
+            _ if self.verifier.is_complete() => Rows::of(&[]),
+            _ => self.verifier.rows(),
         }
     }
 }
 
 fn open(fs: &dyn FileSystem, path: &Path) -> Result<(Arc<dyn File>, u64), SnapshotError> {
     let file = fs
-        .open(path, Open::Read)
+        .open(path, OpenMode::Read)
         .map_err(SnapshotError::io("open", path))?;
     let length = file.len().map_err(SnapshotError::io("stat", path))?;
     Ok((file, length))
 }
 
 /// Finds the boundaries of the parts in a file.
-struct Scan<'a> {
+struct PartScanner<'a> {
     file: &'a dyn File,
     path: &'a Path,
     length: u64,
 }
 
-enum Found {
+enum ScannedPart {
     /// A chunk of this many bytes.
     Chunk(u64),
     Trailer(Trailer),
 }
 
-impl Scan<'_> {
-    fn damaged(&self, offset: u64, what: &'static str) -> SnapshotError {
+impl PartScanner<'_> {
+    fn damaged(&self, offset: u64, reason: &'static str) -> SnapshotError {
         SnapshotError::Damaged {
             file: self.path.to_path_buf(),
             offset,
-            what,
+            reason,
         }
     }
 
     /// Reads up to `bytes` bytes at `offset`.
     fn read(&self, offset: u64, bytes: usize) -> Result<Vec<u8>, SnapshotError> {
-        let rest = self.length.saturating_sub(offset);
-        let mut read = vec![0; rest.min(bytes as u64) as usize];
+        let remaining = self.length.saturating_sub(offset);
+        let mut read = vec![0; remaining.min(bytes as u64) as usize];
         sys::read_exact_at(self.file, offset, &mut read)
             .map_err(SnapshotError::io("read", self.path))?;
         Ok(read)
     }
 
     fn header(&self, from: u64) -> Result<Vec<u8>, SnapshotError> {
-        let begin = self.read(from, HEADER_BYTES_MIN)?;
-        let length =
-            header_length(&begin).map_err(|(at, what)| self.damaged(from + at as u64, what))?;
+        let prefix = self.read(from, HEADER_BYTES_MIN)?;
+        let length = header_length(&prefix)
+            .map_err(|(at, reason)| self.damaged(from + at as u64, reason))?;
         let header = self.read(from, length)?;
         if header.len() < length {
             return Err(self.damaged(self.length, "the header is truncated"));
@@ -268,8 +268,14 @@ impl Scan<'_> {
     }
 
     /// Identifies the part at `offset`. If it is a chunk, it must have the number `sequence`.
-    fn next(&self, offset: u64, sequence: u32, raw_max: usize) -> Result<Found, SnapshotError> {
-        let damaged = |(at, what): (usize, &'static str)| self.damaged(offset + at as u64, what);
+    fn part_at(
+        &self,
+        offset: u64,
+        sequence: u32,
+        raw_bytes_max: usize,
+    ) -> Result<ScannedPart, SnapshotError> {
+        let damaged =
+            |(at, reason): (usize, &'static str)| self.damaged(offset + at as u64, reason);
         let head = self.read(offset, TRAILER_BYTES)?;
         if is_trailer(&head) {
             let trailer = Trailer::decode(&head).map_err(damaged)?;
@@ -279,9 +285,9 @@ impl Scan<'_> {
                     "the trailer's chunk count does not match the file",
                 )));
             }
-            return Ok(Found::Trailer(trailer));
+            return Ok(ScannedPart::Trailer(trailer));
         }
-        let chunk = ChunkHead::decode(&head, raw_max).map_err(damaged)?;
+        let chunk = ChunkHead::decode(&head, raw_bytes_max).map_err(damaged)?;
         let bytes = chunk.part_bytes() as u64;
         if chunk.sequence != sequence {
             return Err(damaged((4, "a chunk is out of sequence")));
@@ -289,7 +295,7 @@ impl Scan<'_> {
         if offset + bytes > self.length {
             return Err(damaged((CHUNK_HEAD_BYTES, "a chunk is truncated")));
         }
-        Ok(Found::Chunk(bytes))
+        Ok(ScannedPart::Chunk(bytes))
     }
 }
 
@@ -299,9 +305,9 @@ impl Scan<'_> {
 pub fn verify(
     fs: &dyn FileSystem,
     path: &Path,
-    check: &mut dyn FnMut(Row<'_>) -> bool,
+    is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
 ) -> Result<(Header, Summary), SnapshotError> {
     let mut reader = Reader::open(fs, path)?;
-    reader.check_all(check)?;
+    reader.verify_all(is_valid_row)?;
     Ok((reader.header().clone(), reader.summary()))
 }

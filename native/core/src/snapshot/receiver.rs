@@ -9,15 +9,15 @@ use super::format::{PART_BYTES_MAX, TRAILER_BYTES, is_trailer, part_bytes};
 use super::header::{HEADER_BYTES_MIN, Header, SnapshotId};
 use super::rows::Row;
 use super::verify::Verifier;
-use super::writer::{append, publish, remove_if_there};
-use crate::sys::{self, File, FileSystem, Open};
+use super::writer::{append, remove_if_exists, sync_and_rename};
+use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// Maximum unsynced bytes. See `SYNC_BYTES` in `writer.rs`.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 
 /// The sender's description of the snapshot that it is about to send.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Received {
+pub struct Announcement {
     pub index: u64,
     pub term: u64,
     pub id: SnapshotId,
@@ -30,12 +30,12 @@ pub struct Received {
 /// An incoming snapshot. Its file has a temporary name until it is complete, and is kept when the
 /// receiver is dropped.
 pub struct Receiver {
-    announced: Received,
+    announced: Announcement,
     file: Arc<dyn File>,
-    part_path: PathBuf,
+    partial_path: PathBuf,
     path: PathBuf,
-    synced: u64,
-    next: u32,
+    synced_bytes: u64,
+    next_part: u32,
     verifier: Verifier,
     done: bool,
 }
@@ -48,29 +48,29 @@ impl Receiver {
     pub fn begin(
         fs: &dyn FileSystem,
         path: &Path,
-        part_path: &Path,
-        announced: Received,
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        partial_path: &Path,
+        announced: Announcement,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<Receiver, SnapshotError> {
         if announced.parts < 2
             || announced.bytes > u64::from(announced.parts) * PART_BYTES_MAX as u64
         {
-            return Err(SnapshotError::refused(
+            return Err(SnapshotError::rejected(
                 "the announced part count or size of the snapshot is invalid",
             ));
         }
-        let mut receiver = match fs.open(part_path, Open::Write) {
-            Ok(file) => Receiver::at_start(file, path, part_path, announced),
+        let mut receiver = match fs.open(partial_path, OpenMode::Write) {
+            Ok(file) => Receiver::at_start(file, path, partial_path, announced),
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
                 let file = fs
-                    .open(part_path, Open::Create)
-                    .map_err(SnapshotError::io("create", part_path))?;
-                Receiver::at_start(file, path, part_path, announced)
+                    .open(partial_path, OpenMode::Create)
+                    .map_err(SnapshotError::io("create", partial_path))?;
+                Receiver::at_start(file, path, partial_path, announced)
             }
-            Err(error) => return Err(SnapshotError::io("open", part_path)(error)),
+            Err(error) => return Err(SnapshotError::io("open", partial_path)(error)),
         };
-        receiver.resume(check)?;
-        if receiver.verifier.is_whole() {
+        receiver.resume(is_valid_row)?;
+        if receiver.verifier.is_complete() {
             receiver.finish(fs)?;
         }
         Ok(receiver)
@@ -79,29 +79,29 @@ impl Receiver {
     fn at_start(
         file: Arc<dyn File>,
         path: &Path,
-        part_path: &Path,
-        announced: Received,
+        partial_path: &Path,
+        announced: Announcement,
     ) -> Receiver {
         Receiver {
             announced,
             file,
-            part_path: part_path.to_path_buf(),
+            partial_path: partial_path.to_path_buf(),
             path: path.to_path_buf(),
-            synced: 0,
-            next: 0,
-            verifier: Verifier::new(part_path, 0),
+            synced_bytes: 0,
+            next_part: 0,
+            verifier: Verifier::new(partial_path, 0),
             done: false,
         }
     }
 
-    pub fn announced(&self) -> &Received {
+    pub fn announced(&self) -> &Announcement {
         &self.announced
     }
 
     /// Returns the number of the next expected part. It equals the part count once the file is
     /// complete and durable.
-    pub fn next(&self) -> u32 {
-        self.next
+    pub fn next_part(&self) -> u32 {
+        self.next_part
     }
 
     pub fn is_done(&self) -> bool {
@@ -123,62 +123,62 @@ impl Receiver {
         fs: &dyn FileSystem,
         number: u32,
         part: &[u8],
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        if number != self.next || self.done {
-            return Err(SnapshotError::refused(format!(
+        if number != self.next_part || self.done {
+            return Err(SnapshotError::rejected(format!(
                 "received snapshot part {number}, expected part {}",
-                self.next
+                self.next_part
             )));
         }
         let offset = self.verifier.offset();
-        self.take(part, check)?;
-        append(&*self.file, &self.part_path, offset, part)?;
-        if self.verifier.is_whole() {
+        self.verify_part(part, is_valid_row)?;
+        append(&*self.file, &self.partial_path, offset, part)?;
+        if self.verifier.is_complete() {
             return self.finish(fs);
         }
-        self.sync_some()
+        self.sync_if_due()
     }
 
     /// Verifies the next part against the earlier parts and the announcement, and advances
     /// `next_part`.
-    fn take(
+    fn verify_part(
         &mut self,
         part: &[u8],
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let last = self.next + 1 == self.announced.parts;
+        let is_last = self.next_part + 1 == self.announced.parts;
         let end = self.verifier.offset() + part.len() as u64;
-        let left = u64::from(self.announced.parts - self.next - 1);
-        let fits = if last {
+        let remaining = u64::from(self.announced.parts - self.next_part - 1);
+        let fits = if is_last {
             end == self.announced.bytes
         } else {
-            end + left * TRAILER_BYTES as u64 <= self.announced.bytes
+            end + remaining * TRAILER_BYTES as u64 <= self.announced.bytes
         };
         if !fits || part.len() > PART_BYTES_MAX {
-            return Err(SnapshotError::refused(
+            return Err(SnapshotError::rejected(
                 "the snapshot part's length does not match the announced size",
             ));
         }
-        if self.next == 0 {
-            let (header, ..) = Header::decode(part, &self.part_path)?;
-            let Received {
+        if self.next_part == 0 {
+            let (header, ..) = Header::decode(part, &self.partial_path)?;
+            let Announcement {
                 index, term, id, ..
             } = self.announced;
             if (header.index, header.term, header.id) != (index, term, id) {
-                return Err(SnapshotError::refused(
+                return Err(SnapshotError::rejected(
                     "the snapshot header does not match the announcement",
                 ));
             }
         }
         // The last part, and only the last part, must be the trailer.
-        if self.next > 0 && last != is_trailer(part) {
-            return Err(SnapshotError::refused(
+        if self.next_part > 0 && is_last != is_trailer(part) {
+            return Err(SnapshotError::rejected(
                 "the snapshot's part count does not match the announcement",
             ));
         }
-        self.verifier.part(part, check)?;
-        self.next += 1;
+        self.verifier.part(part, is_valid_row)?;
+        self.next_part += 1;
         Ok(())
     }
 
@@ -193,24 +193,29 @@ impl Receiver {
     ///          a failed sync, so it is written again unchanged.
     /// Assumes: `Verifier`; rewriting a sector with identical bytes cannot tear it.
     /// Tested:  tests/snapshot/receive.rs, with a power loss or a failed sync at every operation.
-    fn resume(&mut self, check: &mut dyn FnMut(Row<'_>) -> bool) -> Result<(), SnapshotError> {
+    fn resume(
+        &mut self,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
+    ) -> Result<(), SnapshotError> {
         let length = self
             .file
             .len()
-            .map_err(SnapshotError::io("stat", &self.part_path))?;
+            .map_err(SnapshotError::io("stat", &self.partial_path))?;
         // The file length may not be on disk either. Change it and change it back, so that the next
         // sync persists it.
         for bytes in [length + 1, length] {
             self.set_len(bytes)?;
         }
         let mut part = Vec::new();
-        while self.next < self.announced.parts {
+        while self.next_part < self.announced.parts {
             let offset = self.verifier.offset();
-            if !self.read_kept(offset, length, &mut part)? || self.take(&part, check).is_err() {
+            if !self.read_existing_part(offset, length, &mut part)?
+                || self.verify_part(&part, is_valid_row).is_err()
+            {
                 break;
             }
-            append(&*self.file, &self.part_path, offset, &part)?;
-            self.sync_some()?;
+            append(&*self.file, &self.partial_path, offset, &part)?;
+            self.sync_if_due()?;
         }
         let end = self.verifier.offset();
         match length > end {
@@ -220,12 +225,12 @@ impl Receiver {
     }
 
     fn set_len(&self, bytes: u64) -> Result<(), SnapshotError> {
-        let set = self.file.set_len(bytes);
-        set.map_err(SnapshotError::io("truncate", &self.part_path))
+        let result = self.file.set_len(bytes);
+        result.map_err(SnapshotError::io("truncate", &self.partial_path))
     }
 
     /// Reads the part at `offset` into `part`. Returns false if no complete part starts there.
-    fn read_kept(
+    fn read_existing_part(
         &self,
         offset: u64,
         length: u64,
@@ -235,35 +240,35 @@ impl Receiver {
             part.clear();
             part.resize(bytes, 0);
             sys::read_exact_at(&*self.file, offset, part)
-                .map_err(SnapshotError::io("read", &self.part_path))
+                .map_err(SnapshotError::io("read", &self.partial_path))
         };
-        let left = length - offset;
-        read(left.min(HEADER_BYTES_MIN as u64) as usize, part)?;
-        match part_bytes(part, self.next == 0) {
-            Some(bytes) if bytes as u64 <= left => read(bytes, part).map(|()| true),
+        let remaining = length - offset;
+        read(remaining.min(HEADER_BYTES_MIN as u64) as usize, part)?;
+        match part_bytes(part, self.next_part == 0) {
+            Some(bytes) if bytes as u64 <= remaining => read(bytes, part).map(|()| true),
             _ => Ok(false),
         }
     }
 
-    fn sync_some(&mut self) -> Result<(), SnapshotError> {
+    fn sync_if_due(&mut self) -> Result<(), SnapshotError> {
         let end = self.verifier.offset();
-        if end - self.synced >= SYNC_BYTES {
+        if end - self.synced_bytes >= SYNC_BYTES {
             self.file
                 .sync()
-                .map_err(SnapshotError::io("sync", &self.part_path))?;
-            self.synced = end;
+                .map_err(SnapshotError::io("sync", &self.partial_path))?;
+            self.synced_bytes = end;
         }
         Ok(())
     }
 
     fn finish(&mut self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
-        publish(fs, &*self.file, &self.part_path, &self.path)?;
+        sync_and_rename(fs, &*self.file, &self.partial_path, &self.path)?;
         self.done = true;
         Ok(())
     }
 
     /// Cancels the transfer and deletes the partial file.
     pub fn abandon(self, fs: &dyn FileSystem) -> Result<(), SnapshotError> {
-        remove_if_there(fs, &self.part_path)
+        remove_if_exists(fs, &self.partial_path)
     }
 }

@@ -39,17 +39,17 @@ impl<'a> Iterator for Rows<'a> {
         if self.0.is_empty() {
             return None;
         }
-        let rest = std::mem::take(&mut self.0);
-        Some(split(rest).map(|(row, rest)| {
-            self.0 = rest;
+        let remaining = std::mem::take(&mut self.0);
+        Some(split_first_row(remaining).map(|(row, remaining)| {
+            self.0 = remaining;
             row
         }))
     }
 }
 
-fn split(bytes: &[u8]) -> Option<(Row<'_>, &[u8])> {
-    let (head, rest) = bytes.split_at_checked(ROW_HEAD_BYTES)?;
-    let (key, rest) = rest.split_at_checked(get_u32(head, 0) as usize)?;
-    let (value, rest) = rest.split_at_checked(get_u32(head, 4) as usize)?;
-    Some(((key, value), rest))
+fn split_first_row(bytes: &[u8]) -> Option<(Row<'_>, &[u8])> {
+    let (head, remaining) = bytes.split_at_checked(ROW_HEAD_BYTES)?;
+    let (key, remaining) = remaining.split_at_checked(get_u32(head, 0) as usize)?;
+    let (value, remaining) = remaining.split_at_checked(get_u32(head, 4) as usize)?;
+    Some(((key, value), remaining))
 }

@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 
 use super::SnapshotError;
 use super::compress::decompress;
-use super::format::{CHUNK_HEAD_BYTES, ChunkHead, Fault, Trailer, is_trailer};
+use super::format::{CHUNK_HEAD_BYTES, ChunkHead, FormatError, Trailer, is_trailer};
 use super::header::Header;
 use super::rows::{Row, Rows};
 
@@ -34,11 +34,11 @@ pub(super) struct Verifier {
     /// The file offset of the next part.
     offset: u64,
     header: Option<(Header, usize)>,
-    all: u32,
-    seen: Summary,
+    combined_checksum: u32,
+    summary: Summary,
     last_key: Vec<u8>,
     raw: Vec<u8>,
-    whole: bool,
+    complete: bool,
 }
 
 impl Verifier {
@@ -48,11 +48,11 @@ impl Verifier {
             file: file.to_path_buf(),
             offset,
             header: None,
-            all: 0,
-            seen: Summary::default(),
+            combined_checksum: 0,
+            summary: Summary::default(),
             last_key: Vec::new(),
             raw: Vec::new(),
-            whole: false,
+            complete: false,
         }
     }
 
@@ -61,8 +61,8 @@ impl Verifier {
     }
 
     /// Returns true once the trailer has been verified.
-    pub fn is_whole(&self) -> bool {
-        self.whole
+    pub fn is_complete(&self) -> bool {
+        self.complete
     }
 
     /// Returns the file offset of the next part.
@@ -75,37 +75,37 @@ impl Verifier {
     pub fn part(
         &mut self,
         part: &[u8],
-        check: &mut dyn FnMut(Row<'_>) -> bool,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
     ) -> Result<(), SnapshotError> {
-        let Some((_, raw_max)) = &self.header else {
-            let (header, raw_max, checksum) =
-                Header::decode(part, &self.file).map_err(|error| error.behind(self.offset))?;
-            self.all = crc32c::crc32c(&checksum.to_le_bytes());
-            self.header = Some((header, raw_max));
+        let Some((_, raw_bytes_max)) = &self.header else {
+            let (header, raw_bytes_max, checksum) =
+                Header::decode(part, &self.file).map_err(|error| error.offset_by(self.offset))?;
+            self.combined_checksum = crc32c::crc32c(&checksum.to_le_bytes());
+            self.header = Some((header, raw_bytes_max));
             self.offset += part.len() as u64;
             return Ok(());
         };
-        let raw_max = *raw_max;
-        let taken = if self.whole {
+        let raw_bytes_max = *raw_bytes_max;
+        let result = if self.complete {
             Err((0, "extra data after the trailer"))
         } else if is_trailer(part) {
             self.trailer(part)
         } else {
-            self.chunk(part, raw_max, check)
+            self.verify_chunk(part, raw_bytes_max, is_valid_row)
         };
-        taken.map_err(|fault| self.damaged(fault))?;
+        result.map_err(|fault| self.damaged(fault))?;
         self.offset += part.len() as u64;
         Ok(())
     }
 
-    fn chunk(
+    fn verify_chunk(
         &mut self,
         part: &[u8],
-        raw_max: usize,
-        check: &mut dyn FnMut(Row<'_>) -> bool,
-    ) -> Result<(), Fault> {
-        let (head, checksum) = ChunkHead::open(part, raw_max)?;
-        if head.sequence != self.seen.chunks {
+        raw_bytes_max: usize,
+        is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
+    ) -> Result<(), FormatError> {
+        let (head, checksum) = ChunkHead::decode_verified(part, raw_bytes_max)?;
+        if head.sequence != self.summary.chunks {
             return Err((4, "a chunk is out of sequence"));
         }
         let stored = &part[CHUNK_HEAD_BYTES..][..head.stored_length as usize];
@@ -113,28 +113,29 @@ impl Verifier {
         if head.rows == 0 || !decompress(head.compression, stored, raw_length, &mut self.raw) {
             return Err((8, "a chunk cannot be decompressed"));
         }
-        let last_key = check_rows(&self.raw, head.rows, &self.last_key, check)?;
+        let last_key = check_rows(&self.raw, head.rows, &self.last_key, is_valid_row)?;
         self.last_key.clear();
         self.last_key.extend_from_slice(last_key);
-        self.all = crc32c::crc32c_append(self.all, &checksum.to_le_bytes());
-        self.seen.chunks += 1;
-        self.seen.rows += u64::from(head.rows);
-        self.seen.raw_bytes += u64::from(head.raw_length);
+        self.combined_checksum =
+            crc32c::crc32c_append(self.combined_checksum, &checksum.to_le_bytes());
+        self.summary.chunks += 1;
+        self.summary.rows += u64::from(head.rows);
+        self.summary.raw_bytes += u64::from(head.raw_length);
         Ok(())
     }
 
-    fn trailer(&mut self, part: &[u8]) -> Result<(), Fault> {
+    fn trailer(&mut self, part: &[u8]) -> Result<(), FormatError> {
         let trailer = Trailer::decode(part)?;
         let expected = Trailer {
-            chunks: self.seen.chunks,
-            rows: self.seen.rows,
-            raw_bytes: self.seen.raw_bytes,
-            all: self.all,
+            chunks: self.summary.chunks,
+            rows: self.summary.rows,
+            raw_bytes: self.summary.raw_bytes,
+            combined_checksum: self.combined_checksum,
         };
         if trailer != expected {
             return Err((8, "the trailer does not match the chunks"));
         }
-        self.whole = true;
+        self.complete = true;
         Ok(())
     }
 
@@ -143,11 +144,11 @@ impl Verifier {
         Rows::of(&self.raw)
     }
 
-    pub fn damaged(&self, (offset, what): Fault) -> SnapshotError {
+    pub fn damaged(&self, (offset, reason): FormatError) -> SnapshotError {
         SnapshotError::Damaged {
             file: self.file.clone(),
             offset: self.offset + offset as u64,
-            what,
+            reason,
         }
     }
 }
@@ -157,28 +158,25 @@ impl Verifier {
 fn check_rows<'a>(
     raw: &'a [u8],
     count: u32,
-    before: &[u8],
-    check: &mut dyn FnMut(Row<'_>) -> bool,
-) -> Result<&'a [u8], Fault> {
+    previous_key: &[u8],
+    is_valid_row: &mut dyn FnMut(Row<'_>) -> bool,
+) -> Result<&'a [u8], FormatError> {
     let malformed = (CHUNK_HEAD_BYTES, "the rows of a chunk are malformed");
-    let mut found = 0u32;
+    let mut row_count = 0u32;
     let mut last: Option<&[u8]> = None;
     for row in Rows::of(raw) {
         let (key, value) = row.ok_or(malformed)?;
-        if key <= last.unwrap_or(before) {
+        if key <= last.unwrap_or(previous_key) {
             return Err((CHUNK_HEAD_BYTES, "the rows of a chunk are not in order"));
         }
-        if !check((key, value)) {
-            return Err((
-                CHUNK_HEAD_BYTES,
-                "a chunk contains an invalid row",
-            ));
+        if !is_valid_row((key, value)) {
+            return Err((CHUNK_HEAD_BYTES, "a chunk contains an invalid row"));
         }
         last = Some(key);
-        found += 1;
+        row_count += 1;
     }
     match last {
-        Some(last) if found == count => Ok(last),
+        Some(last) if row_count == count => Ok(last),
         _ => Err(malformed),
     }
 }

@@ -8,7 +8,7 @@ use super::SnapshotError;
 use super::encoder::Encoder;
 use super::header::Header;
 use super::verify::Summary;
-use crate::sys::{self, File, FileSystem, Open};
+use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// Maximum unsynced bytes. One large sync at the end would delay WAL syncs on the same device.
 const SYNC_BYTES: u64 = 8 * 1024 * 1024;
@@ -16,10 +16,10 @@ const SYNC_BYTES: u64 = 8 * 1024 * 1024;
 /// A snapshot file that is being written. It has a temporary name until `finish`.
 pub struct Writer {
     file: Arc<dyn File>,
-    part_path: PathBuf,
+    temp_path: PathBuf,
     path: PathBuf,
     written: u64,
-    synced: u64,
+    synced_bytes: u64,
     encoder: Encoder,
     part: Vec<u8>,
 }
@@ -30,21 +30,21 @@ impl Writer {
     pub fn begin(
         fs: &dyn FileSystem,
         path: &Path,
-        part_path: &Path,
+        temp_path: &Path,
         header: &Header,
     ) -> Result<Writer, SnapshotError> {
         let mut encoded = Vec::new();
         let encoder = Encoder::begin(header, &mut encoded)?;
-        remove_if_there(fs, part_path)?;
+        remove_if_exists(fs, temp_path)?;
         let file = fs
-            .open(part_path, Open::Create)
-            .map_err(SnapshotError::io("create", part_path))?;
+            .open(temp_path, OpenMode::Create)
+            .map_err(SnapshotError::io("create", temp_path))?;
         let mut writer = Writer {
             file,
-            part_path: part_path.to_path_buf(),
+            temp_path: temp_path.to_path_buf(),
             path: path.to_path_buf(),
             written: 0,
-            synced: 0,
+            synced_bytes: 0,
             encoder,
             part: Vec::new(),
         };
@@ -62,8 +62,8 @@ impl Writer {
     ///
     /// Panics if the row does not fit in a chunk, which cannot happen within the key and value size
     /// limits.
-    pub fn row(&mut self, key: &[u8], value: &[u8]) -> bool {
-        self.encoder.row(key, value)
+    pub fn add_row(&mut self, key: &[u8], value: &[u8]) -> bool {
+        self.encoder.add_row(key, value)
     }
 
     /// Writes the buffered rows as a chunk.
@@ -90,29 +90,29 @@ impl Writer {
     ///          returns.
     /// Assumes: renames are atomic (`sys`); a failed sync is never retried, and the file is
     ///          abandoned.
-    /// Tested:  tests/snapshot/crash_making.rs and tests/snapshot/receive.rs, at every file
+    /// Tested:  tests/snapshot/create_crash.rs and tests/snapshot/receive.rs, at every file
     ///          operation.
     pub fn finish(self, fs: &dyn FileSystem) -> Result<Summary, SnapshotError> {
-        let mut rest = Vec::new();
-        let written = self.encoder.finish(&mut rest);
-        append(&*self.file, &self.part_path, self.written, &rest)?;
-        publish(fs, &*self.file, &self.part_path, &self.path)?;
-        Ok(written)
+        let mut tail = Vec::new();
+        let summary = self.encoder.finish(&mut tail);
+        append(&*self.file, &self.temp_path, self.written, &tail)?;
+        sync_and_rename(fs, &*self.file, &self.temp_path, &self.path)?;
+        Ok(summary)
     }
 
     /// Deletes the temporary file. If that fails, the next start deletes it.
     pub fn abandon(self, fs: &dyn FileSystem) {
-        let _ = fs.remove(&self.part_path);
+        let _ = fs.remove(&self.temp_path);
     }
 
     fn write(&mut self, bytes: &[u8]) -> Result<(), SnapshotError> {
-        append(&*self.file, &self.part_path, self.written, bytes)?;
+        append(&*self.file, &self.temp_path, self.written, bytes)?;
         self.written += bytes.len() as u64;
-        if self.written - self.synced >= SYNC_BYTES {
+        if self.written - self.synced_bytes >= SYNC_BYTES {
             self.file
                 .sync()
-                .map_err(SnapshotError::io("sync", &self.part_path))?;
-            self.synced = self.written;
+                .map_err(SnapshotError::io("sync", &self.temp_path))?;
+            self.synced_bytes = self.written;
         }
         Ok(())
     }
@@ -128,7 +128,7 @@ pub(super) fn append(
         .map_err(SnapshotError::io("write", path))
 }
 
-pub(super) fn publish(
+pub(super) fn sync_and_rename(
     fs: &dyn FileSystem,
     file: &dyn File,
     from: &Path,
@@ -137,12 +137,11 @@ pub(super) fn publish(
     file.sync().map_err(SnapshotError::io("sync", from))?;
     fs.rename(from, to)
         .map_err(SnapshotError::io("rename", from))?;
-    let folder = to.parent().expect("a snapshot path has a parent directory");
-    fs.sync_dir(folder)
-        .map_err(SnapshotError::io("sync", folder))
+    let dir = to.parent().expect("a snapshot path has a parent directory");
+    fs.sync_dir(dir).map_err(SnapshotError::io("sync", dir))
 }
 
-pub(super) fn remove_if_there(fs: &dyn FileSystem, path: &Path) -> Result<(), SnapshotError> {
+pub(super) fn remove_if_exists(fs: &dyn FileSystem, path: &Path) -> Result<(), SnapshotError> {
     match fs.remove(path) {
         Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
             Err(SnapshotError::io("remove", path)(error))

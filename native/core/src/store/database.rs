@@ -9,36 +9,36 @@ use rocksdb::{
     properties,
 };
 
-use super::compactions::Haste;
+use super::compaction_throttle::CompactionUrgency;
+use super::group_state::GroupState;
 use super::keys::{
-    IDENTITY, METADATA, PREFIX_BYTES, session_prefix, session_result, space_begin, space_end,
-    state_key,
+    IDENTITY, METADATA, PREFIX_BYTES, keyspace_begin, keyspace_end, session_prefix,
+    session_result_key, state_key,
 };
 use super::options::DELETIONS_WINDOW;
-use super::representation::Representation;
-use super::state::State;
+use super::write_batch::WriteBatchBuilder;
 use super::{MemoryDisk, StoreError, StoreOptions};
 use crate::sys::{self, FileSystem, RealFileSystem};
 
 /// The format version of keys and values. See docs/log-format.md.
 const FORMAT: u32 = 4;
 /// An upper estimate of the bytes that a flush writes in addition to keys and values.
-const TABLE_BYTES_MIN: u64 = 256 * 1024;
+const FLUSH_OVERHEAD_BYTES: u64 = 256 * 1024;
 /// Deleted ranges smaller than this do not trigger a compaction. Their disk space is reclaimed by
 /// the next regular one.
-const MERGE_BYTES_MIN: u64 = 4 * 1024 * 1024;
+const RECLAIM_BYTES_MIN: u64 = 4 * 1024 * 1024;
 /// On a `MemoryDisk`, a flush runs a compaction when there are this many level-0 files.
-const MEMORY_FILES_MAX: usize = 4;
+const MEMORY_L0_FILES_MAX: usize = 4;
 
 pub(super) struct Database {
     pub(super) db: DB,
-    pub(super) haste: Haste,
+    pub(super) compaction_urgency: CompactionUrgency,
     write: WriteOptions,
     write_no_slowdown: WriteOptions,
-    pub(super) read_all: ReadOptions,
-    pub(super) read_memory: ReadOptions,
-    read_persisted: ReadOptions,
-    memory: Option<MemoryDisk>,
+    pub(super) disk_options: ReadOptions,
+    pub(super) cache_only_options: ReadOptions,
+    flushed_only_options: ReadOptions,
+    memory_disk: Option<MemoryDisk>,
 }
 
 impl Database {
@@ -47,35 +47,38 @@ impl Database {
         identity: &[u8],
         options: &StoreOptions,
     ) -> Result<Database, StoreError> {
-        let haste = Haste::default();
-        let database_options = options.database(&haste)?;
+        let compaction_urgency = CompactionUrgency::default();
+        let database_options = options.rocksdb_options(&compaction_urgency)?;
         // Opening the column family by name provides the handle that batched reads need.
         let family =
             ColumnFamilyDescriptor::new(DEFAULT_COLUMN_FAMILY_NAME, database_options.clone());
-        let place = options.memory.as_ref().map(|memory| memory.place(path));
-        let path = place.as_deref().unwrap_or(path);
-        if place.is_none() {
+        let memory_path = options
+            .memory_disk
+            .as_ref()
+            .map(|memory_disk| memory_disk.resolve_path(path));
+        let path = memory_path.as_deref().unwrap_or(path);
+        if memory_path.is_none() {
             let _ = RealFileSystem.create_dir(path); // RocksDB reports any failure below
         }
         let database = Database {
             db: DB::open_cf_descriptors(&database_options, path, [family])?,
-            haste,
+            compaction_urgency,
             write: write_options(false),
             write_no_slowdown: write_options(true),
-            read_all: ReadOptions::default(),
-            read_memory: tier(ReadTier::BlockCache),
-            read_persisted: tier(ReadTier::Persisted),
-            memory: options.memory.clone(),
+            disk_options: ReadOptions::default(),
+            cache_only_options: tier(ReadTier::BlockCache),
+            flushed_only_options: tier(ReadTier::Persisted),
+            memory_disk: options.memory_disk.clone(),
         };
-        database.make_private();
-        database.identify(identity)?;
+        database.restrict_permissions();
+        database.check_or_write_identity(identity)?;
         Ok(database)
     }
 
     /// Makes the files accessible only to their owner. Called on open and on drop; in between,
-    /// `engine/removed.rs` does this for each new file.
-    fn make_private(&self) {
-        if self.memory.is_none() {
+    /// `engine/file_reclaim.rs` does this for each new file.
+    fn restrict_permissions(&self) {
+        if self.memory_disk.is_none() {
             sys::make_private(self.db.path());
         }
     }
@@ -83,15 +86,17 @@ impl Database {
     /// Writes `identity` into a new store, or compares it with that of an existing store.
     ///
     /// The write needs no flush: the first flush that persists any data also persists the identity.
-    fn identify(&self, identity: &[u8]) -> Result<(), StoreError> {
+    fn check_or_write_identity(&self, identity: &[u8]) -> Result<(), StoreError> {
         let key = [&METADATA[..], IDENTITY].concat();
-        match self.db.get_pinned_opt(&key, &self.read_all)? {
+        match self.db.get_pinned_opt(&key, &self.disk_options)? {
             None => {
-                let mut any = self.db.raw_iterator();
-                any.seek_to_first();
-                any.status()?;
-                if any.valid() {
-                    return Err(StoreError::damaged("the store contains data but no identity row"));
+                let mut rows = self.db.raw_iterator();
+                rows.seek_to_first();
+                rows.status()?;
+                if rows.valid() {
+                    return Err(StoreError::corrupted(
+                        "the store contains data but no identity row",
+                    ));
                 }
                 let mut batch = WriteBatch::default();
                 batch.put(&key, [&FORMAT.to_le_bytes(), identity].concat());
@@ -99,14 +104,16 @@ impl Database {
             }
             Some(stored) => match stored.split_first_chunk::<4>() {
                 Some((&format, _)) if u32::from_le_bytes(format) != FORMAT => {
-                    Err(StoreError::Version {
+                    Err(StoreError::UnsupportedFormat {
                         found: u32::from_le_bytes(format),
                         known: FORMAT,
                     })
                 }
-                Some((_, owner)) if owner == identity => Ok(()),
-                Some(_) => Err(StoreError::Identity),
-                None => Err(StoreError::damaged("the identity row is too short to hold a format version")),
+                Some((_, stored_identity)) if stored_identity == identity => Ok(()),
+                Some(_) => Err(StoreError::IdentityMismatch),
+                None => Err(StoreError::corrupted(
+                    "the identity row is too short to hold a format version",
+                )),
             },
         }
     }
@@ -114,11 +121,15 @@ impl Database {
     /// Writes a batch. With `no_slowdown`, fails with `Busy` and writes nothing if RocksDB would
     /// stall.
     pub(super) fn write(&self, batch: WriteBatch, no_slowdown: bool) -> Result<(), StoreError> {
-        if self.memory.as_ref().is_some_and(MemoryDisk::refuses) {
-            return Err(refused());
+        if self
+            .memory_disk
+            .as_ref()
+            .is_some_and(MemoryDisk::should_fail_write)
+        {
+            return Err(injected_io_error());
         }
-        if self.memory.as_ref().is_some_and(MemoryDisk::is_full) {
-            return Err(memory_full());
+        if self.memory_disk.as_ref().is_some_and(MemoryDisk::is_full) {
+            return Err(memory_disk_full_error());
         }
         let options = if no_slowdown {
             &self.write_no_slowdown
@@ -159,41 +170,46 @@ impl Database {
     /// Reads the results of an applied client batch, as stored by `StagedSessions`.
     pub(super) fn session_result(
         &self,
-        space: u32,
+        keyspace: u32,
         id: u64,
         sequence: u64,
         options: &ReadOptions,
     ) -> Result<DBPinnableSlice<'_>, StoreError> {
-        let key = [&session_prefix(space)[..], &session_result(id, sequence)].concat();
-        self.get(&key, options)?
-            .ok_or_else(|| StoreError::damaged("the stored results of a session's batch are missing"))
+        let key = [
+            &session_prefix(keyspace)[..],
+            &session_result_key(id, sequence),
+        ]
+        .concat();
+        self.get(&key, options)?.ok_or_else(|| {
+            StoreError::corrupted("the stored results of a session's batch are missing")
+        })
     }
 
     /// Flushes the memtables and waits. `written_bytes` is an upper bound on the bytes written
     /// since the last flush.
-    pub(super) fn flush(&self, written: u64) -> Result<(), StoreError> {
-        if let Some(memory) = &self.memory {
-            if memory.refuses_flush() {
-                return Err(refused());
+    pub(super) fn flush(&self, written_bytes: u64) -> Result<(), StoreError> {
+        if let Some(memory_disk) = &self.memory_disk {
+            if memory_disk.should_fail_flush() {
+                return Err(injected_io_error());
             }
-            if memory.refuses_tables(self.bytes_after_flush()) {
-                return Err(memory_full());
+            if memory_disk.update_is_full(self.estimated_bytes_after_flush()) {
+                return Err(memory_disk_full_error());
             }
         }
-        if self.memory.is_none() && !self.has_room_for(written) {
+        if self.memory_disk.is_none() && !self.has_disk_space_for(written_bytes) {
             let what = "not enough free space to flush the memtables".to_owned();
             return Err(StoreError::DiskFull { what });
         }
         let mut options = FlushOptions::default();
         options.set_wait(true);
         self.db.flush_opt(&options)?;
-        if self.memory.is_some() && self.first_level_files() >= MEMORY_FILES_MAX {
+        if self.memory_disk.is_some() && self.level0_file_count() >= MEMORY_L0_FILES_MAX {
             self.db.compact_range::<&[u8], &[u8]>(None, None);
         }
         Ok(())
     }
 
-    fn first_level_files(&self) -> usize {
+    fn level0_file_count(&self) -> usize {
         let files = self.db.property_value(properties::num_files_at_level(0));
         files
             .ok()
@@ -205,46 +221,46 @@ impl Database {
     /// Checks the free space before a flush. After a flush fails for lack of space, RocksDB rejects
     /// writes until a whole memtable fits. Skipping such a flush keeps committed entries applicable
     /// and readable.
-    fn has_room_for(&self, written: u64) -> bool {
-        let needed = written.min(self.unflushed_bytes()) + TABLE_BYTES_MIN;
+    fn has_disk_space_for(&self, written_bytes: u64) -> bool {
+        let needed = written_bytes.min(self.unflushed_bytes()) + FLUSH_OVERHEAD_BYTES;
         sys::free_bytes(self.db.path()).is_none_or(|free| free >= needed)
     }
 
-    fn bytes_after_flush(&self) -> u64 {
-        self.number(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
+    fn estimated_bytes_after_flush(&self) -> u64 {
+        self.int_property(properties::LIVE_SST_FILES_SIZE) + self.unflushed_bytes()
     }
 
     pub(super) fn unflushed_bytes(&self) -> u64 {
-        match self.number(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
+        match self.int_property(properties::NUM_ENTRIES_ACTIVE_MEM_TABLE) {
             0 => 0,
-            _ => self.number(properties::CUR_SIZE_ALL_MEM_TABLES),
+            _ => self.int_property(properties::CUR_SIZE_ALL_MEM_TABLES),
         }
     }
 
     /// Returns a number that changes with each flush. The call is cheap.
-    pub(super) fn version(&self) -> u64 {
-        self.number(properties::CURRENT_SUPER_VERSION_NUMBER)
+    pub(super) fn super_version(&self) -> u64 {
+        self.int_property(properties::CURRENT_SUPER_VERSION_NUMBER)
     }
 
-    fn number(&self, name: &rocksdb::properties::PropName) -> u64 {
+    fn int_property(&self, name: &rocksdb::properties::PropName) -> u64 {
         self.db.property_int_value(name).ok().flatten().unwrap_or(0)
     }
 
     /// Returns the applied index that the group would have after a crash.
-    pub(super) fn flushed(&self, group: u32) -> Result<u64, StoreError> {
+    pub(super) fn flushed_index(&self, group: u32) -> Result<u64, StoreError> {
         let key = [&METADATA[..], &state_key(group)].concat();
-        match self.db.get_pinned_opt(key, &self.read_persisted)? {
+        match self.db.get_pinned_opt(key, &self.flushed_only_options)? {
             None => Ok(0),
-            Some(value) => Ok(State::decode(&value)?.applied.index),
+            Some(value) => Ok(GroupState::decode(&value)?.applied.index),
         }
     }
 
     /// Deletes all rows of a keyspace, and removes its table files immediately. The keyspace must
     /// have no readers. The result is that of `delete_rows`.
-    pub(super) fn clear_space(&self, space: u32) -> Result<bool, StoreError> {
-        let (begin, end) = (space_begin(space), space_end(space));
+    pub(super) fn delete_keyspace(&self, keyspace: u32) -> Result<bool, StoreError> {
+        let (begin, end) = (keyspace_begin(keyspace), keyspace_end(keyspace));
         self.db.delete_file_in_range(&begin[..], &end[..])?;
-        self.clear_rows(&begin, &end)
+        self.delete_rows(&begin, &end)
     }
 
     /// Deletes the rows in `[begin, end)`. Existing read snapshots still see them. Returns true if
@@ -253,19 +269,19 @@ impl Database {
     /// RocksDB reclaims space only in a compaction, and a range tombstone does not trigger one.
     /// Many adjacent point deletions do (`DELETIONS_WINDOW`), so for a large range this also
     /// deletes dummy keys.
-    pub(super) fn clear_rows(&self, begin: &[u8], end: &[u8]) -> Result<bool, StoreError> {
-        let mut batch = Representation::default();
+    pub(super) fn delete_rows(&self, begin: &[u8], end: &[u8]) -> Result<bool, StoreError> {
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
         batch.delete_range(begin, end);
         let prefix = begin.first_chunk().expect("every row key has a prefix");
-        let marks = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
-        let is_within = marks
+        let dummy_keys = (0..DELETIONS_WINDOW as u32).map(|n| [begin, &n.to_be_bytes()].concat());
+        let dummy_keys_fit = dummy_keys
             .clone()
             .next_back()
             .is_some_and(|last| &last[..] < end);
-        let is_large = is_within && self.table_bytes(begin, end) >= MERGE_BYTES_MIN;
+        let is_large = dummy_keys_fit && self.table_bytes(begin, end) >= RECLAIM_BYTES_MIN;
         if is_large {
-            marks.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
+            dummy_keys.for_each(|key| batch.delete(prefix, &key[PREFIX_BYTES..]));
         }
         self.write(batch.finish(), false)?;
         Ok(is_large)
@@ -282,7 +298,7 @@ impl Database {
 type StoredRow = (Vec<u8>, Vec<u8>);
 
 /// Returns all metadata rows of the store and its groups. The keys include their prefix.
-pub(super) fn metadata_of(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
+pub(super) fn read_metadata_rows(db: &DB) -> Result<Vec<StoredRow>, StoreError> {
     let mut options = ReadOptions::default();
     options.set_iterate_range(PrefixRange(&METADATA[..]));
     let mut found = Vec::new();
@@ -300,16 +316,16 @@ impl Drop for Database {
     /// Closes without flushing. The Raft log can restore the contents of the memtables.
     fn drop(&mut self) {
         self.db.cancel_all_background_work(true);
-        self.make_private();
+        self.restrict_permissions();
     }
 }
 
-fn refused() -> StoreError {
+fn injected_io_error() -> StoreError {
     let what = "injected I/O error".to_owned();
     StoreError::Io { what }
 }
 
-fn memory_full() -> StoreError {
+fn memory_disk_full_error() -> StoreError {
     let what = "the in-memory disk has no space left".to_owned();
     StoreError::DiskFull { what }
 }
@@ -330,9 +346,9 @@ fn tier(tier: ReadTier) -> ReadOptions {
 /// Returns two sets of read options for `snapshot`: one that reads only from memory, and one that
 /// may read from disk.
 pub(super) fn snapshot_options(snapshot: &Snapshot<'_>) -> (ReadOptions, ReadOptions) {
-    let mut memory = tier(ReadTier::BlockCache);
-    memory.set_snapshot(snapshot);
-    let mut all = ReadOptions::default();
-    all.set_snapshot(snapshot);
-    (memory, all)
+    let mut cache_only = tier(ReadTier::BlockCache);
+    cache_only.set_snapshot(snapshot);
+    let mut with_disk = ReadOptions::default();
+    with_disk.set_snapshot(snapshot);
+    (cache_only, with_disk)
 }

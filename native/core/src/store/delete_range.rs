@@ -11,64 +11,68 @@ use std::ops::Bound;
 use rocksdb::{DBRawIterator, ReadOptions};
 
 use super::StoreError;
-use super::burst::Burst;
+use super::cost::CostBudget;
 use super::database::Database;
-use super::keys::{PREFIX_BYTES, Stored, data_prefix};
+use super::executor::Executor;
+use super::keys::{PREFIX_BYTES, StoredValue, data_prefix};
 use super::overlay::Lookup;
-use super::rows::{OVER_LIMIT, Outcome};
-use super::work::Work;
+use super::results::{OVER_LIMIT, Outcome};
 use crate::command::{Command, flag};
 
-impl Burst<'_> {
+impl Executor<'_> {
     pub(super) fn delete_range(
         &mut self,
         command: &Command<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        let outcome = self.range(command, revision)?;
-        self.rows.outcome(outcome);
+        let outcome = self.delete_keys_in_range(command, revision)?;
+        self.result_builder.outcome(outcome);
         Ok(())
     }
 
-    fn range(&mut self, command: &Command<'_>, revision: u64) -> Result<Outcome, StoreError> {
+    fn delete_keys_in_range(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<Outcome, StoreError> {
         let (first, end) = (command.key, command.value);
         if command.number == 0 || (!end.is_empty() && first >= end) {
             return Ok(Outcome::number(0));
         }
-        if let Some(refused) = self.work.refusal_of_range() {
-            return Ok(refused);
+        if let Some(rejection) = self.budget.begin_range() {
+            return Ok(rejection);
         }
         let limit = usize::try_from(command.number).ok();
         let from_end = command.flags & flag::FROM_END != 0;
-        let Some(keys) = self.keys_in(first, end, limit, from_end)? else {
-            return Ok(Outcome::refused(OVER_LIMIT));
+        let Some(keys) = self.list_keys(first, end, limit, from_end)? else {
+            return Ok(Outcome::rejected(OVER_LIMIT));
         };
         for key in &keys {
-            self.open.overlay.delete(key, revision);
+            self.open_batch.overlay.delete(key, revision);
         }
-        self.note_emptied(command, &keys);
+        self.record_empty_range(command, &keys);
         Ok(Outcome::number(keys.len() as i64))
     }
 
     /// Records the range as empty. If the command stopped at its limit, only the part up to the
     /// last deleted key is recorded.
-    fn note_emptied(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
+    fn record_empty_range(&mut self, command: &Command<'_>, keys: &[Vec<u8>]) {
         let (first, end) = (command.key, command.value);
-        let emptied = &mut self.open.emptied;
+        let empty_ranges = &mut self.open_batch.empty_ranges;
         match keys.last() {
             Some(last) if keys.len() as i64 == command.number => {
                 if command.flags & flag::FROM_END != 0 {
-                    emptied.note(last, end);
+                    empty_ranges.add(last, end);
                 } else {
-                    emptied.note(first, &[&last[..], &[0]].concat());
+                    empty_ranges.add(first, &[&last[..], &[0]].concat());
                 }
             }
-            _ => emptied.note(first, end),
+            _ => empty_ranges.add(first, end),
         }
     }
 
     /// Returns the live keys of a range, or `None` if there are more than one command may delete.
-    pub(super) fn keys_in(
+    pub(super) fn list_keys(
         &mut self,
         first: &[u8],
         end: &[u8],
@@ -76,14 +80,14 @@ impl Burst<'_> {
         from_end: bool,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
         // The cost of the scan is unknown in advance, so it never runs inline (`no_slowdown`).
-        if self.context.is_behind || self.context.mode.no_slowdown {
+        if self.context.has_unwritten_batch || self.context.mode.no_slowdown {
             return Err(StoreError::Busy);
         }
-        let rest = self.open.emptied.rest(first, end);
-        let stored = StoredKeys::new(
+        let range_to_scan = self.open_batch.empty_ranges.trim(first, end);
+        let stored = StoredKeyIterator::new(
             self.context.database,
-            self.context.place.data.number(),
-            rest,
+            self.context.descriptor.data_keyspace.id(),
+            range_to_scan,
             from_end,
         );
         let bounds = (
@@ -95,24 +99,24 @@ impl Burst<'_> {
             },
         );
         let keys_max = self.context.limits.delete_range_keys_max;
-        let (written, lookup) = self.open.overlay.keys_within(bounds);
-        let mut merge = Merge {
+        let (overlay_keys, lookup) = self.open_batch.overlay.keys_within(bounds);
+        let mut merger = KeyMerger {
             lookup,
             stored,
-            first: if from_end {
+            precedes: if from_end {
                 Ordering::Greater
             } else {
                 Ordering::Less
             },
-            take: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
-            record_from: self.record_from,
+            limit: limit.unwrap_or(keys_max + 1), // one extra key detects an overflow
+            record_start: self.record_start,
             time: self.time,
-            work: &mut self.work,
+            budget: &mut self.budget,
         };
         let keys = if from_end {
-            merge.keys(written.rev())
+            merger.keys(overlay_keys.rev())
         } else {
-            merge.keys(written)
+            merger.keys(overlay_keys)
         }?;
         Ok(keys.filter(|keys| limit.is_some() || keys.len() <= keys_max))
     }
@@ -120,77 +124,77 @@ impl Burst<'_> {
 
 /// Merges the keys of the overlay with those in RocksDB. `precedes` is `Less` for an ascending scan
 /// and `Greater` for a descending one.
-struct Merge<'m, 'o> {
+struct KeyMerger<'m, 'o> {
     lookup: Lookup<'o>,
-    stored: StoredKeys<'m>,
-    first: Ordering,
-    take: usize,
-    record_from: usize,
+    stored: StoredKeyIterator<'m>,
+    precedes: Ordering,
+    limit: usize,
+    record_start: usize,
     /// The log time. Expired keys are skipped at no cost to the budget, like deleted ones.
     time: u64,
-    work: &'m mut Work,
+    budget: &'m mut CostBudget,
 }
 
-impl<'o> Merge<'_, 'o> {
+impl<'o> KeyMerger<'_, 'o> {
     /// Returns the first `limit` live keys, or `None` if the command exceeds its cost budget.
     fn keys(
         &mut self,
-        written: impl Iterator<Item = &'o [u8]>,
+        overlay_keys: impl Iterator<Item = &'o [u8]>,
     ) -> Result<Option<Vec<Vec<u8>>>, StoreError> {
-        let mut written: Peekable<_> = written.peekable();
+        let mut overlay_keys: Peekable<_> = overlay_keys.peekable();
         let mut keys = Vec::new();
-        while keys.len() < self.take {
-            let order = match (written.peek(), self.stored.key()) {
+        while keys.len() < self.limit {
+            let ordering = match (overlay_keys.peek(), self.stored.key()) {
                 (None, None) => break,
-                (Some(_), None) => self.first,
-                (None, Some(_)) => self.first.reverse(),
-                (Some(written), Some(stored)) => (*written).cmp(stored),
+                (Some(_), None) => self.precedes,
+                (None, Some(_)) => self.precedes.reverse(),
+                (Some(overlay_keys), Some(stored)) => (*overlay_keys).cmp(stored),
             };
-            let on_disk = order != self.first;
-            let found = if order != self.first.reverse() {
-                let key = written.next().expect("peeked");
+            let advance_stored = ordering != self.precedes;
+            let found = if ordering != self.precedes.reverse() {
+                let key = overlay_keys.next().expect("peeked");
                 // A write in the overlay takes precedence over the row in RocksDB.
-                let (at, present) = self.lookup.last(key, self.time);
-                if !present && at >= self.record_from {
-                    self.work.passed_key(key);
+                let (position, is_live) = self.lookup.last_write(key, self.time);
+                if !is_live && position >= self.record_start {
+                    self.budget.charge_skipped_key(key);
                 }
-                present.then_some(key)
+                is_live.then_some(key)
             } else {
-                self.stored.living_key(self.time)?
+                self.stored.live_key(self.time)?
             };
             if let Some(key) = found {
-                if !self.work.found_key(key) {
+                if !self.budget.charge_range_key(key) {
                     return Ok(None);
                 }
                 keys.push(key.to_vec());
             }
-            if on_disk {
+            if advance_stored {
                 self.stored.advance();
             }
         }
-        self.stored.check()?;
+        self.stored.check_status()?;
         Ok(Some(keys))
     }
 }
 
 /// Iterates over the client keys of a range in RocksDB, without their prefix.
-struct StoredKeys<'d> {
+struct StoredKeyIterator<'d> {
     /// `None` if the range is empty.
     iterator: Option<DBRawIterator<'d>>,
     from_end: bool,
 }
 
-impl<'d> StoredKeys<'d> {
+impl<'d> StoredKeyIterator<'d> {
     fn new(
         database: &'d Database,
-        space: u32,
+        keyspace: u32,
         (first, end): (&[u8], &[u8]),
         from_end: bool,
-    ) -> StoredKeys<'d> {
+    ) -> StoredKeyIterator<'d> {
         let iterator = (first < end).then(|| {
             let mut options = ReadOptions::default();
-            options.set_iterate_lower_bound([&data_prefix(space)[..], first].concat());
-            options.set_iterate_upper_bound([&data_prefix(space)[..], end].concat());
+            options.set_iterate_lower_bound([&data_prefix(keyspace)[..], first].concat());
+            options.set_iterate_upper_bound([&data_prefix(keyspace)[..], end].concat());
             let mut iterator = database.db.raw_iterator_opt(options);
             if from_end {
                 iterator.seek_to_last()
@@ -199,7 +203,7 @@ impl<'d> StoredKeys<'d> {
             }
             iterator
         });
-        StoredKeys { iterator, from_end }
+        StoredKeyIterator { iterator, from_end }
     }
 
     fn key(&self) -> Option<&[u8]> {
@@ -207,11 +211,11 @@ impl<'d> StoredKeys<'d> {
         Some(&key[PREFIX_BYTES..])
     }
 
-    fn living_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
+    fn live_key(&self, time: u64) -> Result<Option<&[u8]>, StoreError> {
         let Some(row) = self.iterator.as_ref().and_then(|rows| rows.value()) else {
             return Ok(None);
         };
-        Ok(Stored::open_at(row, time)?.and(self.key()))
+        Ok(StoredValue::parse_if_live(row, time)?.and(self.key()))
     }
 
     fn advance(&mut self) {
@@ -223,7 +227,7 @@ impl<'d> StoredKeys<'d> {
     }
 
     /// Fails if the iterator stopped because of an error.
-    fn check(&self) -> Result<(), StoreError> {
+    fn check_status(&self) -> Result<(), StoreError> {
         match &self.iterator {
             Some(iterator) => Ok(iterator.status()?),
             None => Ok(()),

@@ -13,9 +13,9 @@
 
 use rocksdb::ReadOptions;
 
-use super::keys::SPACE_BYTES;
-use super::state::encode_applied;
-use super::{Applied, Scope, Store, StoreError};
+use super::group_state::encode_applied;
+use super::keys::KEYSPACE_ID_BYTES;
+use super::{AppliedPosition, KeyRange, Store, StoreError};
 
 /// FNV-1a, 64 bits.
 const FNV_OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
@@ -23,19 +23,19 @@ const FNV_PRIME: u64 = 0x0000_0100_0000_01b3;
 
 /// The last result of `Store::digest`. It is valid while RocksDB's sequence number, which every
 /// write advances, equals `sequence`.
-pub(super) struct Digested {
+pub(super) struct CachedDigest {
     group: u32,
     sequence: u64,
-    applied: Applied,
+    applied: AppliedPosition,
     digest: String,
 }
 
-struct Digest {
+struct DigestHasher {
     crc32c: u32,
     fnv: u64,
 }
 
-impl Digest {
+impl DigestHasher {
     fn add(&mut self, bytes: &[u8]) {
         self.crc32c = crc32c::crc32c_append(self.crc32c, bytes);
         for byte in bytes {
@@ -57,17 +57,17 @@ impl Store {
     /// Reads every row of the group, possibly from disk, unless nothing was written or flushed
     /// since the last call. Executed but unwritten records are not included. A group without state
     /// on this node yields the default position and an empty string.
-    pub fn digest(&self, group: u32) -> Result<(Applied, String), StoreError> {
+    pub fn digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
         // Read this before taking the snapshot. A write in between then only causes a later cache
         // miss, not a wrong result.
         let sequence = self.database().db.latest_sequence_number();
-        if let Some(known) = &*self.digested.lock()
-            && (known.group, known.sequence) == (group, sequence)
+        if let Some(cached) = &*self.cached_digest.lock()
+            && (cached.group, cached.sequence) == (group, sequence)
         {
-            return Ok((known.applied, known.digest.clone()));
+            return Ok((cached.applied, cached.digest.clone()));
         }
-        let (applied, digest) = self.digest_rows(group)?;
-        *self.digested.lock() = Some(Digested {
+        let (applied, digest) = self.compute_digest(group)?;
+        *self.cached_digest.lock() = Some(CachedDigest {
             group,
             sequence,
             applied,
@@ -76,30 +76,30 @@ impl Store {
         Ok((applied, digest))
     }
 
-    fn digest_rows(&self, group: u32) -> Result<(Applied, String), StoreError> {
-        let Some(view) = self.view(group) else {
-            return Ok((Applied::default(), String::new()));
+    fn compute_digest(&self, group: u32) -> Result<(AppliedPosition, String), StoreError> {
+        let Some(snapshot) = self.read_snapshot(group) else {
+            return Ok((AppliedPosition::default(), String::new()));
         };
-        let applied = view.applied();
-        let mut digest = Digest {
+        let applied = snapshot.applied();
+        let mut digest = DigestHasher {
             crc32c: 0,
             fnv: FNV_OFFSET,
         };
         digest.add_field(&encode_applied(applied));
-        let Scope { start, end, system } = &view.place().scope;
+        let KeyRange { start, end, system } = &snapshot.descriptor().key_range;
         digest.add_field(start);
         digest.add_field(end);
         digest.add(&[u8::from(*system)]);
-        for (from, end) in view.place().rows() {
+        for (from, end) in snapshot.descriptor().row_ranges() {
             let mut options = ReadOptions::default();
-            options.set_snapshot(view.snapshot());
+            options.set_snapshot(snapshot.snapshot());
             options.set_iterate_lower_bound(from);
             options.set_iterate_upper_bound(end);
             options.fill_cache(false);
-            let mut rows = view.database().db.raw_iterator_opt(options);
+            let mut rows = snapshot.database().db.raw_iterator_opt(options);
             rows.seek_to_first();
             while let Some((key, value)) = rows.item() {
-                digest.add_field(&key[SPACE_BYTES..]);
+                digest.add_field(&key[KEYSPACE_ID_BYTES..]);
                 digest.add_field(value);
                 rows.next();
             }

@@ -9,38 +9,38 @@ use crate::command::limits::REPLY_BYTES_MAX;
 pub(super) const RESULT_BYTES: usize = 24;
 const ENTRY_BYTES: usize = 16;
 const PRESENT: u32 = 1 << 31;
-const LEFT_OUT: u32 = 1 << 30;
+const VALUE_OMITTED: u32 = 1 << 30;
 
 /// The offset of the root table in every message. Its vtable is at offset 4.
-const TABLE_AT: usize = 20;
+const TABLE_OFFSET: usize = 20;
 
 /// Appends the root offset, the vtable, and a zeroed table of `table_bytes` that points to the
 /// vtable. `vtable` holds the offset of each field within the table. Returns the message's offset
 /// in `out`.
-fn begin(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
+fn begin_message(out: &mut Vec<u8>, vtable: &[u16], table_bytes: usize) -> usize {
     let start = out.len();
-    out.extend_from_slice(&(TABLE_AT as u32).to_le_bytes());
+    out.extend_from_slice(&(TABLE_OFFSET as u32).to_le_bytes());
     out.extend_from_slice(&(4 + 2 * vtable.len() as u16).to_le_bytes());
     out.extend_from_slice(&(table_bytes as u16).to_le_bytes());
     for field in vtable {
         out.extend_from_slice(&field.to_le_bytes());
     }
-    out.resize(start + TABLE_AT + table_bytes, 0);
-    put_u32(out, start + TABLE_AT, TABLE_AT as u32 - 4);
+    out.resize(start + TABLE_OFFSET + table_bytes, 0);
+    put_u32(out, start + TABLE_OFFSET, TABLE_OFFSET as u32 - 4);
     start
 }
 
-fn put_u32(out: &mut [u8], at: usize, value: u32) {
-    out[at..at + 4].copy_from_slice(&value.to_le_bytes());
+fn put_u32(out: &mut [u8], offset: usize, value: u32) {
+    out[offset..offset + 4].copy_from_slice(&value.to_le_bytes());
 }
 
-fn put_u64(out: &mut [u8], at: usize, value: u64) {
-    out[at..at + 8].copy_from_slice(&value.to_le_bytes());
+fn put_u64(out: &mut [u8], offset: usize, value: u64) {
+    out[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
 }
 
 /// The scalar fields of a `ResultBatch`.
 #[derive(Clone, Copy)]
-pub(super) struct ResultHead {
+pub(super) struct ResultBatchHeader {
     pub(super) status: u8,
     pub(super) first_revision: u64,
     pub(super) count: u32,
@@ -54,13 +54,22 @@ pub(super) struct ResultHead {
 /// 0    4      20          24             32            40    44       48    52     56   60         64
 /// root vtable -> vtable | first_revision last_sequence count results→ data→ status zero | n, results … | n, data …
 /// ```
-pub(super) fn result_batch(out: &mut Vec<u8>, head: ResultHead, results: &[u8], data: &[u8]) {
-    let vector = |at: u16| if results.is_empty() { 0 } else { at };
-    let start = begin(out, &[32, 4, 20, 12, vector(24), vector(28)], 36);
-    put_u64(out, start + 24, head.first_revision);
-    put_u64(out, start + 32, head.last_sequence);
-    put_u32(out, start + 40, head.count);
-    out[start + 52] = head.status;
+pub(super) fn write_result_batch(
+    out: &mut Vec<u8>,
+    header: ResultBatchHeader,
+    results: &[u8],
+    data: &[u8],
+) {
+    let offset_if_present = |offset: u16| if results.is_empty() { 0 } else { offset };
+    let start = begin_message(
+        out,
+        &[32, 4, 20, 12, offset_if_present(24), offset_if_present(28)],
+        36,
+    );
+    put_u64(out, start + 24, header.first_revision);
+    put_u64(out, start + 32, header.last_sequence);
+    put_u32(out, start + 40, header.count);
+    out[start + 52] = header.status;
     if results.is_empty() {
         return;
     }
@@ -82,74 +91,77 @@ pub(super) fn result_batch(out: &mut Vec<u8>, head: ResultHead, results: &[u8], 
 pub(super) struct ReadResultWriter<'o> {
     out: &'o mut Vec<u8>,
     start: usize,
-    next: usize,
-    data: usize,
+    next_entry_offset: usize,
+    data_offset: usize,
 }
 
-const READ_ENTRIES_AT: usize = 48;
+const READ_ENTRIES_OFFSET: usize = 48;
 
 /// An entry that is already in the `ReadResult`.
 #[derive(Clone, Copy)]
-pub(super) struct Seen {
+pub(super) struct WrittenEntry {
     revision: u64,
     length: usize,
     /// The offset of the value in `out`, or `None` if the value was omitted.
-    at: Option<usize>,
+    value_offset: Option<usize>,
 }
 
 impl<'o> ReadResultWriter<'o> {
     pub(super) fn new(out: &'o mut Vec<u8>, revision: u64, count: usize) -> ReadResultWriter<'o> {
-        let start = begin(out, &[4, 12, 16], 20);
-        let data = start + READ_ENTRIES_AT + count * ENTRY_BYTES;
+        let start = begin_message(out, &[4, 12, 16], 20);
+        let data_offset = start + READ_ENTRIES_OFFSET + count * ENTRY_BYTES;
         put_u64(out, start + 24, revision);
-        put_u32(out, start + 32, (READ_ENTRIES_AT - 4 - 32) as u32);
-        put_u32(out, start + 36, (data - start - 36) as u32);
-        out.resize(data + 4, 0);
-        put_u32(out, start + READ_ENTRIES_AT - 4, count as u32);
+        put_u32(out, start + 32, (READ_ENTRIES_OFFSET - 4 - 32) as u32);
+        put_u32(out, start + 36, (data_offset - start - 36) as u32);
+        out.resize(data_offset + 4, 0);
+        put_u32(out, start + READ_ENTRIES_OFFSET - 4, count as u32);
         ReadResultWriter {
             out,
             start,
-            next: start + READ_ENTRIES_AT,
-            data,
+            next_entry_offset: start + READ_ENTRIES_OFFSET,
+            data_offset,
         }
     }
 
-    pub(super) fn absent(&mut self, mark: u64) {
-        put_u64(self.out, self.next + 8, mark);
-        self.next += ENTRY_BYTES;
+    pub(super) fn push_absent(&mut self, absence_token: u64) {
+        put_u64(self.out, self.next_entry_offset + 8, absence_token);
+        self.next_entry_offset += ENTRY_BYTES;
     }
 
     /// Adds an entry for an existing key. `value` is `None` if the request does not want values.
-    pub(super) fn present(&mut self, revision: u64, value: Option<&[u8]>) -> Seen {
+    pub(super) fn push_present(&mut self, revision: u64, value: Option<&[u8]>) -> WrittenEntry {
         let value = value.unwrap_or_default();
         let fits = self.fits(value.len());
-        let seen = Seen {
+        let written = WrittenEntry {
             revision,
             length: value.len(),
-            at: fits.then_some(self.out.len()),
+            value_offset: fits.then_some(self.out.len()),
         };
         if fits {
             self.out.extend_from_slice(value);
         }
-        self.entry(&seen);
-        seen
+        self.write_entry_header(&written);
+        written
     }
 
     /// Adds another copy of an earlier entry.
-    pub(super) fn again(&mut self, seen: Seen) {
-        let at = seen.at.filter(|_| self.fits(seen.length));
-        if let Some(at) = at {
-            self.out.extend_from_within(at..at + seen.length);
+    pub(super) fn push_duplicate(&mut self, written: WrittenEntry) {
+        let offset = written.value_offset.filter(|_| self.fits(written.length));
+        if let Some(offset) = offset {
+            self.out.extend_from_within(offset..offset + written.length);
         }
-        self.entry(&Seen { at, ..seen });
+        self.write_entry_header(&WrittenEntry {
+            value_offset: offset,
+            ..written
+        });
     }
 
     /// Adds a placeholder for a key that was not read. The client must request it again.
-    pub(super) fn unseen(&mut self) {
-        self.entry(&Seen {
+    pub(super) fn push_unread(&mut self) {
+        self.write_entry_header(&WrittenEntry {
             revision: 0,
             length: 0,
-            at: None,
+            value_offset: None,
         });
     }
 
@@ -157,45 +169,49 @@ impl<'o> ReadResultWriter<'o> {
         self.out.len() - self.start + bytes <= REPLY_BYTES_MAX
     }
 
-    fn entry(&mut self, seen: &Seen) {
-        let left_out = if seen.at.is_none() { LEFT_OUT } else { 0 };
-        put_u32(self.out, self.next, seen.length as u32);
-        put_u32(self.out, self.next + 4, PRESENT | left_out);
-        put_u64(self.out, self.next + 8, seen.revision);
-        self.next += ENTRY_BYTES;
+    fn write_entry_header(&mut self, written: &WrittenEntry) {
+        let omitted_flag = if written.value_offset.is_none() {
+            VALUE_OMITTED
+        } else {
+            0
+        };
+        put_u32(self.out, self.next_entry_offset, written.length as u32);
+        put_u32(self.out, self.next_entry_offset + 4, PRESENT | omitted_flag);
+        put_u64(self.out, self.next_entry_offset + 8, written.revision);
+        self.next_entry_offset += ENTRY_BYTES;
     }
 
     pub(super) fn finish(self) {
-        let bytes = self.out.len() - self.data - 4;
-        put_u32(self.out, self.data, bytes as u32);
+        let bytes = self.out.len() - self.data_offset - 4;
+        put_u32(self.out, self.data_offset, bytes as u32);
     }
 }
 
 /// Collects the entries of one `ScanPage`.
 #[derive(Default)]
-pub(super) struct PageWriter {
+pub(super) struct ScanPageWriter {
     entries: Vec<u8>,
     data: Vec<u8>,
 }
 
 /// The scalar fields of a `ScanPage`.
 #[derive(Clone, Copy)]
-pub(super) struct PageHead {
+pub(super) struct ScanPageHeader {
     pub(super) revision: u64,
-    pub(super) more: bool,
-    pub(super) snapshot: u64,
+    pub(super) has_more: bool,
+    pub(super) snapshot_id: u64,
 }
 
-const PAGE_ENTRIES_AT: usize = 56;
+const PAGE_ENTRIES_OFFSET: usize = 56;
 
-impl PageWriter {
+impl ScanPageWriter {
     pub(super) fn count(&self) -> usize {
         self.entries.len() / ENTRY_BYTES
     }
 
     /// Returns the size that the page would have with one more entry of `bytes`.
     pub(super) fn bytes_with(&self, bytes: usize) -> usize {
-        PAGE_ENTRIES_AT + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
+        PAGE_ENTRIES_OFFSET + self.entries.len() + ENTRY_BYTES + 4 + self.data.len() + bytes
     }
 
     pub(super) fn push(&mut self, key: &[u8], revision: u64, value: &[u8]) {
@@ -214,25 +230,25 @@ impl PageWriter {
     /// 0    4      20          24       32       40       44    48   49   52 56
     /// root vtable -> vtable | revision snapshot entries→ data→ more zero n, entries … | n, data …
     /// ```
-    pub(super) fn finish(&self, out: &mut Vec<u8>, head: PageHead) {
-        let start = begin(out, &[4, 28, 12, 20, 24], 32);
-        put_u64(out, start + 24, head.revision);
-        put_u64(out, start + 32, head.snapshot);
-        put_u32(out, start + 40, (PAGE_ENTRIES_AT - 4 - 40) as u32);
+    pub(super) fn finish(&self, out: &mut Vec<u8>, header: ScanPageHeader) {
+        let start = begin_message(out, &[4, 28, 12, 20, 24], 32);
+        put_u64(out, start + 24, header.revision);
+        put_u64(out, start + 32, header.snapshot_id);
+        put_u32(out, start + 40, (PAGE_ENTRIES_OFFSET - 4 - 40) as u32);
         put_u32(
             out,
             start + 44,
-            (PAGE_ENTRIES_AT + self.entries.len() - 44) as u32,
+            (PAGE_ENTRIES_OFFSET + self.entries.len() - 44) as u32,
         );
-        out[start + 48] = u8::from(head.more);
-        put_u32_at_end(out, self.count());
+        out[start + 48] = u8::from(header.has_more);
+        append_u32(out, self.count());
         out.extend_from_slice(&self.entries);
-        put_u32_at_end(out, self.data.len());
+        append_u32(out, self.data.len());
         out.extend_from_slice(&self.data);
     }
 }
 
-fn put_u32_at_end(out: &mut Vec<u8>, value: usize) {
+fn append_u32(out: &mut Vec<u8>, value: usize) {
     out.extend_from_slice(&(value as u32).to_le_bytes());
 }
 
@@ -242,16 +258,16 @@ mod tests {
     use crate::generated::command::eraft::command as fbs;
 
     #[test]
-    fn result_batch_reads_back() {
+    fn result_batch_round_trips_through_flatbuffers() {
         for (results, data) in [(&[][..], &[][..]), (&[7; 48][..], &b"abc"[..])] {
             let mut out = Vec::new();
-            let head = ResultHead {
+            let header = ResultBatchHeader {
                 status: 3,
                 first_revision: 1 << 52,
                 count: 9,
                 last_sequence: 77,
             };
-            result_batch(&mut out, head, results, data);
+            write_result_batch(&mut out, header, results, data);
             let read = flatbuffers::root::<fbs::ResultBatch>(&out).unwrap();
             assert_eq!((read.status(), read.first_revision()), (3, 1 << 52));
             assert_eq!((read.count(), read.last_sequence()), (9, 77));
@@ -268,12 +284,12 @@ mod tests {
     }
 
     #[test]
-    fn read_result_reads_back() {
+    fn read_result_round_trips_through_flatbuffers() {
         let mut out = Vec::new();
         let mut writer = ReadResultWriter::new(&mut out, 5, 3);
-        writer.present(3, Some(b"xyz"));
-        writer.absent(0);
-        writer.present(4, None);
+        writer.push_present(3, Some(b"xyz"));
+        writer.push_absent(0);
+        writer.push_present(4, None);
         writer.finish();
         let read = flatbuffers::root::<fbs::ReadResult>(&out).unwrap();
         let entries: Vec<_> = read
@@ -288,21 +304,21 @@ mod tests {
     }
 
     #[test]
-    fn scan_page_reads_back() {
-        let mut page = PageWriter::default();
+    fn scan_page_round_trips_through_flatbuffers() {
+        let mut page = ScanPageWriter::default();
         page.push(b"key", 8, b"value");
         let mut out = Vec::new();
-        let wanted = page.bytes_with(6);
+        let expected_bytes = page.bytes_with(6);
         page.push(b"k", 9, b"12345");
         page.finish(
             &mut out,
-            PageHead {
+            ScanPageHeader {
                 revision: 10,
-                more: true,
-                snapshot: 1 << 50,
+                has_more: true,
+                snapshot_id: 1 << 50,
             },
         );
-        assert_eq!(out.len(), wanted);
+        assert_eq!(out.len(), expected_bytes);
         let read = flatbuffers::root::<fbs::ScanPage>(&out).unwrap();
         assert_eq!(
             (read.revision(), read.more(), read.snapshot()),

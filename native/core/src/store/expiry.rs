@@ -14,19 +14,19 @@
 //! Tested:  tests/store/expiry.rs
 
 use super::StoreError;
-use super::burst::Burst;
-use super::history::cause;
+use super::change_log::cause;
+use super::executor::Executor;
 use super::keys::NEVER;
-use super::rows::Outcome;
+use super::results::Outcome;
 
 /// A key is not deleted while a cross-shard transaction has locked it. Its timer is postponed by
 /// this much.
-const LENT_MS: u64 = 250;
+const LOCKED_KEY_RETRY_MS: u64 = 250;
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Returns the log time `ttl_ms` after the current record. A TTL of zero yields `NEVER`.
     #[inline]
-    pub(super) fn after(&self, ttl_ms: u64) -> u64 {
+    pub(super) fn expiry_time(&self, ttl_ms: u64) -> u64 {
         match ttl_ms {
             0 => NEVER,
             _ => self.time.saturating_add(ttl_ms),
@@ -36,35 +36,39 @@ impl Burst<'_> {
     /// Sets the expiry time and the timer of `key`, which the last write in the overlay must have
     /// put.
     #[inline]
-    pub(super) fn let_expire(&mut self, key: &[u8], expires: u64) {
-        if expires != NEVER {
-            self.open.overlay.last().expires = expires;
-            self.open.timers.put(key, expires, &[]);
+    pub(super) fn set_expiry_of_last_write(&mut self, key: &[u8], expires_at: u64) {
+        if expires_at != NEVER {
+            self.open_batch.overlay.last_write().expires_at = expires_at;
+            self.open_batch.timers.put(key, expires_at, &[]);
         }
     }
 
     /// Changes a key's expiry time, and keeps its value and revision. The result is 1 if the key
     /// exists, and 0 otherwise.
-    pub(super) fn touch(&mut self, key: &[u8], expires: u64) -> Result<Outcome, StoreError> {
-        if let Some(refused) = self.work.refusal() {
-            return Ok(refused);
+    pub(super) fn touch(&mut self, key: &[u8], expires_at: u64) -> Result<Outcome, StoreError> {
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
         }
-        Ok(Outcome::number(self.prolong(key, expires)?.into()))
+        Ok(Outcome::number(self.update_expiry(key, expires_at)?.into()))
     }
 
     /// Like `touch`, but never rejected by the cost budget. Returns true if the key exists.
-    pub(super) fn prolong(&mut self, key: &[u8], expires: u64) -> Result<bool, StoreError> {
+    pub(super) fn update_expiry(
+        &mut self,
+        key: &[u8],
+        expires_at: u64,
+    ) -> Result<bool, StoreError> {
         let current = self.current(key)?;
-        let Some((revision, value)) = current.entry(&self.open.overlay) else {
+        let Some((revision, value)) = current.entry(&self.open_batch.overlay) else {
             return Ok(false);
         };
         let value = value.to_vec();
-        self.work.found(value.len());
-        self.open.overlay.put(key, revision, &value);
-        self.open.overlay.last().is_touch = true;
-        match expires {
-            NEVER => self.open.timers.delete(key, NEVER),
-            _ => self.let_expire(key, expires),
+        self.budget.charge(value.len());
+        self.open_batch.overlay.put(key, revision, &value);
+        self.open_batch.overlay.last_write().is_touch = true;
+        match expires_at {
+            NEVER => self.open_batch.timers.delete(key, NEVER),
+            _ => self.set_expiry_of_last_write(key, expires_at),
         }
         Ok(true)
     }
@@ -74,41 +78,43 @@ impl Burst<'_> {
         if key.is_empty() {
             return Ok(Outcome::DONE);
         }
-        if let Some(refused) = self.work.refusal() {
-            return Ok(refused);
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
         }
-        if self.open.loans.is_lent(key) {
+        if self.open_batch.txn_locks.is_locked(key) {
             let timer = self.timer(key)?;
             let queue = timer
-                .entry(&self.open.timers)
+                .entry(&self.open_batch.timers)
                 .unwrap_or_default()
                 .1
                 .to_vec();
-            self.work.found(queue.len());
-            self.open.timers.put(key, self.time + LENT_MS, &queue);
+            self.budget.charge(queue.len());
+            self.open_batch
+                .timers
+                .put(key, self.time + LOCKED_KEY_RETRY_MS, &queue);
             return Ok(Outcome::DONE);
         }
-        let queue = self.queue(key, revision)?;
-        self.keep_queue(key, &queue);
+        let queue = self.load_lock_state(key, revision)?;
+        self.save_lock_state(key, &queue);
         Ok(Outcome::DONE)
     }
 
     /// Deletes the key if it has expired. Returns its revision and expiry time if it is still live.
-    pub(super) fn reap(
+    pub(super) fn delete_if_expired(
         &mut self,
         key: &[u8],
         revision: u64,
     ) -> Result<Option<(u64, u64)>, StoreError> {
-        let remains = self.remains(key)?;
-        let Some(stored) = remains.stored(&self.open.overlay) else {
+        let current = self.current_including_expired(key)?;
+        let Some(stored) = current.stored(&self.open_batch.overlay) else {
             return Ok(None);
         };
-        self.work.found(stored.bytes.len());
-        if stored.expires > self.time {
-            return Ok(Some((stored.revision, stored.expires)));
+        self.budget.charge(stored.bytes.len());
+        if stored.expires_at > self.time {
+            return Ok(Some((stored.revision, stored.expires_at)));
         }
-        self.open.overlay.delete(key, revision);
-        self.open.overlay.last().cause = cause::EXPIRED;
+        self.open_batch.overlay.delete(key, revision);
+        self.open_batch.overlay.last_write().cause = cause::EXPIRED;
         Ok(None)
     }
 }

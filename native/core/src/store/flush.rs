@@ -13,25 +13,25 @@ impl Store {
     /// Updates the flushed indexes after flushes that RocksDB started itself. May read from disk,
     /// so do not call it on the JavaScript thread.
     pub fn refresh_flushed(&self) -> Result<(), StoreError> {
-        let version = self.database.version();
-        if version == self.flushed_version.load(Ordering::Relaxed) {
+        let version = self.database.super_version();
+        if version == self.checked_super_version.load(Ordering::Relaxed) {
             return Ok(());
         }
-        self.read_flushed()?;
-        self.flushed_version.store(version, Ordering::Relaxed);
+        self.reload_flushed_indexes()?;
+        self.checked_super_version.store(version, Ordering::Relaxed);
         Ok(())
     }
 
-    pub(super) fn read_flushed(&self) -> Result<(), StoreError> {
+    pub(super) fn reload_flushed_indexes(&self) -> Result<(), StoreError> {
         let groups: Vec<u32> = self.published.lock().unflushed.iter().copied().collect();
         for group in groups {
-            let flushed = self.database.flushed(group)?;
+            let flushed = self.database.flushed_index(group)?;
             let mut published = self.published.lock();
             let Some(progress) = published.groups.get_mut(&group) else {
                 continue; // removed concurrently
             };
-            progress.flushed = progress.flushed.max(flushed);
-            if progress.flushed >= progress.applied.index {
+            progress.flushed_index = progress.flushed_index.max(flushed);
+            if progress.flushed_index >= progress.applied.index {
                 published.unflushed.remove(&group);
             }
         }
@@ -41,21 +41,21 @@ impl Store {
     /// Returns true if a flush would speed up scans. A scan has to skip every tombstone in the
     /// memtables, and compactions drop tombstones only from table files.
     pub fn has_many_deletions(&self) -> bool {
-        self.deletions.load(Ordering::Relaxed) >= DELETIONS_MAX
+        self.deletions_since_flush.load(Ordering::Relaxed) >= DELETIONS_MAX
     }
 
     /// Writes the memtables to disk and waits. Afterwards each group's flushed index is at least
     /// its applied index before the call.
     pub fn flush(&self) -> Result<(), StoreError> {
-        *self.digested.lock() = None;
-        self.deletions.store(0, Ordering::Relaxed);
-        self.flush_tables()?;
-        self.read_flushed()
+        *self.cached_digest.lock() = None;
+        self.deletions_since_flush.store(0, Ordering::Relaxed);
+        self.flush_memtables()?;
+        self.reload_flushed_indexes()
     }
 
     /// Returns the bytes written since the last flush. The call is cheap.
     pub fn written_bytes(&self) -> u64 {
-        self.written.load(Ordering::Relaxed)
+        self.bytes_since_flush.load(Ordering::Relaxed)
     }
 
     /// Returns an upper bound on the bytes that are written but not flushed.
@@ -63,10 +63,10 @@ impl Store {
         self.written_bytes().min(self.database.unflushed_bytes())
     }
 
-    pub(super) fn flush_tables(&self) -> Result<(), StoreError> {
-        let written = self.written.swap(0, Ordering::Relaxed);
+    pub(super) fn flush_memtables(&self) -> Result<(), StoreError> {
+        let written = self.bytes_since_flush.swap(0, Ordering::Relaxed);
         self.database.flush(written).inspect_err(|_| {
-            self.written.fetch_add(written, Ordering::Relaxed);
+            self.bytes_since_flush.fetch_add(written, Ordering::Relaxed);
         })
     }
 }

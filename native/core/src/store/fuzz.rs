@@ -9,13 +9,17 @@ use std::cell::Cell;
 use std::mem::ManuallyDrop;
 use std::path::Path;
 
-use super::drafts::open_results;
-use super::history::{Head, open_page};
-use super::keys::{SPACE_BYTES, Stored, group_of_note, group_of_state, group_of_tombstone};
-use super::state::{State, Tombstone};
-use super::{Applied, ApplyMode, LogBase, MemoryDisk, Store, StoreError, StoreOptions, Tier};
+use super::change_log::{ChangeLogHead, parse_page};
+use super::group_state::{GroupState, Tombstone};
+use super::keys::{
+    KEYSPACE_ID_BYTES, StoredValue, parse_log_base_key, parse_state_key, parse_tombstone_key,
+};
+use super::staged_sessions::decode_stored_results;
+use super::{
+    AppliedPosition, ApplyMode, LogBase, MemoryDisk, ReadTier, Store, StoreError, StoreOptions,
+};
 use crate::command::fuzz::{
-    payload_of, sample_batches, sample_changes, sample_read, sample_record, sample_scan,
+    build_payload, sample_batches, sample_changes, sample_read, sample_record, sample_scan,
 };
 use crate::command::parse_batch;
 use crate::fuzz::{Decoder, Samples, Target};
@@ -23,12 +27,12 @@ use crate::generated::command::eraft::command as fbs;
 use crate::record::{KIND_COMMANDS, records_trusted};
 
 pub(crate) const ROWS: Target = &[
-    Decoder::new("row", sample_rows, row),
+    Decoder::new("row", sample_rows, fuzz_row),
     Decoder::new(
         "state",
-        || vec![State::default().encode()],
+        || vec![GroupState::default().encode()],
         |bytes| {
-            State::decode(bytes)
+            GroupState::decode(bytes)
                 .map(|state| assert_eq!(state.encode(), bytes))
                 .is_ok()
         },
@@ -38,8 +42,8 @@ pub(crate) const ROWS: Target = &[
         || {
             vec![
                 Tombstone {
-                    replica: 3,
-                    is_underway: true,
+                    replica_id: 3,
+                    is_in_progress: true,
                 }
                 .encode()
                 .into(),
@@ -47,13 +51,15 @@ pub(crate) const ROWS: Target = &[
         },
         |bytes| {
             Tombstone::decode(bytes)
-                .map(|stone| assert_eq!(Tombstone::decode(&stone.encode()).ok(), Some(stone)))
+                .map(|tombstone| {
+                    assert_eq!(Tombstone::decode(&tombstone.encode()).ok(), Some(tombstone))
+                })
                 .is_ok()
         },
     ),
     Decoder::new(
         "log-base",
-        || vec![LogBase::behind(&Applied::default(), (1, "members".into())).encode()],
+        || vec![LogBase::after(&AppliedPosition::default(), (1, "members".into())).encode()],
         |bytes| {
             LogBase::decode(bytes)
                 .map(|base| assert_eq!(base.encode(), bytes))
@@ -61,20 +67,20 @@ pub(crate) const ROWS: Target = &[
         },
     ),
 ];
-pub(crate) const EVALUATE: Decoder = Decoder::new("evaluate", sample_batches, |batch| {
+pub(crate) const EXECUTE: Decoder = Decoder::new("evaluate", sample_batches, |batch| {
     parse_batch(batch)
-        .map(|_| with_store(|store| evaluate(store, &[&*batch]).unwrap()))
+        .map(|_| with_store(|store| execute_and_undo(store, &[&*batch]).unwrap()))
         .is_ok()
 })
 .with_memory(STORE_BYTES);
-pub(crate) const ANSWER: Decoder = Decoder::new(
+pub(crate) const READ_REQUESTS: Decoder = Decoder::new(
     "answer",
     || vec![sample_read(), sample_scan(), sample_changes()],
     |request| with_store(|store| answer(store, request)),
 )
 .with_memory(STORE_BYTES);
-pub(crate) const FORGED: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
-    row(bytes) && with_store(|store| forged(store, bytes))
+pub(crate) const FORGED_ROWS: Decoder = Decoder::new("forged-row", sample_rows, |bytes| {
+    fuzz_row(bytes) && with_store(|store| fuzz_forged_row(store, bytes))
 })
 .with_memory(STORE_BYTES);
 
@@ -84,46 +90,46 @@ const STORE_BYTES: usize = 16 << 20;
 const USES_MAX: usize = 2_000;
 
 /// Splits `| key length u8 | key, including its keyspace id | value |`.
-fn key_and_value(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+fn split_row(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let (&length, rest) = bytes.split_first()?;
-    rest.split_at_checked(usize::from(length).max(SPACE_BYTES))
+    rest.split_at_checked(usize::from(length).max(KEYSPACE_ID_BYTES))
 }
 
 /// Passes the value to every decoder, regardless of the key.
-fn row(bytes: &mut [u8]) -> bool {
-    let Some((key, value)) = key_and_value(bytes) else {
+fn fuzz_row(bytes: &mut [u8]) -> bool {
+    let Some((key, value)) = split_row(bytes) else {
         return false;
     };
     assert!(
         [
-            group_of_state(key),
-            group_of_note(key),
-            group_of_tombstone(key)
+            parse_state_key(key),
+            parse_log_base_key(key),
+            parse_tombstone_key(key)
         ]
         .iter()
         .flatten()
         .count()
             <= 1
     );
-    if let Ok(stored) = Stored::open(value) {
+    if let Ok(stored) = StoredValue::parse(value) {
         assert!(value.ends_with(stored.bytes) && stored.header().0[1..9] == value[1..9]);
     }
-    if let Ok(head) = Head::decode(Some(value)) {
+    if let Ok(head) = ChangeLogHead::decode(Some(value)) {
         assert!(head.floor <= head.end);
     }
-    if let Ok((results, data)) = open_results(value) {
+    if let Ok((results, data)) = decode_stored_results(value) {
         assert_eq!(4 + results.len() + data.len(), value.len());
     }
-    if let Ok((_, page)) = open_page(0, Some(value), value.len().saturating_sub(2) as u64) {
+    if let Ok((_, page)) = parse_page(0, Some(value), value.len().saturating_sub(2) as u64) {
         assert!(value.ends_with(page));
     }
-    Store::is_row(&key[SPACE_BYTES..], value)
+    Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value)
 }
 
 /// Executes `batches`, followed by a record of an unknown kind, whose error reverts the whole call.
-fn evaluate(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
+fn execute_and_undo(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreError> {
     let records = [
-        sample_record(KIND_COMMANDS, 2, &payload_of(batches)),
+        sample_record(KIND_COMMANDS, 2, &build_payload(batches)),
         sample_record(u8::MAX, 3, b""),
     ]
     .concat();
@@ -131,25 +137,27 @@ fn evaluate(store: &Store, batches: &[impl AsRef<[u8]>]) -> Result<(), StoreErro
         results: true,
         no_slowdown: true,
     };
-    match store.evaluate(
+    match store.execute(
         GROUP,
         &mut records_trusted(&records).flatten(),
         mode,
         &mut Vec::new(),
     ) {
         Ok(_) => store.write(GROUP, false).map(drop), // a full apply batch ended the call early
-        Err(StoreError::Log { index: 3, .. } | StoreError::Busy) => Ok(()),
+        Err(StoreError::InvalidEntry { index: 3, .. } | StoreError::Busy) => Ok(()),
         Err(error) => Err(error),
     }
 }
 
 /// Tries `request` as each kind of read. No request may make a healthy store report corruption.
 fn answer(store: &Store, request: &[u8]) -> bool {
-    let (view, [mut read, mut page, mut changes]) =
-        (store.view(GROUP).unwrap(), [const { Vec::new() }; 3]);
-    let answers = [
+    let (snapshot, [mut read, mut page, mut changes]) = (
+        store.read_snapshot(GROUP).unwrap(),
+        [const { Vec::new() }; 3],
+    );
+    let responses = [
         store
-            .read(&view, request, Tier::All, &mut read)
+            .read(&snapshot, request, ReadTier::All, &mut read)
             .map(|_| flatbuffers::root::<fbs::ReadResult>(&read).is_ok()),
         store
             .scan(GROUP, request, 0, &mut page)
@@ -158,48 +166,48 @@ fn answer(store: &Store, request: &[u8]) -> bool {
             .changes(GROUP, request, &mut changes)
             .map(|_| flatbuffers::root::<fbs::ChangePage>(&changes).is_ok()),
     ];
-    store.expire_views(u64::MAX);
-    for answer in &answers {
+    store.expire_scan_snapshots(u64::MAX);
+    for answer in &responses {
         assert!(
             !matches!(
                 answer,
-                Ok(false) | Err(StoreError::Damaged { .. } | StoreError::Io { .. })
+                Ok(false) | Err(StoreError::Corrupted { .. } | StoreError::Io { .. })
             ),
             "{answer:?}"
         );
     }
-    answers.iter().any(Result::is_ok)
+    responses.iter().any(Result::is_ok)
 }
 
 /// Replaces the value of one row. The store may report corruption, but must not panic.
-fn forged(store: &Store, bytes: &[u8]) -> bool {
+fn fuzz_forged_row(store: &Store, bytes: &[u8]) -> bool {
     thread_local!(static BATCHES: Samples = sample_batches());
-    let (db, (key, value)) = (&store.database.db, key_and_value(bytes).unwrap());
-    let Some(before) = db.get(key).unwrap() else {
+    let (db, (key, value)) = (&store.database.db, split_row(bytes).unwrap());
+    let Some(original) = db.get(key).unwrap() else {
         return false;
     };
     db.put(key, value).unwrap();
     let changes = store.changes(GROUP, &sample_changes(), &mut Vec::new());
-    let evaluated = BATCHES.with(|batches| evaluate(store, batches));
+    let executed = BATCHES.with(|batches| execute_and_undo(store, batches));
     assert!(
-        matches!(evaluated, Ok(()) | Err(StoreError::Damaged { .. })),
-        "{evaluated:?}"
+        matches!(executed, Ok(()) | Err(StoreError::Corrupted { .. })),
+        "{executed:?}"
     );
-    db.put(key, before).unwrap();
+    db.put(key, original).unwrap();
     changes.is_ok()
 }
 
 /// Runs `action` on a store that has the same state for every input.
-fn with_store<R>(work: impl FnOnce(&Store) -> R) -> R {
+fn with_store<R>(action: impl FnOnce(&Store) -> R) -> R {
     // Not dropped at thread exit, because RocksDB's own thread-locals may already be destroyed.
-    thread_local!(static KEPT: Cell<Option<(ManuallyDrop<Store>, usize)>> = const { Cell::new(None) });
-    let kept = KEPT
+    thread_local!(static CACHED_STORE: Cell<Option<(ManuallyDrop<Store>, usize)>> = const { Cell::new(None) });
+    let cached = CACHED_STORE
         .take()
         .map(|(store, uses)| (ManuallyDrop::into_inner(store), uses));
-    let (store, uses) = kept.unwrap_or_else(|| (sample_store(), 0));
-    let result = work(&store);
+    let (store, uses) = cached.unwrap_or_else(|| (sample_store(), 0));
+    let result = action(&store);
     if uses < USES_MAX && store.applied(GROUP).index == 1 {
-        KEPT.set(Some((ManuallyDrop::new(store), uses + 1)));
+        CACHED_STORE.set(Some((ManuallyDrop::new(store), uses + 1)));
     }
     result
 }
@@ -208,11 +216,11 @@ fn sample_store() -> Store {
     let options = StoreOptions {
         cache_bytes: 1 << 20,
         memtable_bytes: 8 << 20,
-        memory: Some(MemoryDisk::new().unwrap()),
+        memory_disk: Some(MemoryDisk::new().unwrap()),
         ..StoreOptions::default()
     };
     let store = Store::open(Path::new("/store"), b"fuzz", options).unwrap();
-    let record = sample_record(KIND_COMMANDS, 1, &payload_of(&sample_batches()));
+    let record = sample_record(KIND_COMMANDS, 1, &build_payload(&sample_batches()));
     let mode = ApplyMode {
         results: false,
         no_slowdown: false,
@@ -235,7 +243,7 @@ fn sample_rows() -> Samples {
         .db
         .iterator(rocksdb::IteratorMode::Start)
         .flatten();
-    all.filter(|(key, value)| Store::is_row(&key[SPACE_BYTES..], value))
+    all.filter(|(key, value)| Store::is_valid_row(&key[KEYSPACE_ID_BYTES..], value))
         .map(|(key, value)| [&[key.len() as u8], &key[..], &value].concat())
         .collect()
 }

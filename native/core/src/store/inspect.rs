@@ -4,18 +4,18 @@ use std::path::Path;
 
 use rocksdb::{DB, InfoLogger, LogLevel, ReadOptions};
 
-use super::compactions::Haste;
+use super::compaction_throttle::CompactionUrgency;
+use super::group_state::{GroupState, read_group_states};
 use super::keys::{PREFIX_BYTES, SESSION_HEAD, data_rows, session_rows};
 use super::options::StoreOptions;
-use super::state::{State, groups_of};
-use super::{Applied, Scope, StoreError};
+use super::{AppliedPosition, KeyRange, StoreError};
 
 /// A summary of one group's flushed state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StoredGroup {
     pub group: u32,
-    pub scope: Scope,
-    pub applied: Applied,
+    pub key_range: KeyRange,
+    pub applied: AppliedPosition,
     pub keys: u64,
     pub sessions: u64,
     /// The uncompressed size of keys and values.
@@ -24,24 +24,24 @@ pub struct StoredGroup {
 
 /// Opens the store read-only and scans every group. Writes no file, not even RocksDB's info log.
 pub fn inspect_store(path: &Path) -> Result<Vec<StoredGroup>, StoreError> {
-    let mut options = StoreOptions::default().database(&Haste::default())?;
+    let mut options = StoreOptions::default().rocksdb_options(&CompactionUrgency::default())?;
     options.create_if_missing(false);
     options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Fatal, |_, _| ()));
     let db = DB::open_for_read_only(&options, path, false)?;
-    groups_of(&db)?
+    read_group_states(&db)?
         .into_iter()
-        .map(|(group, state)| look(&db, group, state))
+        .map(|(group, state)| count_rows(&db, group, state))
         .collect()
 }
 
-fn look(db: &DB, group: u32, state: State) -> Result<StoredGroup, StoreError> {
-    let mut found = StoredGroup {
+fn count_rows(db: &DB, group: u32, state: GroupState) -> Result<StoredGroup, StoreError> {
+    let mut summary = StoredGroup {
         group,
         applied: state.applied,
         ..StoredGroup::default()
     };
-    let sessions = session_rows(state.home);
-    let data = data_rows(state.data, &state.scope);
+    let sessions = session_rows(state.session_keyspace);
+    let data = data_rows(state.data_keyspace, &state.key_range);
     for (is_data, (from, end)) in [(false, sessions), (true, data)] {
         let mut options = ReadOptions::default();
         options.fill_cache(false);
@@ -50,14 +50,14 @@ fn look(db: &DB, group: u32, state: State) -> Result<StoredGroup, StoreError> {
         let mut rows = db.raw_iterator_opt(options);
         rows.seek_to_first();
         while let Some((key, value)) = rows.item() {
-            found.bytes += (key.len() + value.len()) as u64;
-            let is_head = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_HEAD);
-            found.keys += u64::from(is_data);
-            found.sessions += u64::from(is_head);
+            summary.bytes += (key.len() + value.len()) as u64;
+            let is_session = !is_data && key.get(PREFIX_BYTES) == Some(&SESSION_HEAD);
+            summary.keys += u64::from(is_data);
+            summary.sessions += u64::from(is_session);
             rows.next();
         }
         rows.status()?;
     }
-    found.scope = state.scope;
-    Ok(found)
+    summary.key_range = state.key_range;
+    Ok(summary)
 }

@@ -2,11 +2,11 @@
 //! read their input from a journal.
 
 use super::StoreError;
-use super::burst::Burst;
-use super::rows::{OK, OVER_LIMIT, Outcome};
+use super::executor::Executor;
+use super::results::{OK, OVER_LIMIT, Outcome};
 use crate::command::{Command, kind};
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Increments the counter at the command's key. Then stores the value under that key followed
     /// by the new number, as a big-endian u64.
     pub(super) fn journal(
@@ -14,20 +14,25 @@ impl Burst<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
-        let entry = |number: u64| [command.key, &number.to_be_bytes()].concat();
-        if !self.context.place.scope.contains(&entry(u64::MAX)) {
-            return Ok(Outcome::refused(OVER_LIMIT));
+        let entry_key = |number: u64| [command.key, &number.to_be_bytes()].concat();
+        if !self
+            .context
+            .descriptor
+            .key_range
+            .contains(&entry_key(u64::MAX))
+        {
+            return Ok(Outcome::rejected(OVER_LIMIT));
         }
-        let count = Command {
+        let increment_command = Command {
             kind: kind::INCREMENT,
             value: &[],
             number: 1,
             ..*command
         };
-        let outcome = self.operate(&count, revision)?;
+        let outcome = self.execute_operation(&increment_command, revision)?;
         if outcome.status == OK {
-            let key = entry(outcome.number as u64);
-            self.open.overlay.put(&key, revision, command.value);
+            let key = entry_key(outcome.number as u64);
+            self.open_batch.overlay.put(&key, revision, command.value);
         }
         Ok(outcome)
     }

@@ -21,15 +21,15 @@
 //! 4 timer      the client's key                  a version 1 value; its revision is the due time
 //! ```
 
-use super::loans::{BORROWED, LENT, is_loan_row};
-use super::sessions::is_session;
-use super::{Scope, StoreError};
+use super::sessions::is_valid_session;
+use super::txn::{IMPORTED, PREPARED, is_valid_txn_lock_row};
+use super::{KeyRange, StoreError};
 use crate::command::limits;
 
-pub(super) const SPACE_BYTES: usize = 4;
+pub(super) const KEYSPACE_ID_BYTES: usize = 4;
 pub(super) const PREFIX_BYTES: usize = 5;
-const VALUE_LASTS: u8 = 1;
-const VALUE_EXPIRES: u8 = 2;
+const VALUE_WITHOUT_TTL: u8 = 1;
+const VALUE_WITH_TTL: u8 = 2;
 /// The expiry time of a key without a TTL.
 pub(super) const NEVER: u64 = u64::MAX;
 
@@ -41,96 +41,103 @@ const KIND_TIMER: u8 = 4;
 pub(super) const SESSION_HEAD: u8 = b'h';
 pub(super) const SESSION_RESULT: u8 = b'r';
 pub(super) const USERS: &[u8] = b"users";
-pub(super) const HISTORY_HEAD: u8 = b'w';
-const HISTORY_PAGE: u8 = b'x';
-pub(super) const HISTORY_HEAD_BYTES: usize = 40;
+pub(super) const CHANGE_LOG_HEAD: u8 = b'w';
+const CHANGE_LOG_PAGE: u8 = b'x';
+pub(super) const CHANGE_LOG_HEAD_BYTES: usize = 40;
 /// Pages are small because every apply batch rewrites the last one.
-pub(super) const HISTORY_PAGE_BYTES: usize = 4 * 1024;
+pub(super) const CHANGE_LOG_PAGE_BYTES: usize = 4 * 1024;
 
 pub(super) type Prefix = [u8; PREFIX_BYTES];
 
-const fn prefix(space: u32, kind: u8) -> Prefix {
-    let [a, b, c, d] = space.to_be_bytes();
+const fn prefix(keyspace: u32, kind: u8) -> Prefix {
+    let [a, b, c, d] = keyspace.to_be_bytes();
     [a, b, c, d, kind]
 }
 
 /// Returns the prefix of all client keys in a keyspace.
-pub(super) const fn data_prefix(space: u32) -> Prefix {
-    prefix(space, KIND_DATA)
+pub(super) const fn data_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_DATA)
 }
 
-pub(super) const fn timer_prefix(space: u32) -> Prefix {
-    prefix(space, KIND_TIMER)
+pub(super) const fn timer_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_TIMER)
 }
 
 /// Maps an exported row key, which has no keyspace id, to its local prefix and its suffix.
-pub(super) fn standing(row: &[u8], data: u32, home: u32) -> (Prefix, &[u8]) {
-    let (kind, rest) = row.split_at(PREFIX_BYTES - SPACE_BYTES);
-    let space = match kind {
-        [KIND_SESSION] => home,
-        _ => data,
+pub(super) fn locate_exported_row(
+    row: &[u8],
+    data_keyspace: u32,
+    session_keyspace: u32,
+) -> (Prefix, &[u8]) {
+    let (kind, rest) = row.split_at(PREFIX_BYTES - KEYSPACE_ID_BYTES);
+    let keyspace = match kind {
+        [KIND_SESSION] => session_keyspace,
+        _ => data_keyspace,
     };
-    (prefix(space, kind[0]), rest)
+    (prefix(keyspace, kind[0]), rest)
 }
 
-pub(super) const fn session_prefix(space: u32) -> Prefix {
-    prefix(space, KIND_SESSION)
+pub(super) const fn session_prefix(keyspace: u32) -> Prefix {
+    prefix(keyspace, KIND_SESSION)
 }
 
 /// The prefix of the metadata rows of the store and its groups.
 pub(super) const METADATA: Prefix = prefix(0, KIND_METADATA);
 
 /// A range of RocksDB keys: the inclusive start and the exclusive end.
-pub(super) type Rows = (Vec<u8>, Vec<u8>);
+pub(super) type RowRange = (Vec<u8>, Vec<u8>);
 
 /// Returns the range of a group's sessions, change log, transaction locks and users row.
-pub(super) fn session_rows(home: u32) -> Rows {
-    (session_prefix(home).to_vec(), data_prefix(home).to_vec())
+pub(super) fn session_rows(session_keyspace: u32) -> RowRange {
+    (
+        session_prefix(session_keyspace).to_vec(),
+        data_prefix(session_keyspace).to_vec(),
+    )
 }
 
-pub(super) fn data_rows(data: u32, scope: &Scope) -> Rows {
-    range_rows(data, &scope.start, &scope.end)
+pub(super) fn data_rows(data_keyspace: u32, key_range: &KeyRange) -> RowRange {
+    range_rows(data_keyspace, &key_range.start, &key_range.end)
 }
 
 /// Returns the data rows for the client keys in `[first, end)`. An empty `end` is unbounded.
-pub(super) fn range_rows(data: u32, first: &[u8], end: &[u8]) -> Rows {
-    rows_of(data, KIND_DATA, first, end)
+pub(super) fn range_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+    row_range(data_keyspace, KIND_DATA, first, end)
 }
 
 /// Returns the timer rows for the client keys in `[first, end)`.
-pub(super) fn timer_rows(data: u32, first: &[u8], end: &[u8]) -> Rows {
-    rows_of(data, KIND_TIMER, first, end)
+pub(super) fn timer_rows(data_keyspace: u32, first: &[u8], end: &[u8]) -> RowRange {
+    row_range(data_keyspace, KIND_TIMER, first, end)
 }
 
-pub(super) fn keyed_rows(data: u32, scope: &Scope) -> [Rows; 2] {
+pub(super) fn data_and_timer_rows(data_keyspace: u32, key_range: &KeyRange) -> [RowRange; 2] {
     [
-        data_rows(data, scope),
-        timer_rows(data, &scope.start, &scope.end),
+        data_rows(data_keyspace, key_range),
+        timer_rows(data_keyspace, &key_range.start, &key_range.end),
     ]
 }
 
-fn rows_of(space: u32, kind: u8, first: &[u8], end: &[u8]) -> Rows {
-    let front = prefix(space, kind);
+fn row_range(keyspace: u32, kind: u8, first: &[u8], end: &[u8]) -> RowRange {
+    let kind_prefix = prefix(keyspace, kind);
     let end = match end {
-        [] => prefix(space, kind + 1).to_vec(),
-        end => [&front[..], end].concat(),
+        [] => prefix(keyspace, kind + 1).to_vec(),
+        end => [&kind_prefix[..], end].concat(),
     };
-    ([&front[..], first].concat(), end)
+    ([&kind_prefix[..], first].concat(), end)
 }
 
 /// Returns a key that sorts before every row of the keyspace.
-pub(super) const fn space_begin(space: u32) -> Prefix {
-    prefix(space, 0)
+pub(super) const fn keyspace_begin(keyspace: u32) -> Prefix {
+    prefix(keyspace, 0)
 }
 
 /// Returns a key that sorts after every row of the keyspace.
-pub(super) const fn space_end(space: u32) -> Prefix {
-    prefix(space, u8::MAX)
+pub(super) const fn keyspace_end(keyspace: u32) -> Prefix {
+    prefix(keyspace, u8::MAX)
 }
 
 pub(super) const IDENTITY: &[u8] = b"identity";
 const STATE: [u8; 5] = *b"group";
-const INSTALLED: [u8; 9] = *b"installed";
+const LOG_BASE: [u8; 9] = *b"installed";
 const REMOVED: [u8; 7] = *b"removed";
 
 /// Returns the key suffix, after `METADATA`, of a group's `GroupState`.
@@ -142,22 +149,22 @@ pub(super) fn state_key(group: u32) -> [u8; 9] {
 }
 
 /// Returns the group id if `key` is the full key of a `GroupState`.
-pub(super) fn group_of_state(key: &[u8]) -> Option<u32> {
+pub(super) fn parse_state_key(key: &[u8]) -> Option<u32> {
     let group = key.strip_prefix(&METADATA)?.strip_prefix(&STATE)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
 /// Returns the key suffix, after `METADATA`, of a group's pending `LogBase`.
-pub(super) fn installed_key(group: u32) -> [u8; 13] {
+pub(super) fn log_base_key(group: u32) -> [u8; 13] {
     let mut key = [0; 13];
-    key[..9].copy_from_slice(&INSTALLED);
+    key[..9].copy_from_slice(&LOG_BASE);
     key[9..].copy_from_slice(&group.to_be_bytes());
     key
 }
 
 /// Returns the group id if `key` is the full key of a pending `LogBase`.
-pub(super) fn group_of_note(key: &[u8]) -> Option<u32> {
-    let group = key.strip_prefix(&METADATA)?.strip_prefix(&INSTALLED)?;
+pub(super) fn parse_log_base_key(key: &[u8]) -> Option<u32> {
+    let group = key.strip_prefix(&METADATA)?.strip_prefix(&LOG_BASE)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
@@ -170,20 +177,20 @@ pub(super) fn tombstone_key(group: u32) -> [u8; 11] {
 }
 
 /// Returns the group id if `key` is the full key of a `Tombstone`.
-pub(super) fn group_of_tombstone(key: &[u8]) -> Option<u32> {
+pub(super) fn parse_tombstone_key(key: &[u8]) -> Option<u32> {
     let group = key.strip_prefix(&METADATA)?.strip_prefix(&REMOVED)?;
     Some(u32::from_be_bytes(group.try_into().ok()?))
 }
 
 /// Returns the key suffix, after `session_prefix`, of a session.
-pub(super) fn session_head(id: u64) -> [u8; 9] {
+pub(super) fn session_head_key(id: u64) -> [u8; 9] {
     let mut key = [SESSION_HEAD; 9];
     key[1..].copy_from_slice(&id.to_be_bytes());
     key
 }
 
 /// Returns the key suffix, after `session_prefix`, of a batch's stored results.
-pub(super) fn session_result(id: u64, sequence: u64) -> [u8; 17] {
+pub(super) fn session_result_key(id: u64, sequence: u64) -> [u8; 17] {
     let mut key = [SESSION_RESULT; 17];
     key[1..9].copy_from_slice(&id.to_be_bytes());
     key[9..].copy_from_slice(&sequence.to_be_bytes());
@@ -191,67 +198,71 @@ pub(super) fn session_result(id: u64, sequence: u64) -> [u8; 17] {
 }
 
 /// Returns the key suffix, after `session_prefix`, of a change log page.
-pub(super) fn history_page(number: u64) -> [u8; 9] {
-    let mut key = [HISTORY_PAGE; 9];
+pub(super) fn change_log_page_key(number: u64) -> [u8; 9] {
+    let mut key = [CHANGE_LOG_PAGE; 9];
     key[1..].copy_from_slice(&number.to_be_bytes());
     key
 }
 
 /// Returns true if this is a well-formed row of a group. `key` excludes the keyspace id.
-pub(super) fn check_row(key: &[u8], value: &[u8]) -> bool {
+pub(super) fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
     match key {
-        [KIND_SESSION, SESSION_HEAD, id @ ..] => id.len() == 8 && is_session(value),
+        [KIND_SESSION, SESSION_HEAD, id @ ..] => id.len() == 8 && is_valid_session(value),
         [KIND_SESSION, SESSION_RESULT, id @ ..] => id.len() == 16,
-        [KIND_SESSION, BORROWED | LENT, name @ ..] => is_loan_row(name, value),
-        [KIND_SESSION, HISTORY_HEAD] => value.len() == HISTORY_HEAD_BYTES,
-        [KIND_SESSION, HISTORY_PAGE, number @ ..] => {
-            number.len() == 8 && (2..=2 + HISTORY_PAGE_BYTES).contains(&value.len())
+        [KIND_SESSION, IMPORTED | PREPARED, name @ ..] => is_valid_txn_lock_row(name, value),
+        [KIND_SESSION, CHANGE_LOG_HEAD] => value.len() == CHANGE_LOG_HEAD_BYTES,
+        [KIND_SESSION, CHANGE_LOG_PAGE, number @ ..] => {
+            number.len() == 8 && (2..=2 + CHANGE_LOG_PAGE_BYTES).contains(&value.len())
         }
-        [KIND_SESSION, name @ ..] if name == USERS => is_value(value),
+        [KIND_SESSION, name @ ..] if name == USERS => is_valid_value(value),
         [KIND_DATA | KIND_TIMER, name @ ..] => {
-            (1..=limits::KEY_BYTES_MAX).contains(&name.len()) && is_value(value)
+            (1..=limits::KEY_BYTES_MAX).contains(&name.len()) && is_valid_value(value)
         }
         _ => false,
     }
 }
 
-fn is_value(row: &[u8]) -> bool {
-    Stored::open(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
+fn is_valid_value(row: &[u8]) -> bool {
+    StoredValue::parse(row).is_ok_and(|stored| stored.bytes.len() <= limits::VALUE_BYTES_MAX)
 }
 
 /// A client's value, with the fields of its header.
 #[derive(Clone, Copy)]
-pub(super) struct Stored<'v> {
+pub(super) struct StoredValue<'v> {
     pub(super) revision: u64,
     /// The log time at which the key expires, or `NEVER`.
-    pub(super) expires: u64,
+    pub(super) expires_at: u64,
     pub(super) bytes: &'v [u8],
 }
 
-impl<'v> Stored<'v> {
+impl<'v> StoredValue<'v> {
     #[inline]
-    pub(super) fn open(row: &'v [u8]) -> Result<Stored<'v>, StoreError> {
-        Stored::decode(row).ok_or_else(|| StoreError::damaged("a value has a missing or invalid header"))
+    pub(super) fn parse(row: &'v [u8]) -> Result<StoredValue<'v>, StoreError> {
+        StoredValue::decode(row)
+            .ok_or_else(|| StoreError::corrupted("a value has a missing or invalid header"))
     }
 
     /// Parses a row. Returns `None` if it has expired by the log time `time`.
     #[inline]
-    pub(super) fn open_at(row: &'v [u8], time: u64) -> Result<Option<Stored<'v>>, StoreError> {
-        Ok(Some(Stored::open(row)?).filter(|stored| stored.expires > time))
+    pub(super) fn parse_if_live(
+        row: &'v [u8],
+        time: u64,
+    ) -> Result<Option<StoredValue<'v>>, StoreError> {
+        Ok(Some(StoredValue::parse(row)?).filter(|stored| stored.expires_at > time))
     }
 
     #[inline]
-    fn decode(row: &'v [u8]) -> Option<Stored<'v>> {
+    fn decode(row: &'v [u8]) -> Option<StoredValue<'v>> {
         let (&version, rest) = row.split_first()?;
-        let (revision, rest) = take_u64(rest)?;
-        let (expires, bytes) = match version {
-            VALUE_LASTS => (NEVER, rest),
-            VALUE_EXPIRES => take_u64(rest)?,
+        let (revision, rest) = split_u64(rest)?;
+        let (expires_at, bytes) = match version {
+            VALUE_WITHOUT_TTL => (NEVER, rest),
+            VALUE_WITH_TTL => split_u64(rest)?,
             _ => return None,
         };
-        Some(Stored {
+        Some(StoredValue {
             revision,
-            expires,
+            expires_at,
             bytes,
         })
     }
@@ -259,20 +270,20 @@ impl<'v> Stored<'v> {
     /// Returns a buffer with the encoded header, and the header's length.
     #[inline]
     pub(super) fn header(&self) -> ([u8; 17], usize) {
-        let (version, length) = match self.expires {
-            NEVER => (VALUE_LASTS, 9),
-            _ => (VALUE_EXPIRES, 17),
+        let (version, length) = match self.expires_at {
+            NEVER => (VALUE_WITHOUT_TTL, 9),
+            _ => (VALUE_WITH_TTL, 17),
         };
         let mut header = [version; 17];
         header[1..9].copy_from_slice(&self.revision.to_le_bytes());
-        header[9..].copy_from_slice(&self.expires.to_le_bytes());
+        header[9..].copy_from_slice(&self.expires_at.to_le_bytes());
         (header, length)
     }
 }
 
 /// Splits a little-endian u64 off the front of `bytes`.
 #[inline]
-pub(super) fn take_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
+pub(super) fn split_u64(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let (number, rest) = bytes.split_first_chunk()?;
     Some((u64::from_le_bytes(*number), rest))
 }

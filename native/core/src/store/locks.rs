@@ -15,126 +15,142 @@
 //! Tested:  tests/store/locks.rs
 
 use super::StoreError;
-use super::burst::Burst;
-use super::history::change;
-use super::keys::{NEVER, take_u64};
-use super::rows::Outcome;
-use crate::command::{CLAIM_BYTES, Command, kind};
+use super::change_log::change;
+use super::executor::Executor;
+use super::keys::{NEVER, split_u64};
+use super::results::Outcome;
+use crate::command::{Command, LOCK_REQUEST_ID_BYTES, kind};
 
 /// The limit on waiters for one lock. Each renewal by a waiter rewrites the whole queue.
 const WAITERS_MAX: usize = 1_024;
 
 /// A random id that the client chooses. It lets a retried request keep its position in the queue.
-type Claim = [u8; CLAIM_BYTES];
+type RequestId = [u8; LOCK_REQUEST_ID_BYTES];
 
 /// The state of a lock at the current record.
-pub(super) struct Queue {
+pub(super) struct LockState {
     /// The revision and expiry time of the lock's key, or `None` if the lock is free.
-    key: Option<(u64, u64)>,
+    key_version: Option<(u64, u64)>,
     /// `None` if the lock is free, or if an ordinary write created its key.
-    holder: Option<Claim>,
+    holder: Option<RequestId>,
     /// The waiters in FIFO order, each with the log time at which its position expires.
-    waiters: Vec<(Claim, u64)>,
+    waiters: Vec<(RequestId, u64)>,
 }
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Executes a lock, renew or unlock command.
     pub(super) fn lock(&mut self, command: &Command<'_>, revision: u64) -> Result<(), StoreError> {
-        if let Some(refused) = self.work.refusal() {
-            self.rows.outcome(refused);
+        if let Some(rejection) = self.budget.rejection() {
+            self.result_builder.outcome(rejection);
             return Ok(());
         }
-        let (name, expires) = (command.key, self.after(command.ttl_ms()));
-        let (&claim, value) = command.value.split_first_chunk().expect("verified");
-        let mut queue = self.queue(name, revision)?;
-        let held = queue.key.filter(|_| queue.holder == Some(claim));
-        let is_next = queue
+        let (name, expires_at) = (command.key, self.expiry_time(command.ttl_ms()));
+        let (&request_id, value) = command.value.split_first_chunk().expect("verified");
+        let mut state = self.load_lock_state(name, revision)?;
+        let held_version = state
+            .key_version
+            .filter(|_| state.holder == Some(request_id));
+        let is_next = state
             .waiters
             .first()
-            .is_none_or(|(first, _)| *first == claim);
-        match (command.kind, held) {
+            .is_none_or(|(first, _)| *first == request_id);
+        match (command.kind, held_version) {
             (kind::UNLOCK, _) => {
-                if held.is_some() {
-                    self.open.overlay.delete(name, revision);
-                    (queue.key, queue.holder) = (None, None);
+                if held_version.is_some() {
+                    self.open_batch.overlay.delete(name, revision);
+                    (state.key_version, state.holder) = (None, None);
                 }
-                queue.waiters.retain(|(waiter, _)| *waiter != claim);
-                self.rows.outcome(Outcome::number(held.is_some().into()));
+                state.waiters.retain(|(waiter, _)| *waiter != request_id);
+                self.result_builder
+                    .outcome(Outcome::number(held_version.is_some().into()));
             }
             (_, Some((token, _))) => {
-                self.prolong(name, expires)?;
-                queue.key = Some((token, expires));
-                self.rows.outcome(Outcome::number(token as i64));
+                self.update_expiry(name, expires_at)?;
+                state.key_version = Some((token, expires_at));
+                self.result_builder.outcome(Outcome::number(token as i64));
             }
-            (kind::RENEW, None) => self.rows.outcome(Outcome::number(0)),
-            _ if queue.key.is_none() && is_next => {
-                self.open.overlay.put(name, revision, value);
-                self.open.overlay.last().expires = expires;
-                (queue.key, queue.holder) = (Some((revision, expires)), Some(claim));
-                queue.waiters.retain(|(waiter, _)| *waiter != claim);
-                self.rows.outcome(Outcome::number(revision as i64));
+            (kind::RENEW, None) => self.result_builder.outcome(Outcome::number(0)),
+            _ if state.key_version.is_none() && is_next => {
+                self.open_batch.overlay.put(name, revision, value);
+                self.open_batch.overlay.last_write().expires_at = expires_at;
+                (state.key_version, state.holder) =
+                    (Some((revision, expires_at)), Some(request_id));
+                state.waiters.retain(|(waiter, _)| *waiter != request_id);
+                self.result_builder
+                    .outcome(Outcome::number(revision as i64));
             }
-            _ => self.wait(&mut queue, claim, expires),
+            _ => self.enqueue_waiter(&mut state, request_id, expires_at),
         }
-        self.keep_queue(name, &queue);
+        self.save_lock_state(name, &state);
         Ok(())
     }
 
     /// Adds the request to the queue, or extends the expiry time of its existing position.
-    fn wait(&mut self, queue: &mut Queue, claim: Claim, expires: u64) {
-        let count = queue.waiters.len();
-        match queue
+    fn enqueue_waiter(&mut self, state: &mut LockState, request_id: RequestId, expires_at: u64) {
+        let count = state.waiters.len();
+        match state
             .waiters
             .iter_mut()
-            .find(|(waiter, _)| *waiter == claim)
+            .find(|(waiter, _)| *waiter == request_id)
         {
-            Some((_, end)) => *end = expires,
-            None if count < WAITERS_MAX => queue.waiters.push((claim, expires)),
+            Some((_, waiter_expiry)) => *waiter_expiry = expires_at,
+            None if count < WAITERS_MAX => state.waiters.push((request_id, expires_at)),
             None => {} // the queue is full; the client will retry
         }
-        self.tell_position();
+        self.return_change_log_position();
     }
 
     /// Loads the state of a lock, and drops an expired holder and expired waiters.
-    pub(super) fn queue(&mut self, name: &[u8], revision: u64) -> Result<Queue, StoreError> {
-        let key = self.reap(name, revision)?;
+    pub(super) fn load_lock_state(
+        &mut self,
+        name: &[u8],
+        revision: u64,
+    ) -> Result<LockState, StoreError> {
+        let key_version = self.delete_if_expired(name, revision)?;
         let timer = self.timer(name)?;
-        let (_, bytes) = timer.entry(&self.open.timers).unwrap_or_default();
-        self.work.found(bytes.len());
-        let mut places = bytes.chunks(CLAIM_BYTES + 8).filter_map(|place| {
-            let (&claim, number) = place.split_first_chunk()?;
-            Some((claim, take_u64(number)?.0))
+        let (_, bytes) = timer.entry(&self.open_batch.timers).unwrap_or_default();
+        self.budget.charge(bytes.len());
+        let mut slots = bytes.chunks(LOCK_REQUEST_ID_BYTES + 8).filter_map(|slot| {
+            let (&request_id, number) = slot.split_first_chunk()?;
+            Some((request_id, split_u64(number)?.0))
         });
-        let holder = places
+        let holder = slots
             .next()
-            .filter(|(_, token)| key.is_some_and(|(revision, _)| revision == *token));
-        Ok(Queue {
-            key,
-            holder: holder.map(|(claim, _)| claim),
-            waiters: places.filter(|(_, end)| *end > self.time).collect(),
+            .filter(|(_, token)| key_version.is_some_and(|(revision, _)| revision == *token));
+        Ok(LockState {
+            key_version,
+            holder: holder.map(|(request_id, _)| request_id),
+            waiters: slots
+                .filter(|(_, expires_at)| *expires_at > self.time)
+                .collect(),
         })
     }
 
     /// Stores the lock's state in its timer, which is due when the key or the first waiter expires.
     /// If the lock is free, notifies the first waiter through the change log.
-    pub(super) fn keep_queue(&mut self, name: &[u8], queue: &Queue) {
-        let first = queue.waiters.first();
-        if let (None, Some((claim, _))) = (queue.key, first) {
-            self.announce(change::TURN, 0, claim, &[]);
+    pub(super) fn save_lock_state(&mut self, name: &[u8], state: &LockState) {
+        let first = state.waiters.first();
+        if let (None, Some((request_id, _))) = (state.key_version, first) {
+            self.emit_event(change::LOCK_AVAILABLE, 0, request_id, &[]);
         }
-        let (token, expires) = queue.key.unwrap_or((0, NEVER));
-        let due = first.map_or(expires, |(_, end)| expires.min(*end));
+        let (token, expires_at) = state.key_version.unwrap_or((0, NEVER));
+        let due = first.map_or(expires_at, |(_, waiter_expiry)| {
+            expires_at.min(*waiter_expiry)
+        });
         if due == NEVER {
-            return self.open.timers.delete(name, NEVER);
+            return self.open_batch.timers.delete(name, NEVER);
         }
         let mut bytes = Vec::new();
-        if queue.holder.is_some() || first.is_some() {
-            let holder = queue.holder.map(|claim| (claim, token)).unwrap_or_default();
-            for (claim, number) in std::iter::once(&holder).chain(&queue.waiters) {
-                bytes.extend_from_slice(claim);
+        if state.holder.is_some() || first.is_some() {
+            let holder = state
+                .holder
+                .map(|request_id| (request_id, token))
+                .unwrap_or_default();
+            for (request_id, number) in std::iter::once(&holder).chain(&state.waiters) {
+                bytes.extend_from_slice(request_id);
                 bytes.extend_from_slice(&number.to_le_bytes());
             }
         }
-        self.open.timers.put(name, due, &bytes);
+        self.open_batch.timers.put(name, due, &bytes);
     }
 }

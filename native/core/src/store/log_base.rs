@@ -8,7 +8,7 @@
 //! ```
 //! Numbers are little-endian. `conf` is the group's encoded membership configuration.
 
-use super::Applied;
+use super::AppliedPosition;
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 41;
@@ -25,7 +25,7 @@ pub struct LogBase {
 
 impl LogBase {
     /// Returns the base of a log that begins directly after `applied`.
-    pub fn behind(applied: &Applied, (conf_index, conf): (u64, Vec<u8>)) -> LogBase {
+    pub fn after(applied: &AppliedPosition, (conf_index, conf): (u64, Vec<u8>)) -> LogBase {
         LogBase {
             index: applied.index,
             term: applied.term,
@@ -55,8 +55,13 @@ impl LogBase {
     /// Returns `None` if `bytes` is too short or has an unknown version.
     pub fn decode(bytes: &[u8]) -> Option<LogBase> {
         let (fixed, conf) = bytes.split_at_checked(FIXED_BYTES)?;
-        let number =
-            |at: usize| u64::from_le_bytes(fixed[at..at + 8].try_into().expect("the slice has 8 bytes"));
+        let number = |offset: usize| {
+            u64::from_le_bytes(
+                fixed[offset..offset + 8]
+                    .try_into()
+                    .expect("the slice has 8 bytes"),
+            )
+        };
         (fixed[0] == VERSION).then(|| LogBase {
             index: number(1),
             term: number(9),

@@ -17,15 +17,15 @@ pub struct MemoryDisk {
     pub(super) env: Env,
     /// The directory of this disk's files in `env`, which is shared with its copies.
     root: PathBuf,
-    copies: Arc<AtomicU32>,
-    refusals: Arc<AtomicU32>,
-    flush_refusals: Arc<AtomicU32>,
-    space: Arc<Space>,
+    copy_count: Arc<AtomicU32>,
+    failing_writes: Arc<AtomicU32>,
+    failing_flushes: Arc<AtomicU32>,
+    quota: Arc<DiskQuota>,
     sessions_max: Arc<AtomicUsize>,
 }
 
 /// The capacity for table files in bytes, and whether the last flush exceeded it.
-struct Space {
+struct DiskQuota {
     capacity: AtomicU64,
     full: AtomicBool,
 }
@@ -33,21 +33,21 @@ struct Space {
 impl MemoryDisk {
     /// Creates an empty disk. Clones refer to the same disk.
     pub fn new() -> Result<MemoryDisk, StoreError> {
-        Ok(MemoryDisk::within(
+        Ok(MemoryDisk::with_root(
             Env::mem_env()?,
             PathBuf::from("/"),
             Arc::default(),
         ))
     }
 
-    fn within(env: Env, root: PathBuf, copies: Arc<AtomicU32>) -> MemoryDisk {
+    fn with_root(env: Env, root: PathBuf, copy_count: Arc<AtomicU32>) -> MemoryDisk {
         MemoryDisk {
             env,
             root,
-            copies,
-            refusals: Arc::default(),
-            flush_refusals: Arc::default(),
-            space: Arc::new(Space {
+            copy_count,
+            failing_writes: Arc::default(),
+            failing_flushes: Arc::default(),
+            quota: Arc::new(DiskQuota {
                 capacity: AtomicU64::new(u64::MAX),
                 full: AtomicBool::new(false),
             }),
@@ -58,18 +58,19 @@ impl MemoryDisk {
     /// Returns a new disk with a copy of the flushed data of the store at `path`. That store must
     /// be closed.
     pub(crate) fn copy(&self, path: &Path) -> Result<MemoryDisk, StoreError> {
-        let copy = self.copies.fetch_add(1, Ordering::Relaxed);
+        let copy = self.copy_count.fetch_add(1, Ordering::Relaxed);
         let root = PathBuf::from(format!("/copy-{copy}"));
-        let copied = MemoryDisk::within(self.env.clone(), root, self.copies.clone());
+        let copied = MemoryDisk::with_root(self.env.clone(), root, self.copy_count.clone());
         let mut options = Options::default();
         options.set_env(&self.env);
-        let db = DB::open_for_read_only(&options, self.place(path), false)?;
-        Checkpoint::new(&db)?.create_checkpoint_with_log_size(copied.place(path), u64::MAX)?;
+        let db = DB::open_for_read_only(&options, self.resolve_path(path), false)?;
+        Checkpoint::new(&db)?
+            .create_checkpoint_with_log_size(copied.resolve_path(path), u64::MAX)?;
         Ok(copied)
     }
 
     /// Maps a store's path to its location in `env`.
-    pub(super) fn place(&self, path: &Path) -> PathBuf {
+    pub(super) fn resolve_path(&self, path: &Path) -> PathBuf {
         self.root.join(path.strip_prefix("/").unwrap_or(path))
     }
 
@@ -88,46 +89,46 @@ impl MemoryDisk {
     /// RocksDB starts itself are not limited.
     pub fn set_capacity(&self, bytes: Option<u64>) {
         let bytes = bytes.unwrap_or(u64::MAX);
-        self.space.capacity.store(bytes, Ordering::Relaxed);
-        self.space.full.store(false, Ordering::Relaxed);
+        self.quota.capacity.store(bytes, Ordering::Relaxed);
+        self.quota.full.store(false, Ordering::Relaxed);
     }
 
     /// Records and returns whether table files of `bytes` would exceed the capacity.
-    pub(super) fn refuses_tables(&self, bytes: u64) -> bool {
-        let full = bytes > self.space.capacity.load(Ordering::Relaxed);
-        self.space.full.store(full, Ordering::Relaxed);
+    pub(super) fn update_is_full(&self, bytes: u64) -> bool {
+        let full = bytes > self.quota.capacity.load(Ordering::Relaxed);
+        self.quota.full.store(full, Ordering::Relaxed);
         full
     }
 
     /// Returns true if the last flush ran out of space.
     pub(super) fn is_full(&self) -> bool {
-        self.space.full.load(Ordering::Relaxed)
+        self.quota.full.load(Ordering::Relaxed)
     }
 
     /// Makes the next `count` writes to the store fail.
-    pub fn refuse_writes(&self, count: u32) {
-        self.refusals.store(count, Ordering::Relaxed);
+    pub fn fail_next_writes(&self, count: u32) {
+        self.failing_writes.store(count, Ordering::Relaxed);
     }
 
     /// Makes the next `count` flushes fail. Flushes that RocksDB starts itself are not affected.
-    pub fn refuse_flushes(&self, count: u32) {
-        self.flush_refusals.store(count, Ordering::Relaxed);
+    pub fn fail_next_flushes(&self, count: u32) {
+        self.failing_flushes.store(count, Ordering::Relaxed);
     }
 
     /// Consumes one injected write failure, if any remains.
-    pub(super) fn refuses(&self) -> bool {
-        take_one(&self.refusals)
+    pub(super) fn should_fail_write(&self) -> bool {
+        try_decrement(&self.failing_writes)
     }
 
     /// Consumes one injected flush failure, if any remains.
-    pub(super) fn refuses_flush(&self) -> bool {
-        take_one(&self.flush_refusals)
+    pub(super) fn should_fail_flush(&self) -> bool {
+        try_decrement(&self.failing_flushes)
     }
 }
 
 /// Decrements `count`. Returns false if it was already zero.
-fn take_one(count: &AtomicU32) -> bool {
-    let less = |count: u32| count.checked_sub(1);
+fn try_decrement(count: &AtomicU32) -> bool {
+    let decrement = |count: u32| count.checked_sub(1);
     let relaxed = Ordering::Relaxed;
-    count.fetch_update(relaxed, relaxed, less).is_ok()
+    count.fetch_update(relaxed, relaxed, decrement).is_ok()
 }

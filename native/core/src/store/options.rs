@@ -5,7 +5,9 @@ use rocksdb::{
     Options,
 };
 
-use super::compactions::{FILES_TO_BEGIN, FILES_TO_SLOW_DOWN, FILES_TO_STOP, Haste};
+use super::compaction_throttle::{
+    CompactionUrgency, L0_COMPACTION_TRIGGER, L0_SLOWDOWN_TRIGGER, L0_STOP_TRIGGER,
+};
 use super::{MemoryDisk, StoreError};
 use crate::command::limits;
 
@@ -18,7 +20,7 @@ pub(super) const DELETIONS_WINDOW: usize = 8 * 1024;
 const DELETIONS_IN_WINDOW: usize = 6 * 1024;
 
 /// The partition size of a table file's index and filter.
-const PIECE_BYTES: usize = 16 * 1024;
+const METADATA_BLOCK_BYTES: usize = 16 * 1024;
 
 /// The compression of table blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,9 +36,9 @@ pub enum Compression {
 pub struct StoreLimits {
     pub sessions_max: usize,
     pub delete_range_keys_max: usize,
-    pub views_max: usize,
+    pub read_snapshots_max: usize,
     /// A pinned read snapshot is released after this long without use.
-    pub view_idle_ms: u64,
+    pub read_snapshot_idle_ms: u64,
 }
 
 impl Default for StoreLimits {
@@ -44,8 +46,8 @@ impl Default for StoreLimits {
         StoreLimits {
             sessions_max: limits::SESSIONS_MAX,
             delete_range_keys_max: limits::DELETE_RANGE_KEYS_MAX,
-            views_max: 64,
-            view_idle_ms: 30_000,
+            read_snapshots_max: 64,
+            read_snapshot_idle_ms: 30_000,
         }
     }
 }
@@ -64,10 +66,10 @@ pub struct StoreOptions {
     /// them.
     pub background_jobs: i32,
     /// The in-memory disk to use, or `None` for real files.
-    pub memory: Option<MemoryDisk>,
+    pub memory_disk: Option<MemoryDisk>,
     /// The seed for the ids of pinned read snapshots. It must be random for each start, so that an
     /// id from another node or an earlier start does not match a snapshot here.
-    pub view_seed: u64,
+    pub snapshot_id_seed: u64,
     pub limits: StoreLimits,
 }
 
@@ -79,8 +81,8 @@ impl Default for StoreOptions {
             compression: Compression::Lz4,
             max_open_files: 1024,
             background_jobs: 2,
-            memory: None,
-            view_seed: 0,
+            memory_disk: None,
+            snapshot_id_seed: 0,
             limits: StoreLimits::default(),
         }
     }
@@ -89,7 +91,10 @@ impl Default for StoreOptions {
 impl StoreOptions {
     /// Builds the RocksDB options. The level-0 triggers are high because compaction is the main
     /// cost of sustained writes.
-    pub(super) fn database(&self, haste: &Haste) -> Result<Options, StoreError> {
+    pub(super) fn rocksdb_options(
+        &self,
+        urgency: &CompactionUrgency,
+    ) -> Result<Options, StoreError> {
         // The crate has no setters for these two options. A flush at shutdown is unnecessary
         // because the Raft log has the data. Blocks of deleted files are evicted at once, because
         // they would otherwise fill the cache of a node that serves no reads.
@@ -98,14 +103,14 @@ impl StoreOptions {
         )?;
         options.create_if_missing(true);
         options.set_paranoid_checks(true);
-        if let Some(memory) = &self.memory {
-            options.set_env(&memory.env);
+        if let Some(memory_disk) = &self.memory_disk {
+            options.set_env(&memory_disk.env);
             // The timing of background compactions is nondeterministic, and affects which reads hit
             // the cache. The simulator must be deterministic, so `Database::flush` compacts
             // synchronously instead.
             options.set_disable_auto_compactions(true);
         } else {
-            options.set_compaction_filter_factory(haste.factory());
+            options.set_compaction_filter_factory(urgency.filter_factory());
             options.add_compact_on_deletion_collector_factory(
                 DELETIONS_WINDOW,
                 DELETIONS_IN_WINDOW,
@@ -121,8 +126,8 @@ impl StoreOptions {
         options.set_avoid_unnecessary_blocking_io(true);
         // There is only one writer, so concurrent memtable inserts would only add overhead.
         options.set_allow_concurrent_memtable_write(false);
-        self.memtables_and_levels(&mut options);
-        options.set_block_based_table_factory(&self.tables());
+        self.configure_memtables_and_levels(&mut options);
+        options.set_block_based_table_factory(&self.table_options());
         // RocksDB's own log file: errors and warnings, two files of at most 4 MiB; no periodic statistics.
         options.set_log_level(LogLevel::Warn);
         options.set_keep_log_file_num(2);
@@ -132,11 +137,11 @@ impl StoreOptions {
         Ok(options)
     }
 
-    fn memtables_and_levels(&self, options: &mut Options) {
+    fn configure_memtables_and_levels(&self, options: &mut Options) {
         // The storage engine flushes at `memtable_bytes`, after checking the free disk space.
         // RocksDB's own limit is twice that, as a fallback: RocksDB does not check the space, and
         // rejects writes for seconds after a flush fails for lack of it.
-        let (size, count) = match self.memory {
+        let (size, count) = match self.memory_disk {
             None => (2 * self.memtable_bytes, 2),
             Some(_) => (self.memtable_bytes, 3),
         };
@@ -146,9 +151,9 @@ impl StoreOptions {
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.02 * self.memtable_bytes as f64 / size as f64);
         options.set_level_compaction_dynamic_level_bytes(true);
-        options.set_level_zero_file_num_compaction_trigger(FILES_TO_BEGIN);
-        options.set_level_zero_slowdown_writes_trigger(FILES_TO_SLOW_DOWN);
-        options.set_level_zero_stop_writes_trigger(FILES_TO_STOP);
+        options.set_level_zero_file_num_compaction_trigger(L0_COMPACTION_TRIGGER);
+        options.set_level_zero_slowdown_writes_trigger(L0_SLOWDOWN_TRIGGER);
+        options.set_level_zero_stop_writes_trigger(L0_STOP_TRIGGER);
         options.set_max_bytes_for_level_base(512 * MIB);
         options.set_target_file_size_base(64 * MIB);
         options.set_compression_type(match self.compression {
@@ -158,13 +163,13 @@ impl StoreOptions {
         });
     }
 
-    pub(super) fn recent_bytes(&self) -> usize {
+    pub(super) fn row_cache_bytes(&self) -> usize {
         self.cache_bytes / 4
     }
 
     fn block_cache(&self) -> Cache {
-        let bytes = self.cache_bytes - self.recent_bytes();
-        match self.memory {
+        let bytes = self.cache_bytes - self.row_cache_bytes();
+        match self.memory_disk {
             // Lookups in this cache are lock-free and update no LRU list. An entry size of 0 lets
             // its table grow automatically.
             None => Cache::new_hyper_clock_cache(bytes, 0),
@@ -173,22 +178,22 @@ impl StoreOptions {
         }
     }
 
-    fn tables(&self) -> BlockBasedOptions {
-        let mut tables = BlockBasedOptions::default();
-        tables.set_block_cache(&self.block_cache());
-        tables.set_format_version(5);
-        tables.set_bloom_filter(10.0, false);
-        tables.set_whole_key_filtering(true);
+    fn table_options(&self) -> BlockBasedOptions {
+        let mut table_options = BlockBasedOptions::default();
+        table_options.set_block_cache(&self.block_cache());
+        table_options.set_format_version(5);
+        table_options.set_bloom_filter(10.0, false);
+        table_options.set_whole_key_filtering(true);
         // Partition indexes and filters. The whole filter of a table with millions of small rows
         // would not fit into one cache shard, and would be read again for each key.
-        tables.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-        tables.set_partition_filters(true);
-        tables.set_metadata_block_size(PIECE_BYTES);
-        tables.set_pin_top_level_index_and_filter(true);
-        tables.set_cache_index_and_filter_blocks(true);
-        tables.set_cache_index_and_filter_blocks_with_high_priority(true);
-        tables.set_pin_l0_filter_and_index_blocks_in_cache(true);
-        tables.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
-        tables
+        table_options.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        table_options.set_partition_filters(true);
+        table_options.set_metadata_block_size(METADATA_BLOCK_BYTES);
+        table_options.set_pin_top_level_index_and_filter(true);
+        table_options.set_cache_index_and_filter_blocks(true);
+        table_options.set_cache_index_and_filter_blocks_with_high_priority(true);
+        table_options.set_pin_l0_filter_and_index_blocks_in_cache(true);
+        table_options.set_data_block_index_type(DataBlockIndexType::BinaryAndHash);
+        table_options
     }
 }

@@ -13,15 +13,15 @@ use std::ops::Bound;
 
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
-use super::keys::{NEVER, Stored};
+use super::keys::{NEVER, StoredValue};
 
 /// Ends a chain of writes with the same key hash.
-const NONE: u32 = u32::MAX;
+const NO_WRITE: u32 = u32::MAX;
 /// The size of a write without its key and value, in memory and in a `WriteBatch`.
-const WRITE_BYTES: usize = 48;
+const WRITE_OVERHEAD_BYTES: usize = 48;
 /// Limits on the capacity that `clear` retains for the next apply batch.
-const KEEP_BYTES: usize = 16 * 1024 * 1024;
-const KEEP_WRITES: usize = 256 * 1024;
+const RETAINED_BYTES_MAX: usize = 16 * 1024 * 1024;
+const RETAINED_WRITES_MAX: usize = 256 * 1024;
 
 /// A range of `Overlay::bytes`. An apply batch is always far smaller than 4 GiB.
 #[derive(Clone, Copy, Debug)]
@@ -48,12 +48,12 @@ pub(super) struct Write {
     pub(super) revision: u64,
     pub(super) value: Value,
     /// The log time at which the key expires, or `NEVER`.
-    pub(super) expires: u64,
+    pub(super) expires_at: u64,
     /// For the change log: the cause of the write, and (`is_touch`) whether only the TTL changed.
     pub(super) cause: u8,
     pub(super) is_touch: bool,
     /// The position of the previous write with the same key hash. Set when this write is indexed.
-    previous: u32,
+    previous_with_hash: u32,
 }
 
 #[derive(Default)]
@@ -64,17 +64,17 @@ pub(super) struct Overlay {
     buffers: Vec<Vec<u8>>,
     /// Maps a key hash to the position of its last write among the first `indexed_count` writes.
     index: FxHashMap<u64, u32>,
-    indexed: usize,
+    indexed_count: usize,
     /// The keys of the first `sorted_count` writes. All of these writes are also indexed.
-    keys: BTreeSet<Box<[u8]>>,
-    ordered: usize,
+    sorted_keys: BTreeSet<Box<[u8]>>,
+    sorted_count: usize,
     /// The total size of the buffers, without bytes left over from undone appends.
     buffer_bytes: usize,
 }
 
 /// A point to which `undo` can revert the overlay.
 #[derive(Clone, Copy)]
-pub(super) struct Mark {
+pub(super) struct Savepoint {
     writes: usize,
     bytes: usize,
     buffers: usize,
@@ -84,7 +84,7 @@ pub(super) struct Mark {
 impl Overlay {
     #[inline]
     pub(super) fn put(&mut self, key: &[u8], revision: u64, value: &[u8]) {
-        let value = self.keep(value);
+        let value = self.store_bytes(value);
         self.push(key, revision, Value::Bytes(value));
     }
 
@@ -94,7 +94,13 @@ impl Overlay {
     }
 
     /// Puts the concatenation of `head` and `suffix`.
-    pub(super) fn put_joined(&mut self, key: &[u8], revision: u64, head: &[u8], suffix: &[u8]) {
+    pub(super) fn put_concatenated(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        head: &[u8],
+        suffix: &[u8],
+    ) {
         let value = self.buffer([head, suffix].concat());
         self.push(key, revision, value);
     }
@@ -104,9 +110,15 @@ impl Overlay {
     ///
     /// A buffer grows in place, and older writes refer only to a prefix of it. Any bytes beyond the
     /// last write's length come from an undone append, and are dropped here.
-    pub(super) fn put_extended(&mut self, key: &[u8], revision: u64, at: usize, suffix: &[u8]) {
-        let value = match self.writes[at].value {
-            Value::Absent => Value::Bytes(self.keep(suffix)),
+    pub(super) fn put_appended(
+        &mut self,
+        key: &[u8],
+        revision: u64,
+        position: usize,
+        suffix: &[u8],
+    ) {
+        let value = match self.writes[position].value {
+            Value::Absent => Value::Bytes(self.store_bytes(suffix)),
             Value::Bytes(span) => {
                 let joined = [self.span(span), suffix].concat();
                 self.buffer(joined)
@@ -136,7 +148,7 @@ impl Overlay {
     }
 
     #[inline]
-    fn keep(&mut self, bytes: &[u8]) -> Span {
+    fn store_bytes(&mut self, bytes: &[u8]) -> Span {
         let start = self.bytes.len() as u32;
         self.bytes.extend_from_slice(bytes);
         let end = u32::try_from(self.bytes.len()).expect("an apply batch is smaller than 4 GiB");
@@ -145,36 +157,38 @@ impl Overlay {
 
     #[inline]
     fn push(&mut self, key: &[u8], revision: u64, value: Value) {
-        let key = self.keep(key);
+        let key = self.store_bytes(key);
         self.writes.push(Write {
             key,
             revision,
             value,
-            expires: NEVER,
+            expires_at: NEVER,
             cause: 0,
             is_touch: false,
-            previous: NONE,
+            previous_with_hash: NO_WRITE,
         });
     }
 
     /// Returns the most recent write, so that the caller can set its expiry time or cause.
-    pub(super) fn last(&mut self) -> &mut Write {
-        self.writes.last_mut().expect("the caller has just added a write")
+    pub(super) fn last_write(&mut self) -> &mut Write {
+        self.writes
+            .last_mut()
+            .expect("the caller has just added a write")
     }
 
     #[inline]
-    pub(super) fn left_by(&self, write: &Write) -> Option<Stored<'_>> {
-        Some(Stored {
+    pub(super) fn stored_value(&self, write: &Write) -> Option<StoredValue<'_>> {
+        Some(StoredValue {
             revision: write.revision,
-            expires: write.expires,
+            expires_at: write.expires_at,
             bytes: self.resolve(write.value)?,
         })
     }
 
     /// Returns the approximate memory use, which is at least the size of the resulting
     /// `WriteBatch`. Appends to one value share its bytes.
-    pub(super) fn held_bytes(&self) -> usize {
-        self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_BYTES
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.bytes.len() + self.buffer_bytes + self.writes.len() * WRITE_OVERHEAD_BYTES
     }
 
     pub(super) fn writes(&self) -> &[Write] {
@@ -212,22 +226,22 @@ impl Overlay {
     }
 
     fn index_all(&mut self) {
-        for at in self.indexed..self.writes.len() {
-            let hash = hash(self.key(&self.writes[at]));
-            let previous = self.index.insert(hash, at as u32);
-            self.writes[at].previous = previous.unwrap_or(NONE);
+        for position in self.indexed_count..self.writes.len() {
+            let hash = hash(self.key(&self.writes[position]));
+            let previous = self.index.insert(hash, position as u32);
+            self.writes[position].previous_with_hash = previous.unwrap_or(NO_WRITE);
         }
-        self.indexed = self.writes.len();
+        self.indexed_count = self.writes.len();
     }
 
     fn lookup(&self, key: &[u8]) -> Option<usize> {
-        let mut at = *self.index.get(&hash(key))?;
-        while at != NONE {
-            let write = &self.writes[at as usize];
+        let mut position = *self.index.get(&hash(key))?;
+        while position != NO_WRITE {
+            let write = &self.writes[position as usize];
             if self.key(write) == key {
-                return Some(at as usize);
+                return Some(position as usize);
             }
-            at = write.previous;
+            position = write.previous_with_hash;
         }
         None
     }
@@ -239,18 +253,18 @@ impl Overlay {
         bounds: (Bound<&[u8]>, Bound<&[u8]>),
     ) -> (impl DoubleEndedIterator<Item = &[u8]>, Lookup<'_>) {
         self.index_all();
-        for at in self.ordered..self.writes.len() {
-            let key = self.key(&self.writes[at]).into();
-            self.keys.insert(key);
+        for position in self.sorted_count..self.writes.len() {
+            let key = self.key(&self.writes[position]).into();
+            self.sorted_keys.insert(key);
         }
-        self.ordered = self.writes.len();
+        self.sorted_count = self.writes.len();
         let this: &Overlay = self;
-        let keys = this.keys.range::<[u8], _>(bounds);
-        (keys.map(|key| &key[..]), Lookup(this))
+        let sorted_keys = this.sorted_keys.range::<[u8], _>(bounds);
+        (sorted_keys.map(|key| &key[..]), Lookup(this))
     }
 
-    pub(super) fn mark(&self) -> Mark {
-        Mark {
+    pub(super) fn savepoint(&self) -> Savepoint {
+        Savepoint {
             writes: self.writes.len(),
             bytes: self.bytes.len(),
             buffers: self.buffers.len(),
@@ -259,45 +273,48 @@ impl Overlay {
     }
 
     /// Discards all writes since `savepoint`.
-    pub(super) fn undo(&mut self, mark: Mark) {
-        while self.writes.len() > mark.writes {
-            let write = self.writes.pop().expect("the loop condition implies a write");
-            if self.writes.len() < self.indexed {
+    pub(super) fn undo(&mut self, savepoint: Savepoint) {
+        while self.writes.len() > savepoint.writes {
+            let write = self
+                .writes
+                .pop()
+                .expect("the loop condition implies a write");
+            if self.writes.len() < self.indexed_count {
                 self.unindex(&write);
             }
         }
-        self.indexed = self.indexed.min(mark.writes);
-        self.ordered = self.ordered.min(mark.writes);
-        self.bytes.truncate(mark.bytes);
-        self.buffers.truncate(mark.buffers);
-        self.buffer_bytes = mark.buffer_bytes;
+        self.indexed_count = self.indexed_count.min(savepoint.writes);
+        self.sorted_count = self.sorted_count.min(savepoint.writes);
+        self.bytes.truncate(savepoint.bytes);
+        self.buffers.truncate(savepoint.buffers);
+        self.buffer_bytes = savepoint.buffer_bytes;
     }
 
     /// Removes `write` from the indexes. It must be the last indexed write, and already popped from
     /// `writes`.
     fn unindex(&mut self, write: &Write) {
         let hash = hash(self.key(write));
-        match write.previous {
-            NONE => self.index.remove(&hash),
+        match write.previous_with_hash {
+            NO_WRITE => self.index.remove(&hash),
             previous => self.index.insert(hash, previous),
         };
-        if self.writes.len() < self.ordered && self.lookup(self.key(write)).is_none() {
+        if self.writes.len() < self.sorted_count && self.lookup(self.key(write)).is_none() {
             let span = write.key.start as usize..write.key.end as usize;
-            self.keys.remove(&self.bytes[span]);
+            self.sorted_keys.remove(&self.bytes[span]);
         }
     }
 
     /// Removes all writes, and retains a bounded capacity for reuse.
     pub(super) fn clear(&mut self) {
         self.writes.clear();
-        self.writes.shrink_to(KEEP_WRITES);
+        self.writes.shrink_to(RETAINED_WRITES_MAX);
         self.bytes.clear();
-        self.bytes.shrink_to(KEEP_BYTES);
+        self.bytes.shrink_to(RETAINED_BYTES_MAX);
         self.buffers.clear();
         self.index.clear();
-        self.index.shrink_to(KEEP_WRITES);
-        self.keys.clear();
-        (self.indexed, self.ordered, self.buffer_bytes) = (0, 0, 0);
+        self.index.shrink_to(RETAINED_WRITES_MAX);
+        self.sorted_keys.clear();
+        (self.indexed_count, self.sorted_count, self.buffer_bytes) = (0, 0, 0);
     }
 }
 
@@ -311,10 +328,13 @@ pub(super) struct Lookup<'o>(&'o Overlay);
 impl Lookup<'_> {
     /// Returns the position of the last write of `key`, and whether the key is live at `time`.
     /// Panics if `key` has no write.
-    pub(super) fn last(&self, key: &[u8], time: u64) -> (usize, bool) {
-        let at = self.0.lookup(key).expect("the key came from this overlay");
-        let left = self.0.left_by(&self.0.writes[at]);
-        (at, left.is_some_and(|stored| stored.expires > time))
+    pub(super) fn last_write(&self, key: &[u8], time: u64) -> (usize, bool) {
+        let position = self.0.lookup(key).expect("the key came from this overlay");
+        let stored = self.0.stored_value(&self.0.writes[position]);
+        (
+            position,
+            stored.is_some_and(|stored| stored.expires_at > time),
+        )
     }
 }
 
@@ -325,13 +345,13 @@ mod tests {
     use super::Overlay;
 
     /// Returns the overlay's keys in order, with their current values.
-    fn told(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
+    fn contents(overlay: &mut Overlay) -> Vec<(Vec<u8>, Option<Vec<u8>>)> {
         let (keys, _) = overlay.keys_within((Bound::Unbounded, Bound::Unbounded));
         let keys: Vec<Vec<u8>> = keys.map(<[u8]>::to_vec).collect();
         keys.into_iter()
             .map(|key| {
-                let at = overlay.find(&key).expect("a write");
-                let value = overlay.resolve(overlay.writes()[at].value);
+                let position = overlay.find(&key).expect("a write");
+                let value = overlay.resolve(overlay.writes()[position].value);
                 let value = value.map(<[u8]>::to_vec);
                 (key, value)
             })
@@ -339,36 +359,36 @@ mod tests {
     }
 
     #[test]
-    fn an_undo_leaves_what_was_there_before_indexed_and_ordered_or_not() {
-        for (look_before, look_after) in
+    fn undo_restores_the_contents_whether_or_not_the_writes_were_indexed() {
+        for (index_before, index_after) in
             [(false, false), (false, true), (true, false), (true, true)]
         {
             let mut overlay = Overlay::default();
             overlay.put(b"a", 1, b"1");
-            overlay.put_joined(b"b", 2, b"2", b"2");
+            overlay.put_concatenated(b"b", 2, b"2", b"2");
             overlay.delete(b"c", 3);
-            let before = look_before.then(|| told(&mut overlay));
-            let (mark, bytes) = (overlay.mark(), overlay.held_bytes());
+            let before = index_before.then(|| contents(&mut overlay));
+            let (savepoint, bytes) = (overlay.savepoint(), overlay.memory_bytes());
             overlay.delete(b"a", 4);
             overlay.put(b"c", 5, b"5");
             overlay.put(b"d", 6, b"6");
-            let at = overlay.find(b"b").expect("written");
-            overlay.put_extended(b"b", 7, at, b"7");
-            if look_after {
-                assert_eq!(told(&mut overlay).len(), 4);
+            let position = overlay.find(b"b").expect("written");
+            overlay.put_appended(b"b", 7, position, b"7");
+            if index_after {
+                assert_eq!(contents(&mut overlay).len(), 4);
             }
-            overlay.undo(mark);
+            overlay.undo(savepoint);
             let expected = [
                 (b"a".to_vec(), Some(b"1".to_vec())),
                 (b"b".to_vec(), Some(b"22".to_vec())),
                 (b"c".to_vec(), None),
             ];
-            assert_eq!(told(&mut overlay), expected);
+            assert_eq!(contents(&mut overlay), expected);
             assert_eq!(before.unwrap_or(expected.to_vec()), expected);
-            assert_eq!((overlay.find(b"d"), overlay.held_bytes()), (None, bytes));
-            let at = overlay.find(b"b").expect("written");
-            overlay.put_extended(b"b", 8, at, b"8");
-            assert_eq!(told(&mut overlay)[1].1, Some(b"228".to_vec()));
+            assert_eq!((overlay.find(b"d"), overlay.memory_bytes()), (None, bytes));
+            let position = overlay.find(b"b").expect("written");
+            overlay.put_appended(b"b", 8, position, b"8");
+            assert_eq!(contents(&mut overlay)[1].1, Some(b"228".to_vec()));
         }
     }
 }

@@ -4,124 +4,128 @@ use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::keys::Rows;
-use super::place::Place;
-use super::spaces::{Left, Space, Spaces};
-use super::split::{Birth, Off};
-use super::state::Tombstone;
-use super::writing::Closed;
-use super::{Applied, Scope};
+use super::descriptor::RangeDescriptor;
+use super::group_state::Tombstone;
+use super::keys::RowRange;
+use super::keyspace::{Garbage, Keyspace, Keyspaces};
+use super::split::{SplitChild, SplitOff};
+use super::writer::ClosedBatch;
+use super::{AppliedPosition, KeyRange};
 
 #[derive(Default)]
-pub(super) struct Published {
+pub(super) struct PublishedState {
     /// The groups that have state, or are about to execute their first record.
-    pub(super) groups: FxHashMap<u32, Progress>,
+    pub(super) groups: FxHashMap<u32, GroupProgress>,
     pub(super) tombstones: FxHashMap<u32, Tombstone>,
     /// The groups created by splits that `take_split_children` has not returned yet.
-    pub(super) births: Vec<Birth>,
+    pub(super) split_children: Vec<SplitChild>,
     /// The groups whose applied index may be ahead of their flushed index.
     pub(super) unflushed: FxHashSet<u32>,
-    pub(super) spaces: Spaces,
-    pub(super) pending: Option<Pending>,
+    pub(super) keyspaces: Keyspaces,
+    pub(super) pending_write: Option<PendingWrite>,
 }
 
 /// The RocksDB write in progress. It is visible to snapshots with a sequence number of at least
 /// `visible_from`.
-pub(super) struct Pending {
+pub(super) struct PendingWrite {
     pub(super) visible_from: u64,
     /// The state of each affected group after the write.
-    pub(super) groups: Vec<(u32, Arc<Place>, Applied)>,
+    pub(super) groups: Vec<(u32, Arc<RangeDescriptor>, AppliedPosition)>,
 }
 
-impl Pending {
-    pub(super) fn of(&self, group: u32) -> Option<(Arc<Place>, Applied)> {
+impl PendingWrite {
+    pub(super) fn state_of(&self, group: u32) -> Option<(Arc<RangeDescriptor>, AppliedPosition)> {
         let mut groups = self.groups.iter();
-        let found = groups.find(|(pending, ..)| *pending == group);
-        found.map(|(_, place, applied)| (place.clone(), *applied))
+        let found = groups.find(|(id, ..)| *id == group);
+        found.map(|(_, descriptor, applied)| (descriptor.clone(), *applied))
     }
 }
 
 #[derive(Clone, Default)]
-pub(super) struct Progress {
-    pub(super) place: Arc<Place>,
-    pub(super) applied: Applied,
-    pub(super) flushed: u64,
+pub(super) struct GroupProgress {
+    pub(super) descriptor: Arc<RangeDescriptor>,
+    pub(super) applied: AppliedPosition,
+    pub(super) flushed_index: u64,
 }
 
-impl Published {
+impl PublishedState {
     /// Registers a group without state, before its first record is executed.
-    pub(super) fn begin(&mut self, group: u32) -> Arc<Place> {
-        let space = self.spaces.draw();
-        let place = Arc::new(Place::new(space.clone(), space, Scope::default()));
-        let progress = Progress {
-            place: place.clone(),
-            ..Progress::default()
+    pub(super) fn create_group(&mut self, group: u32) -> Arc<RangeDescriptor> {
+        let keyspace = self.keyspaces.allocate();
+        let descriptor = Arc::new(RangeDescriptor::new(
+            keyspace.clone(),
+            keyspace,
+            KeyRange::default(),
+        ));
+        let progress = GroupProgress {
+            descriptor: descriptor.clone(),
+            ..GroupProgress::default()
         };
         self.groups.insert(group, progress);
-        place
+        descriptor
     }
 
     /// Returns `None` if the group has no state on this node.
-    pub(super) fn state(&self, group: u32) -> Option<&Progress> {
+    pub(super) fn state(&self, group: u32) -> Option<&GroupProgress> {
         let progress = self.groups.get(&group);
         progress.filter(|progress| progress.applied.index > 0)
     }
 
-    pub(super) fn applied(&self, group: u32) -> Applied {
+    pub(super) fn applied(&self, group: u32) -> AppliedPosition {
         let progress = self.groups.get(&group);
-        progress.map_or(Applied::default(), |progress| progress.applied)
+        progress.map_or(AppliedPosition::default(), |progress| progress.applied)
     }
 
     /// Publishes an apply batch that has been written to RocksDB.
-    pub(super) fn written(&mut self, closed: Closed) {
-        let Closed {
+    pub(super) fn on_batch_written(&mut self, closed: ClosedBatch) {
+        let ClosedBatch {
             group,
             applied,
-            place,
-            off,
+            descriptor,
+            split_off,
             ..
         } = closed;
         let progress = self.groups.entry(group).or_default();
-        (progress.place, progress.applied) = (place, applied);
+        (progress.descriptor, progress.applied) = (descriptor, applied);
         self.unflushed.insert(group);
-        match off {
+        match split_off {
             None => {}
-            Some(Off::Given(space, given)) => {
-                for rows in given {
-                    self.leave(&space, rows, false);
+            Some(SplitOff::Discarded(keyspace, ranges)) => {
+                for rows in ranges {
+                    self.discard_rows(&keyspace, rows, false);
                 }
             }
-            Some(Off::Made(place, birth)) => {
-                let progress = Progress {
-                    place,
+            Some(SplitOff::NewGroup(descriptor, child)) => {
+                let progress = GroupProgress {
+                    descriptor,
                     applied,
-                    flushed: 0,
+                    flushed_index: 0,
                 };
-                self.groups.insert(birth.group, progress);
-                self.unflushed.insert(birth.group);
-                self.births.push(birth);
+                self.groups.insert(child.group, progress);
+                self.unflushed.insert(child.group);
+                self.split_children.push(child);
             }
         }
     }
 
     /// Schedules the deletion of rows that a group no longer owns. If no group uses the keyspace,
     /// all of it is deleted. `is_durable` is true if the change of ownership is flushed.
-    pub(super) fn leave(&mut self, space: &Space, rows: Rows, is_settled: bool) {
+    pub(super) fn discard_rows(&mut self, keyspace: &Keyspace, rows: RowRange, is_durable: bool) {
         let mut groups = self.groups.values();
-        let is_shared = groups.any(|progress| progress.place.uses(space));
-        self.spaces.leave(Left {
-            space: space.clone(),
+        let is_shared = groups.any(|progress| progress.descriptor.uses_keyspace(keyspace));
+        self.keyspaces.add_garbage(Garbage {
+            keyspace: keyspace.clone(),
             rows: is_shared.then_some(rows),
-            is_settled,
+            is_durable,
         });
     }
 
     /// Schedules the deletion of all rows of a removed or replaced group. The removal or
     /// replacement must be flushed.
-    pub(super) fn leave_place(&mut self, place: &Place) {
-        let [sessions, data, timers] = place.rows();
-        self.leave(&place.home, sessions, true);
-        self.leave(&place.data, data, true);
-        self.leave(&place.data, timers, true);
+    pub(super) fn discard_group_rows(&mut self, descriptor: &RangeDescriptor) {
+        let [sessions, data, timers] = descriptor.row_ranges();
+        self.discard_rows(&descriptor.session_keyspace, sessions, true);
+        self.discard_rows(&descriptor.data_keyspace, data, true);
+        self.discard_rows(&descriptor.data_keyspace, timers, true);
     }
 }

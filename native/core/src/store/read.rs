@@ -5,25 +5,25 @@ use std::borrow::Cow;
 use rocksdb::{DBPinnableSlice, DEFAULT_COLUMN_FAMILY_NAME, Error, ErrorKind};
 use rustc_hash::FxHashMap;
 
-use super::encode::{ReadResultWriter, Seen};
-use super::keys::{PREFIX_BYTES, Stored, data_prefix};
-use super::place::Place;
-use super::recent::{RecentValues, hash};
-use super::{ReadView, Store, StoreError};
+use super::descriptor::RangeDescriptor;
+use super::encode::{ReadResultWriter, WrittenEntry};
+use super::keys::{PREFIX_BYTES, StoredValue, data_prefix};
+use super::row_cache::{RowCache, hash};
+use super::{ReadSnapshot, Store, StoreError};
 use crate::command::{ReadRequest, parse_read};
 
 /// The number of keys per `MultiGet`. RocksDB probes their filters and blocks together, and pins at
 /// most this many values.
 const BATCH_KEYS: usize = 32;
 /// A value of at least this size is fetched only once per request, even if its key is repeated.
-const LARGE_BYTES: usize = 4 * 1024;
+const LARGE_VALUE_BYTES: usize = 4 * 1024;
 /// When a response is full, further values are still fetched to report their lengths, until this
 /// many bytes were fetched in total.
-const LOOK_BYTES_MAX: usize = 32 * 1024 * 1024;
+const FETCH_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// The storage tiers that a read may access.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tier {
+pub enum ReadTier {
     /// Only memtables and caches. This does no I/O, so it is safe on the JavaScript thread.
     Memory,
     /// Memory and disk.
@@ -32,8 +32,8 @@ pub enum Tier {
 
 /// The result of `Store::get_cached`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Peek {
-    Found,
+pub enum CachedRead {
+    GetResult,
     Absent,
     NotInMemory,
 }
@@ -47,19 +47,21 @@ impl Store {
     /// serves its keys.
     pub fn read(
         &self,
-        view: &ReadView,
+        snapshot: &ReadSnapshot,
         batch: &[u8],
-        tier: Tier,
+        tier: ReadTier,
         out: &mut Vec<u8>,
     ) -> Result<bool, StoreError> {
         match tier {
-            Tier::Memory => self.read_within(view, batch, &mut usize::MAX.clone(), out),
-            Tier::All => {
+            ReadTier::Memory => {
+                self.read_cached_within(snapshot, batch, &mut usize::MAX.clone(), out)
+            }
+            ReadTier::All => {
                 let request = parse_read(batch)?;
-                let view = &*self.view_for(&request, view)?;
-                view.check(&request)?;
+                let snapshot = &*self.snapshot_for(&request, snapshot)?;
+                snapshot.check_read(&request)?;
                 let start = out.len();
-                let read = from_anywhere(view, self.recent(), &request, out);
+                let read = read_from_disk(snapshot, self.row_cache(), &request, out);
                 if read.is_err() {
                     out.truncate(start);
                 }
@@ -71,18 +73,18 @@ impl Store {
     /// Like `read` with `ReadTier::Memory`, for a latency-sensitive thread. Also returns false if
     /// the values exceed `budget_bytes`. The budget is reduced by the bytes examined, even if the
     /// read does not complete.
-    pub fn read_within(
+    pub fn read_cached_within(
         &self,
-        view: &ReadView,
+        snapshot: &ReadSnapshot,
         batch: &[u8],
-        room: &mut usize,
+        budget_bytes: &mut usize,
         out: &mut Vec<u8>,
     ) -> Result<bool, StoreError> {
         let request = parse_read(batch)?;
-        let view = &*self.view_for(&request, view)?;
-        view.check(&request)?;
+        let snapshot = &*self.snapshot_for(&request, snapshot)?;
+        snapshot.check_read(&request)?;
         let start = out.len();
-        let found = from_memory(view, self.recent(), &request, room, out);
+        let found = read_from_memory(snapshot, self.row_cache(), &request, budget_bytes, out);
         if !matches!(found, Ok(true)) {
             out.truncate(start);
         }
@@ -90,36 +92,46 @@ impl Store {
     }
 
     /// Returns the cross-shard snapshot that the request specifies, or else `current`.
-    fn view_for<'v>(
+    fn snapshot_for<'v>(
         &self,
         request: &ReadRequest<'_>,
-        present: &'v ReadView,
-    ) -> Result<Cow<'v, ReadView>, StoreError> {
-        let Some(cut) = request.cut else {
-            return Ok(Cow::Borrowed(present));
+        current: &'v ReadSnapshot,
+    ) -> Result<Cow<'v, ReadSnapshot>, StoreError> {
+        let Some(snapshot_id) = request.cross_shard_snapshot_id else {
+            return Ok(Cow::Borrowed(current));
         };
-        let view = self.cut_at(cut, request.keys().next().unwrap_or_default());
-        view.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
+        let snapshot = self
+            .cross_shard_snapshot_for_key(snapshot_id, request.keys().next().unwrap_or_default());
+        snapshot.map(Cow::Owned).ok_or(StoreError::SnapshotLost)
     }
 
     /// Appends the current value of `key` to `out`, as a new read snapshot would see it. Reads only
     /// from memory.
-    pub fn peek(&self, group: u32, key: &[u8], out: &mut Vec<u8>) -> Result<Peek, StoreError> {
-        if let Some(found) = self.peek_recent(group, key, out)? {
+    pub fn get_cached(
+        &self,
+        group: u32,
+        key: &[u8],
+        out: &mut Vec<u8>,
+    ) -> Result<CachedRead, StoreError> {
+        if let Some(found) = self.get_from_row_cache(group, key, out)? {
             return Ok(found);
         }
-        let Some(view) = self.view(group).filter(|view| has_key(view.place(), key)) else {
-            return Ok(Peek::NotInMemory);
+        let Some(snapshot) = self
+            .read_snapshot(group)
+            .filter(|snapshot| is_readable(snapshot.descriptor(), key))
+        else {
+            return Ok(CachedRead::NotInMemory);
         };
-        let key = stored_key(view.place(), key);
-        let db = &view.database().db;
-        let Some(row) = in_memory(db.get_pinned_opt(&key, view.in_memory()))? else {
-            return Ok(Peek::NotInMemory);
+        let key = stored_key(snapshot.descriptor(), key);
+        let db = &snapshot.database().db;
+        let Some(row) = incomplete_to_none(db.get_pinned_opt(&key, snapshot.cache_only_options()))?
+        else {
+            return Ok(CachedRead::NotInMemory);
         };
-        if let (Some(row), Some(mut recent)) = (&row, self.recent().look()) {
-            recent.keep(&key, hash(&key), view.number(), row);
+        if let (Some(row), Some(mut row_cache)) = (&row, self.row_cache().try_lock()) {
+            row_cache.insert(&key, hash(&key), snapshot.sequence_number(), row);
         }
-        peeked(row.as_deref(), view.applied().time, out)
+        append_cached_value(row.as_deref(), snapshot.applied().time, out)
     }
 
     /// Reads `key` from the row cache. Returns `None` on a miss.
@@ -131,100 +143,110 @@ impl Store {
     ///          snapshot would have this group state and the latest sequence number. The row cache
     ///          needs only the sequence number of a snapshot.
     /// Tested:  `tests/store/concurrent.rs`, cached reads during writes.
-    fn peek_recent(
+    fn get_from_row_cache(
         &self,
         group: u32,
         key: &[u8],
         out: &mut Vec<u8>,
-    ) -> Result<Option<Peek>, StoreError> {
-        let (key, time, number) = {
+    ) -> Result<Option<CachedRead>, StoreError> {
+        let (key, time, sequence) = {
             let published = self.published.lock();
             let state = published.state(group);
-            let state = state.filter(|state| has_key(&state.place, key));
-            let Some(state) = state.filter(|_| published.pending.is_none()) else {
+            let state = state.filter(|state| is_readable(&state.descriptor, key));
+            let Some(state) = state.filter(|_| published.pending_write.is_none()) else {
                 return Ok(None);
             };
-            let number = self.database().db.latest_sequence_number();
-            (stored_key(&state.place, key), state.applied.time, number)
+            let sequence = self.database().db.latest_sequence_number();
+            (
+                stored_key(&state.descriptor, key),
+                state.applied.time,
+                sequence,
+            )
         };
-        let Some(recent) = self.recent().look() else {
+        let Some(row_cache) = self.row_cache().try_lock() else {
             return Ok(None);
         };
-        let row = recent.find(&key, hash(&key), number);
-        row.map(|row| peeked(Some(row), time, out)).transpose()
+        let row = row_cache.find(&key, hash(&key), sequence);
+        row.map(|row| append_cached_value(Some(row), time, out))
+            .transpose()
     }
 }
 
-fn has_key(place: &Place, key: &[u8]) -> bool {
-    place.scope.serves(key) && !place.loans.is_lent(key)
+fn is_readable(descriptor: &RangeDescriptor, key: &[u8]) -> bool {
+    descriptor.key_range.contains_client_key(key) && !descriptor.txn_locks.is_locked(key)
 }
 
-fn stored_key(place: &Place, key: &[u8]) -> Vec<u8> {
-    [&data_prefix(place.data.number())[..], key].concat()
+fn stored_key(descriptor: &RangeDescriptor, key: &[u8]) -> Vec<u8> {
+    [&data_prefix(descriptor.data_keyspace.id())[..], key].concat()
 }
 
-fn peeked(row: Option<&[u8]>, time: u64, out: &mut Vec<u8>) -> Result<Peek, StoreError> {
-    let Some(stored) = row.map_or(Ok(None), |row| Stored::open_at(row, time))? else {
-        return Ok(Peek::Absent);
+fn append_cached_value(
+    row: Option<&[u8]>,
+    time: u64,
+    out: &mut Vec<u8>,
+) -> Result<CachedRead, StoreError> {
+    let Some(stored) = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, time))? else {
+        return Ok(CachedRead::Absent);
     };
     out.extend_from_slice(stored.bytes);
-    Ok(Peek::Found)
+    Ok(CachedRead::GetResult)
 }
 
 /// The result of a RocksDB lookup.
-type Found<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
+type GetResult<'d> = Result<Option<DBPinnableSlice<'d>>, Error>;
 
 /// Reads all keys from memory. Returns false as soon as a value is not cached or exceeds the
 /// budget. Keys are read one by one, because RocksDB's `MultiGet` ignores the read tier and may
 /// access the disk.
-fn from_memory(
-    view: &ReadView,
-    recent: &RecentValues,
+fn read_from_memory(
+    snapshot: &ReadSnapshot,
+    row_cache: &RowCache,
     request: &ReadRequest<'_>,
-    room: &mut usize,
+    budget_bytes: &mut usize,
     out: &mut Vec<u8>,
 ) -> Result<bool, StoreError> {
-    let number = view.number();
-    let mut answer = Answer::new(view, recent, request, out);
-    let mut recent = recent.look();
-    let mut stored_key = data_prefix(view.place().data.number()).to_vec();
+    let sequence = snapshot.sequence_number();
+    let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    let mut row_cache = row_cache.try_lock();
+    let mut stored_key = data_prefix(snapshot.descriptor().data_keyspace.id()).to_vec();
     let hashes: Vec<u64> = request
         .keys()
-        .map(|key| hash(behind_prefix(&mut stored_key, key)))
+        .map(|key| hash(replace_key_suffix(&mut stored_key, key)))
         .collect();
-    for (at, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
-        if let (Some(recent), 0) = (&recent, at % BATCH_KEYS) {
-            recent.warm(&hashes[at..hashes.len().min(at + BATCH_KEYS)]);
+    for (index, (key, &hash)) in request.keys().zip(&hashes).enumerate() {
+        if let (Some(row_cache), 0) = (&row_cache, index % BATCH_KEYS) {
+            row_cache.prefetch(&hashes[index..hashes.len().min(index + BATCH_KEYS)]);
         }
-        behind_prefix(&mut stored_key, key);
-        let known = recent
+        replace_key_suffix(&mut stored_key, key);
+        let cached = row_cache
             .as_ref()
-            .and_then(|recent| recent.find(&stored_key, hash, number));
-        if known.is_some_and(|value| take(room, value.len())) {
-            answer.add(key, known)?;
+            .and_then(|row_cache| row_cache.find(&stored_key, hash, sequence));
+        if cached.is_some_and(|value| try_spend(budget_bytes, value.len())) {
+            response.add(key, cached)?;
             continue;
         }
-        if known.is_some() || *room == 0 {
+        if cached.is_some() || *budget_bytes == 0 {
             return Ok(false);
         }
-        let options = view.in_memory();
-        let Some(found) = in_memory(view.database().db.get_pinned_opt(&stored_key, options))?
+        let options = snapshot.cache_only_options();
+        let Some(found) =
+            incomplete_to_none(snapshot.database().db.get_pinned_opt(&stored_key, options))?
         else {
             return Ok(false);
         };
-        if !take(room, found.as_ref().map_or(0, |value| value.len())) {
+        if !try_spend(budget_bytes, found.as_ref().map_or(0, |value| value.len())) {
             return Ok(false);
         }
-        answer.add(key, found.as_deref())?;
-        if let (Some(recent), Some(value)) = (&mut recent, &found) {
-            recent.keep(&stored_key, hash, number, value);
+        response.add(key, found.as_deref())?;
+        if let (Some(row_cache), Some(value)) = (&mut row_cache, &found) {
+            row_cache.insert(&stored_key, hash, sequence, value);
         }
     }
-    answer.writer.finish();
+    response.writer.finish();
     Ok(true)
 }
 
-fn behind_prefix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
+fn replace_key_suffix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
     stored_key.truncate(PREFIX_BYTES);
     stored_key.extend_from_slice(key);
     stored_key
@@ -232,114 +254,129 @@ fn behind_prefix<'k>(stored_key: &'k mut Vec<u8>, key: &[u8]) -> &'k [u8] {
 
 /// Subtracts `bytes` from the budget if they fit. Otherwise halves the budget and returns false, so
 /// that smaller values can still be read but repeated failures exhaust it quickly.
-fn take(room: &mut usize, bytes: usize) -> bool {
-    let fits = bytes <= *room;
-    *room = if fits { *room - bytes } else { *room / 2 };
+fn try_spend(budget_bytes: &mut usize, bytes: usize) -> bool {
+    let fits = bytes <= *budget_bytes;
+    *budget_bytes = if fits {
+        *budget_bytes - bytes
+    } else {
+        *budget_bytes / 2
+    };
     fits
 }
 
-fn from_anywhere(
-    view: &ReadView,
-    recent: &RecentValues,
+fn read_from_disk(
+    snapshot: &ReadSnapshot,
+    row_cache: &RowCache,
     request: &ReadRequest<'_>,
     out: &mut Vec<u8>,
 ) -> Result<(), StoreError> {
-    let db = &view.database().db;
-    let options = view.anywhere();
+    let db = &snapshot.database().db;
+    let options = snapshot.disk_options();
     let family = db
         .cf_handle(DEFAULT_COLUMN_FAMILY_NAME)
-        .ok_or_else(|| StoreError::damaged("the default column family is missing"))?;
-    let prefix = data_prefix(view.place().data.number());
-    let mut answer = Answer::new(view, recent, request, out);
-    let mut large: FxHashMap<&[u8], Seen> = FxHashMap::default();
-    let mut looked = 0;
+        .ok_or_else(|| StoreError::corrupted("the default column family is missing"))?;
+    let prefix = data_prefix(snapshot.descriptor().data_keyspace.id());
+    let mut response = ReadResponse::new(snapshot, row_cache, request, out);
+    let mut large_values: FxHashMap<&[u8], WrittenEntry> = FxHashMap::default();
+    let mut fetched_bytes = 0;
     let mut keys = request.keys().peekable();
     while keys.peek().is_some() {
-        if looked > LOOK_BYTES_MAX && !request.no_values {
-            keys.by_ref().for_each(|key| match large.get(key) {
-                Some(&seen) => answer.writer.again(seen),
-                None => answer.writer.unseen(),
+        if fetched_bytes > FETCH_BYTES_MAX && !request.no_values {
+            keys.by_ref().for_each(|key| match large_values.get(key) {
+                Some(&written) => response.writer.push_duplicate(written),
+                None => response.writer.push_unread(),
             });
             break;
         }
         let chunk: Vec<&[u8]> = keys.by_ref().take(BATCH_KEYS).collect();
-        let new = chunk.iter().filter(|key| !large.contains_key(*key));
-        let stored_keys: Vec<Vec<u8>> = new.map(|key| [&prefix[..], key].concat()).collect();
+        let to_fetch = chunk.iter().filter(|key| !large_values.contains_key(*key));
+        let stored_keys: Vec<Vec<u8>> = to_fetch.map(|key| [&prefix[..], key].concat()).collect();
         let mut found = if let [key] = &stored_keys[..] {
             vec![db.get_pinned_opt(key, options)]
         } else {
             db.batched_multi_get_cf_opt(family, &stored_keys, false, options)
         }
         .into_iter();
-        let known: Vec<Option<Seen>> = chunk.iter().map(|key| large.get(key).copied()).collect();
-        for (key, known) in chunk.into_iter().zip(known) {
-            if let Some(seen) = known {
-                answer.writer.again(seen);
+        let already_written: Vec<Option<WrittenEntry>> = chunk
+            .iter()
+            .map(|key| large_values.get(key).copied())
+            .collect();
+        for (key, already_written) in chunk.into_iter().zip(already_written) {
+            if let Some(written) = already_written {
+                response.writer.push_duplicate(written);
                 continue;
             }
             let stored = found.next().expect("MultiGet returns one result per key")?;
-            let seen = answer.add(key, stored.as_deref())?;
+            let written = response.add(key, stored.as_deref())?;
             let bytes = stored.map_or(0, |stored| stored.len());
-            looked += bytes;
-            if bytes >= LARGE_BYTES {
-                large.extend(seen.map(|seen| (key, seen)));
+            fetched_bytes += bytes;
+            if bytes >= LARGE_VALUE_BYTES {
+                large_values.extend(written.map(|written| (key, written)));
             }
         }
     }
-    answer.writer.finish();
+    response.writer.finish();
     Ok(())
 }
 
 /// Builds the `ReadResult` for one request.
-struct Answer<'o> {
+struct ReadResponse<'o> {
     writer: ReadResultWriter<'o>,
     no_values: bool,
     time: u64,
-    view: &'o ReadView,
+    snapshot: &'o ReadSnapshot,
     /// The source of absence tokens, or `None` if the request does not want them.
-    marks: Option<&'o RecentValues>,
+    token_source: Option<&'o RowCache>,
 }
 
-impl<'o> Answer<'o> {
+impl<'o> ReadResponse<'o> {
     fn new(
-        view: &'o ReadView,
-        recent: &'o RecentValues,
+        snapshot: &'o ReadSnapshot,
+        row_cache: &'o RowCache,
         request: &ReadRequest<'_>,
         out: &'o mut Vec<u8>,
-    ) -> Answer<'o> {
-        Answer {
-            writer: ReadResultWriter::new(out, view.revision(), request.count()),
+    ) -> ReadResponse<'o> {
+        ReadResponse {
+            writer: ReadResultWriter::new(out, snapshot.revision(), request.count()),
             no_values: request.no_values,
-            time: view.applied().time,
-            view,
-            marks: request.marks.then_some(recent),
+            time: snapshot.applied().time,
+            snapshot,
+            token_source: request.wants_absence_tokens.then_some(row_cache),
         }
     }
 
     /// Returns the absence token of `key` (see `RowCache::absence_token`). A locked key gets none
     /// (zero): it may have expired here while it is still live on the coordinator.
-    fn mark(&self, key: &[u8]) -> u64 {
-        let place = self.view.place();
-        let Some(recent) = self.marks.filter(|_| !place.loans.is_lent(key)) else {
+    fn absence_token(&self, key: &[u8]) -> u64 {
+        let descriptor = self.snapshot.descriptor();
+        let Some(row_cache) = self
+            .token_source
+            .filter(|_| !descriptor.txn_locks.is_locked(key))
+        else {
             return 0;
         };
-        recent.mark(&stored_key(place, key), self.view.number())
+        row_cache.absence_token(
+            &stored_key(descriptor, key),
+            self.snapshot.sequence_number(),
+        )
     }
 
     /// Adds the entry for the next key, given its row in RocksDB.
-    fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<Seen>, StoreError> {
-        let stored = row.map_or(Ok(None), |row| Stored::open_at(row, self.time))?;
+    fn add(&mut self, key: &[u8], row: Option<&[u8]>) -> Result<Option<WrittenEntry>, StoreError> {
+        let stored = row.map_or(Ok(None), |row| StoredValue::parse_if_live(row, self.time))?;
         let Some(stored) = stored else {
-            self.writer.absent(self.mark(key));
+            self.writer.push_absent(self.absence_token(key));
             return Ok(None);
         };
         let value = (!self.no_values).then_some(stored.bytes);
-        Ok(Some(self.writer.present(stored.revision, value)))
+        Ok(Some(self.writer.push_present(stored.revision, value)))
     }
 }
 
 /// Converts RocksDB's `Incomplete` error, which means that the key is not cached, to `None`.
-fn in_memory(found: Found<'_>) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
+fn incomplete_to_none(
+    found: GetResult<'_>,
+) -> Result<Option<Option<DBPinnableSlice<'_>>>, StoreError> {
     match found {
         Err(error) if error.kind() == ErrorKind::Incomplete => Ok(None),
         found => Ok(Some(found?)),

@@ -9,12 +9,12 @@
 //! Tested:  test/redis/scripts.test.ts
 
 use super::StoreError;
-use super::burst::Burst;
-use super::history::change;
+use super::change_log::change;
+use super::executor::Executor;
 use super::keys::NEVER;
 use crate::command::limits::KEY_BYTES_MAX;
 use crate::command::{Command, Commands, flag, kind};
-use crate::redis::{Done, Entry, Event, Fault, Keys, Request, TOO_COSTLY};
+use crate::redis::{BUDGET_EXCEEDED, Entry, Event, KeyAccess, RedisError, RedisResult, Request};
 
 /// The fixed cost of reading or writing a key, expressed in bytes.
 const KEY_COST: usize = 256;
@@ -23,22 +23,22 @@ const MESSAGE_COST: usize = 1024;
 const PREFIXES_MAX: usize = 64;
 const REPLIES_BYTES_MAX: usize = 3 * 1024 * 1024;
 
-const ELSEWHERE: Fault = Fault::Abort(
+const CROSS_SHARD_LISTING: RedisError = RedisError::Abort(
     "CROSSSLOT KEYS, SCAN, DBSIZE and FLUSHALL reach only one shard within a script or transaction, and these keys are in several; nothing was changed. Send that command by itself",
 );
 
-const FORBIDDEN: Fault = Fault::Abort(
+const FORBIDDEN: RedisError = RedisError::Abort(
     "NOPERM the script or transaction reaches for a key or channel beyond the rights of this user; nothing was changed",
 );
 
 /// An encoded list of the key prefixes that a request may use. `None` allows every key.
 #[derive(Clone, Copy)]
-struct Fence<'c>(Option<&'c [u8]>);
+struct AclScope<'c>(Option<&'c [u8]>);
 
-impl Fence<'_> {
-    fn demand(self, key: &[u8]) -> Done<()> {
+impl AclScope<'_> {
+    fn check(self, key: &[u8]) -> RedisResult<()> {
         let is_within = |list| {
-            items(list)
+            list_items(list)
                 .take(PREFIXES_MAX)
                 .any(|prefix| key.starts_with(prefix))
         };
@@ -47,18 +47,18 @@ impl Fence<'_> {
 }
 
 /// How the request ended. It is returned in the `revision` field of the result.
-enum Ending {
+enum RedisStatus {
     Done,
     WatchedKeyChanged,
-    Undone,
+    RolledBack,
     /// Rolled back, because the request used an undeclared key that is locked or in another shard.
     KeyMissing,
 }
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Executes a Redis command, and consumes its sub-commands (declared and watched keys) from
     /// `parts`.
-    pub(super) fn redis(
+    pub(super) fn execute_redis(
         &mut self,
         command: &Command<'_>,
         parts: &mut Commands<'_>,
@@ -66,93 +66,95 @@ impl Burst<'_> {
     ) -> Result<(), StoreError> {
         let parts = parts.take(command.parts.into());
         let watched: Vec<_> = parts.filter(|part| part.kind == kind::UNCHANGED).collect();
-        if let Some(refused) = self.work.refusal() {
-            self.rows.outcome(refused);
+        if let Some(rejection) = self.budget.rejection() {
+            self.result_builder.outcome(rejection);
             return Ok(());
         }
-        let mark = self.open.mark_keys();
-        let mut list = items(command.value);
-        let is_fenced = command.flags & flag::FENCED != 0;
-        let mut fence = || Fence(is_fenced.then(|| list.next().unwrap_or_default()));
-        let mut keys = BurstKeys {
-            burst: self,
-            readable: fence(),
-            writable: fence(),
+        let savepoint = self.open_batch.key_savepoint();
+        let mut list = list_items(command.value);
+        let has_acl_scopes = command.flags & flag::ACL_SCOPED != 0;
+        let mut next_acl_scope =
+            || AclScope(has_acl_scopes.then(|| list.next().unwrap_or_default()));
+        let mut keys = ExecutorKeys {
+            executor: self,
+            readable: next_acl_scope(),
+            writable: next_acl_scope(),
             revision,
             messages: Vec::new(),
             message_cost: MESSAGE_COST + command.key.len(),
-            missing: None,
-            failure: None,
+            missing_key: None,
+            store_error: None,
         };
-        let done = run(
+        let result = run_commands(
             Request {
                 keys: &mut keys,
-                arrived: command.number,
+                received_at_ms: command.number,
             },
             command,
             list,
             &watched,
         );
-        let BurstKeys {
+        let ExecutorKeys {
             messages,
-            missing,
-            failure,
+            missing_key,
+            store_error,
             ..
         } = keys;
-        failure.map_or(Ok(()), Err)?;
-        let (ending, bytes) = match done {
-            Ok(done) => {
-                let scope = &self.context.place.scope;
+        store_error.map_or(Ok(()), Err)?;
+        let (status, bytes) = match result {
+            Ok(result) => {
+                let key_range = &self.context.descriptor.key_range;
                 // Watchers see only events whose key is in this group's range.
-                let key = if scope.contains(command.key) {
+                let key = if key_range.contains(command.key) {
                     command.key
                 } else {
-                    scope.start.as_slice().max(&[0])
+                    key_range.start.as_slice().max(&[0])
                 };
                 for message in messages {
-                    self.announce(change::MESSAGE, revision, key, &message);
+                    self.emit_event(change::MESSAGE, revision, key, &message);
                 }
-                done
+                result
             }
-            Err(why) => {
-                self.open.undo_keys(mark);
-                missing.map_or((Ending::Undone, why.into()), |key| {
-                    (Ending::KeyMissing, key)
+            Err(reason) => {
+                self.open_batch.rollback_keys(savepoint);
+                missing_key.map_or((RedisStatus::RolledBack, reason.into()), |key| {
+                    (RedisStatus::KeyMissing, key)
                 })
             }
         };
-        self.rows.previous(Some((ending as u64, &bytes)));
+        self.result_builder
+            .push_entry(Some((status as u64, &bytes)));
         Ok(())
     }
 }
 
 /// Runs the request's Redis commands, and returns their replies as an encoded list.
-fn run<'c>(
+fn run_commands<'c>(
     mut request: Request<'_>,
     command: &Command<'_>,
     list: impl Iterator<Item = &'c [u8]>,
     watched: &[Command<'_>],
-) -> Result<(Ending, Vec<u8>), &'static str> {
+) -> Result<(RedisStatus, Vec<u8>), &'static str> {
     let mut has_changed = false;
     for part in watched {
         has_changed |= !request
-            .stamp(part.key)
+            .watch_token(part.key)
             .is_ok_and(|stamp| stamp == part.value);
     }
-    let ending = if has_changed {
-        Ending::WatchedKeyChanged
+    let status = if has_changed {
+        RedisStatus::WatchedKeyChanged
     } else {
-        Ending::Done
+        RedisStatus::Done
     };
     let mut replies = Vec::new();
     if has_changed && command.flags & flag::IF_UNCHANGED != 0 {
-        return Ok((ending, replies));
+        return Ok((status, replies));
     }
-    for words in list {
-        let words: Vec<_> = items(words).collect();
-        let (name, args) = words.split_first().ok_or("ERR a command without a name")?;
+    for argv in list {
+        let argv: Vec<_> = list_items(argv).collect();
+        let (name, args) = argv.split_first().ok_or("ERR a command without a name")?;
         let reply = request.run(name, args)?;
-        let at = replies.len();
+        let length_offset = replies.len();
         replies.extend_from_slice(&[0; 4]);
         reply.encode(command.flags & flag::RESP3 != 0, &mut replies);
         if replies.len() > REPLIES_BYTES_MAX {
@@ -160,15 +162,15 @@ fn run<'c>(
                 "ERR the reply would be larger than 3 MiB; nothing was changed. Ask for less",
             );
         }
-        let length = (replies.len() - at - 4) as u32;
-        replies[at..at + 4].copy_from_slice(&length.to_le_bytes());
+        let length = (replies.len() - length_offset - 4) as u32;
+        replies[length_offset..length_offset + 4].copy_from_slice(&length.to_le_bytes());
     }
-    Ok((ending, replies))
+    Ok((status, replies))
 }
 
 /// Iterates over an encoded list, in which each item has a u32 length prefix. Stops at a truncated
 /// item.
-fn items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn list_items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = list.split_first_chunk()?;
         let (item, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
@@ -177,141 +179,161 @@ fn items(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-struct BurstKeys<'b, 'a> {
-    burst: &'b mut Burst<'a>,
-    readable: Fence<'b>,
-    writable: Fence<'b>,
+struct ExecutorKeys<'b, 'a> {
+    executor: &'b mut Executor<'a>,
+    readable: AclScope<'b>,
+    writable: AclScope<'b>,
     revision: u64,
     messages: Vec<Vec<u8>>,
     /// The fixed cost of a message. It includes the command's key, which the change log stores with
     /// each message.
     message_cost: usize,
-    missing: Option<Vec<u8>>,
+    missing_key: Option<Vec<u8>>,
     /// A local error, which must not become the command's result (safety rule 6). Execution of the
     /// record is retried or stops.
-    failure: Option<StoreError>,
+    store_error: Option<StoreError>,
 }
 
-impl<'a> BurstKeys<'_, 'a> {
-    fn ask<T>(
+impl<'a> ExecutorKeys<'_, 'a> {
+    fn with_executor<T>(
         &mut self,
-        question: impl FnOnce(&mut Burst<'a>) -> Result<T, StoreError>,
-    ) -> Done<T> {
-        question(self.burst).map_err(|error| {
-            self.failure = Some(error);
-            Fault::Abort("")
+        action: impl FnOnce(&mut Executor<'a>) -> Result<T, StoreError>,
+    ) -> RedisResult<T> {
+        action(self.executor).map_err(|error| {
+            self.store_error = Some(error);
+            RedisError::Abort("")
         })
     }
 
-    fn demand_here(&mut self, key: &[u8]) -> Done<()> {
-        if self.burst.reaches(key) {
+    fn require_accessible(&mut self, key: &[u8]) -> RedisResult<()> {
+        if self.executor.can_access(key) {
             return Ok(());
         }
-        self.missing = Some(key.to_vec());
-        Err(Fault::Abort(""))
+        self.missing_key = Some(key.to_vec());
+        Err(RedisError::Abort(""))
     }
 
-    fn caused_by(&mut self, event: Event) {
-        self.burst.open.overlay.last().cause = event as u8;
+    fn set_cause(&mut self, event: Event) {
+        self.executor.open_batch.overlay.last_write().cause = event as u8;
     }
 }
 
-impl Keys for BurstKeys<'_, '_> {
+impl KeyAccess for ExecutorKeys<'_, '_> {
     fn now(&self) -> u64 {
-        self.burst.time
+        self.executor.time
     }
 
-    fn owners_time(&self, key: &[u8], time: u64) -> u64 {
-        self.burst.owners_time(key, time)
+    fn to_shard_time(&self, key: &[u8], time: u64) -> u64 {
+        self.executor.to_participant_time(key, time)
     }
 
-    fn get(&mut self, key: &[u8]) -> Done<Option<Entry>> {
-        self.spend(KEY_COST)?;
+    fn get(&mut self, key: &[u8]) -> RedisResult<Option<Entry>> {
+        self.charge(KEY_COST)?;
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
-        self.readable.demand(key)?;
-        self.demand_here(key)?;
-        let current = self.ask(|burst| burst.current(key))?;
+        self.readable.check(key)?;
+        self.require_accessible(key)?;
+        let current = self.with_executor(|executor| executor.current(key))?;
         let entry = current
-            .stored(&self.burst.open.overlay)
+            .stored(&self.executor.open_batch.overlay)
             .map(|stored| Entry {
                 value: stored.bytes.to_vec(),
                 revision: stored.revision,
-                expires: (stored.expires != NEVER).then_some(stored.expires),
+                expires: (stored.expires_at != NEVER).then_some(stored.expires_at),
             });
-        self.burst
-            .work
-            .found(entry.as_ref().map_or(0, |entry| entry.value.len()));
+        self.executor
+            .budget
+            .charge(entry.as_ref().map_or(0, |entry| entry.value.len()));
         Ok(entry)
     }
 
-    fn list(&mut self, prefix: &[u8]) -> Done<Vec<Vec<u8>>> {
-        self.readable.demand(prefix)?;
+    fn list(&mut self, prefix: &[u8]) -> RedisResult<Vec<Vec<u8>>> {
+        self.readable.check(prefix)?;
         let last = prefix.iter().rposition(|&byte| byte < u8::MAX);
-        let end = last.map_or(Vec::new(), |at| [&prefix[..at], &[prefix[at] + 1]].concat());
-        let scope = &self.burst.context.place.scope;
-        if scope.system || !scope.covers(prefix, &end) {
-            let is_elsewhere = (1..=KEY_BYTES_MAX).contains(&prefix.len()) && !scope.serves(prefix);
+        let end = last.map_or(Vec::new(), |index| {
+            [&prefix[..index], &[prefix[index] + 1]].concat()
+        });
+        let key_range = &self.executor.context.descriptor.key_range;
+        if key_range.system || !key_range.covers(prefix, &end) {
+            let is_in_other_shard = (1..=KEY_BYTES_MAX).contains(&prefix.len())
+                && !key_range.contains_client_key(prefix);
             // the request is retried in that shard
-            self.missing = is_elsewhere.then(|| prefix.to_vec());
-            return Err(ELSEWHERE);
+            self.missing_key = is_in_other_shard.then(|| prefix.to_vec());
+            return Err(CROSS_SHARD_LISTING);
         }
-        if self.burst.open.loans.may_change_in(prefix, &end, u64::MAX) {
-            return Err(Fault::Abort(
+        if self
+            .executor
+            .open_batch
+            .txn_locks
+            .blocks_range(prefix, &end, u64::MAX)
+        {
+            return Err(RedisError::Abort(
                 "TRYAGAIN another transaction holds some of the keys to be listed; nothing was changed",
             ));
         }
-        if self.burst.work.refusal_of_range().is_some() {
-            return Err(Fault::Abort(
+        if self.executor.budget.begin_range().is_some() {
+            return Err(RedisError::Abort(
                 "TRYAGAIN keys were listed too often at once; nothing was changed",
             ));
         }
-        self.ask(|burst| burst.keys_in(prefix, &end, None, false))?
-            .ok_or(TOO_COSTLY)
+        self.with_executor(|executor| executor.list_keys(prefix, &end, None, false))?
+            .ok_or(BUDGET_EXCEEDED)
     }
 
-    fn put(&mut self, key: &[u8], value: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
-        self.writable.demand(key)?;
-        self.demand_here(key)?;
-        self.spend(KEY_COST + key.len() + value.len())?;
-        self.burst.open.overlay.put(key, self.revision, value);
-        self.burst.let_expire(key, expires.unwrap_or(NEVER));
-        self.caused_by(event);
+    fn put(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        expires_at: Option<u64>,
+        event: Event,
+    ) -> RedisResult<()> {
+        self.writable.check(key)?;
+        self.require_accessible(key)?;
+        self.charge(KEY_COST + key.len() + value.len())?;
+        self.executor
+            .open_batch
+            .overlay
+            .put(key, self.revision, value);
+        self.executor
+            .set_expiry_of_last_write(key, expires_at.unwrap_or(NEVER));
+        self.set_cause(event);
         Ok(())
     }
 
-    fn delete(&mut self, key: &[u8], event: Event) -> Done<()> {
-        self.writable.demand(key)?;
-        self.burst.open.overlay.delete(key, self.revision);
-        self.caused_by(event);
+    fn delete(&mut self, key: &[u8], event: Event) -> RedisResult<()> {
+        self.writable.check(key)?;
+        self.executor.open_batch.overlay.delete(key, self.revision);
+        self.set_cause(event);
         Ok(())
     }
 
-    fn prolong(&mut self, key: &[u8], expires: Option<u64>, event: Event) -> Done<()> {
-        self.writable.demand(key)?;
-        if self.ask(|burst| burst.prolong(key, expires.unwrap_or(NEVER)))? {
-            self.caused_by(event);
+    fn set_expiry(&mut self, key: &[u8], expires_at: Option<u64>, event: Event) -> RedisResult<()> {
+        self.writable.check(key)?;
+        if self
+            .with_executor(|executor| executor.update_expiry(key, expires_at.unwrap_or(NEVER)))?
+        {
+            self.set_cause(event);
         }
         Ok(())
     }
 
-    fn publish(&mut self, channel: &[u8], message: &[u8]) -> Done<()> {
-        self.writable.demand(channel)?;
-        self.spend(self.message_cost + channel.len() + message.len())?;
+    fn publish(&mut self, channel: &[u8], message: &[u8]) -> RedisResult<()> {
+        self.writable.check(channel)?;
+        self.charge(self.message_cost + channel.len() + message.len())?;
         self.messages
             .push([&(channel.len() as u32).to_le_bytes(), channel, message].concat());
         Ok(())
     }
 
-    fn spend(&mut self, bytes: usize) -> Done<()> {
-        self.burst.work.found(bytes);
-        if self.burst.context.mode.no_slowdown {
-            self.ask(|burst| burst.work.check_inline_redis())?;
+    fn charge(&mut self, bytes: usize) -> RedisResult<()> {
+        self.executor.budget.charge(bytes);
+        if self.executor.context.mode.no_slowdown {
+            self.with_executor(|executor| executor.budget.check_inline_redis())?;
         }
-        self.burst
-            .work
-            .refusal()
-            .map_or(Ok(()), |_| Err(TOO_COSTLY))
+        self.executor
+            .budget
+            .rejection()
+            .map_or(Ok(()), |_| Err(BUDGET_EXCEEDED))
     }
 }

@@ -11,37 +11,39 @@
 //! Tested:  tests/store/removal.rs; tests/engine/remove.rs, which simulates a power failure at
 //!          every file operation.
 
-use super::keys::{METADATA, installed_key, state_key, tombstone_key};
-use super::representation::Representation;
-use super::state::Tombstone;
+use super::group_state::Tombstone;
+use super::keys::{METADATA, log_base_key, state_key, tombstone_key};
+use super::write_batch::WriteBatchBuilder;
 use super::{Store, StoreError};
 
 impl Store {
     /// Deletes the group's state, and writes a tombstone for `replica_id` and all lower ids. Both
     /// are durable on return. Call `finish_removal` after deleting the log. After an error, call
     /// this again.
-    pub fn remove(&self, group: u32, replica: u64) -> Result<(), StoreError> {
-        let writing = &mut *self.writing.lock();
-        self.write_closed(writing, false)?;
-        let before = self.published.lock().tombstones.get(&group).copied();
-        let stone = Tombstone {
-            replica: replica.max(before.map_or(0, |stone| stone.replica)),
-            is_underway: true,
+    pub fn remove(&self, group: u32, replica_id: u64) -> Result<(), StoreError> {
+        let writer = &mut *self.writer.lock();
+        self.write_closed(writer, false)?;
+        let previous = self.published.lock().tombstones.get(&group).copied();
+        let tombstone = Tombstone {
+            replica_id: replica_id.max(previous.map_or(0, |tombstone| tombstone.replica_id)),
+            is_in_progress: true,
         };
-        let mut batch = Representation::default();
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
         batch.delete(&METADATA, &state_key(group));
-        batch.delete(&METADATA, &installed_key(group));
-        batch.put(&METADATA, &tombstone_key(group), &stone.encode(), &[]);
+        batch.delete(&METADATA, &log_base_key(group));
+        batch.put(&METADATA, &tombstone_key(group), &tombstone.encode(), &[]);
         self.database.write(batch.finish(), false)?;
-        self.flush_tables()?;
-        self.fronts.remove(group);
+        self.flush_memtables()?;
+        self.apply_states.remove(group);
         let mut published = self.published.lock();
-        published.tombstones.insert(group, stone);
+        published.tombstones.insert(group, tombstone);
         published.unflushed.remove(&group);
-        published.births.retain(|birth| birth.group != group);
+        published
+            .split_children
+            .retain(|child| child.group != group);
         if let Some(progress) = published.groups.remove(&group) {
-            published.leave_place(&progress.place);
+            published.discard_group_rows(&progress.descriptor);
         }
         Ok(())
     }
@@ -49,40 +51,40 @@ impl Store {
     /// Durably records that the group's log is deleted. From then on, a new replica of the group
     /// may be created.
     pub fn finish_removal(&self, group: u32) -> Result<(), StoreError> {
-        let _writing = self.writing.lock();
-        let stone = self.published.lock().tombstones.get(&group).copied();
-        let Some(stone) = stone.filter(|stone| stone.is_underway) else {
+        let _writer = self.writer.lock();
+        let tombstone = self.published.lock().tombstones.get(&group).copied();
+        let Some(tombstone) = tombstone.filter(|tombstone| tombstone.is_in_progress) else {
             return Ok(());
         };
-        let done = Tombstone {
-            is_underway: false,
-            ..stone
+        let finished = Tombstone {
+            is_in_progress: false,
+            ..tombstone
         };
-        let mut batch = Representation::default();
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        batch.put(&METADATA, &tombstone_key(group), &done.encode(), &[]);
+        batch.put(&METADATA, &tombstone_key(group), &finished.encode(), &[]);
         self.database.write(batch.finish(), false)?;
-        self.flush_tables()?;
-        self.published.lock().tombstones.insert(group, done);
+        self.flush_memtables()?;
+        self.published.lock().tombstones.insert(group, finished);
         Ok(())
     }
 
     /// Returns each group that has a tombstone, with the highest removed replica id.
-    pub fn removed(&self) -> Vec<(u32, u64)> {
+    pub fn removed_replicas(&self) -> Vec<(u32, u64)> {
         let published = self.published.lock();
-        let stones = published.tombstones.iter();
-        let mut removed: Vec<_> = stones
-            .map(|(group, stone)| (*group, stone.replica))
+        let tombstones = published.tombstones.iter();
+        let mut removed_replicas: Vec<_> = tombstones
+            .map(|(group, tombstone)| (*group, tombstone.replica_id))
             .collect();
-        removed.sort_unstable();
-        removed
+        removed_replicas.sort_unstable();
+        removed_replicas
     }
 
     /// Returns the removed groups whose log is not deleted yet.
-    pub fn removals_underway(&self) -> Vec<u32> {
+    pub fn unfinished_removals(&self) -> Vec<u32> {
         let published = self.published.lock();
-        let stones = published.tombstones.iter();
-        let underway = stones.filter(|(_, stone)| stone.is_underway);
-        underway.map(|(group, _)| *group).collect()
+        let tombstones = published.tombstones.iter();
+        let unfinished = tombstones.filter(|(_, tombstone)| tombstone.is_in_progress);
+        unfinished.map(|(group, _)| *group).collect()
     }
 }

@@ -14,33 +14,33 @@
 
 use std::sync::atomic::Ordering;
 
-use super::database::metadata_of;
-use super::fronts::Front;
-use super::keys::{METADATA, check_row, group_of_note, installed_key, standing};
-use super::loans::Loans;
-use super::place::Place;
-use super::published::Progress;
-use super::representation::Representation;
-use super::spaces::{Left, Space};
-use super::split::put_state;
-use super::writing::Closed;
-use super::{Applied, Scope, Store, StoreError};
+use super::apply_state::ApplyState;
+use super::database::read_metadata_rows;
+use super::descriptor::RangeDescriptor;
+use super::keys::{METADATA, is_valid_row, locate_exported_row, log_base_key, parse_log_base_key};
+use super::keyspace::{Garbage, Keyspace};
+use super::published::GroupProgress;
+use super::split::put_group_state;
+use super::txn::TxnLocks;
+use super::write_batch::WriteBatchBuilder;
+use super::writer::ClosedBatch;
+use super::{AppliedPosition, KeyRange, Store, StoreError};
 
 /// The keyspaces of a replacement state that is being written.
 #[derive(Clone)]
-pub struct Successor {
-    pub(super) data: Space,
-    pub(super) home: Space,
+pub struct StagedState {
+    pub(super) data_keyspace: Keyspace,
+    pub(super) session_keyspace: Keyspace,
 }
 
 impl Store {
     /// Creates an empty staged state. Pass it to `install_state` or `discard_staged_state`. After a
     /// crash, its rows are deleted when the store is reopened.
-    pub fn successor(&self) -> Successor {
-        let space = self.published.lock().spaces.draw();
-        Successor {
-            data: space.clone(),
-            home: space,
+    pub fn create_staged_state(&self) -> StagedState {
+        let keyspace = self.published.lock().keyspaces.allocate();
+        StagedState {
+            data_keyspace: keyspace.clone(),
+            session_keyspace: keyspace,
         }
     }
 
@@ -48,28 +48,29 @@ impl Store {
     /// rows.
     pub fn add_rows<'r>(
         &self,
-        successor: &Successor,
+        staged: &StagedState,
         rows: &mut dyn Iterator<Item = (&'r [u8], &'r [u8])>,
     ) -> Result<(), StoreError> {
-        let _writing = self.writing.lock();
-        let mut batch = Representation::default();
+        let _writer = self.writer.lock();
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        let (data, home) = (successor.data.number(), successor.home.number());
+        let (data_keyspace, session_keyspace) =
+            (staged.data_keyspace.id(), staged.session_keyspace.id());
         for (key, value) in rows {
-            let (prefix, rest) = standing(key, data, home);
-            batch.put(&prefix, rest, value, &[]);
+            let (prefix, suffix) = locate_exported_row(key, data_keyspace, session_keyspace);
+            batch.put(&prefix, suffix, value, &[]);
         }
-        self.written
+        self.bytes_since_flush
             .fetch_add(batch.bytes() as u64, Ordering::Relaxed);
         self.database.write(batch.finish(), false)
     }
 
     /// Schedules the deletion of a staged state that will not be installed.
-    pub fn give_up(&self, successor: Successor) {
-        self.published.lock().spaces.leave(Left {
-            space: successor.data,
+    pub fn discard_staged_state(&self, staged: StagedState) {
+        self.published.lock().keyspaces.add_garbage(Garbage {
+            keyspace: staged.data_keyspace,
             rows: None,
-            is_settled: true,
+            is_durable: true,
         });
     }
 
@@ -78,122 +79,134 @@ impl Store {
     /// `delete_log_base`.
     ///
     /// After an error, call this again, because the old state may already be lost.
-    pub fn succeed(
+    pub fn install_state(
         &self,
         group: u32,
-        successor: &Successor,
-        scope: Scope,
-        applied: Applied,
-        note: &[u8],
+        staged: &StagedState,
+        key_range: KeyRange,
+        applied: AppliedPosition,
+        log_base: &[u8],
     ) -> Result<(), StoreError> {
-        let writing = &mut *self.writing.lock();
+        let writer = &mut *self.writer.lock();
         // A closed apply batch may contain a split that creates this group, or a split of this
         // group. Write it first.
-        let is_split = |closed: &Closed| closed.group != group || closed.off.is_some();
-        if writing.closed.iter().any(is_split) {
-            self.write_closed(writing, false)?;
+        let must_write_first =
+            |closed: &ClosedBatch| closed.group != group || closed.split_off.is_some();
+        if writer.closed.iter().any(must_write_first) {
+            self.write_closed(writer, false)?;
         }
-        let Successor { data, home } = successor.clone();
-        let loans = Loans::load(&self.database, home.number())?;
-        let place = Place::new(data, home, scope).with(loans);
-        self.write_state(group, &place, applied, note)?;
-        let front = Front::load(&self.database, place.clone(), applied)?;
-        writing.closed.clear();
-        self.fronts.insert(group, front);
+        let StagedState {
+            data_keyspace,
+            session_keyspace,
+        } = staged.clone();
+        let txn_locks = TxnLocks::load(&self.database, session_keyspace.id())?;
+        let descriptor = RangeDescriptor::new(data_keyspace, session_keyspace, key_range)
+            .with_txn_locks(txn_locks);
+        self.write_state(group, &descriptor, applied, log_base)?;
+        let apply_state = ApplyState::load(&self.database, descriptor.clone(), applied)?;
+        writer.closed.clear();
+        self.apply_states.insert(group, apply_state);
         let mut published = self.published.lock();
-        published.births.retain(|birth| birth.group != group);
-        let progress = Progress {
-            place,
+        published
+            .split_children
+            .retain(|child| child.group != group);
+        let progress = GroupProgress {
+            descriptor,
             applied,
-            flushed: applied.index,
+            flushed_index: applied.index,
         };
-        if let Some(before) = published.groups.insert(group, progress) {
-            published.leave_place(&before.place);
+        if let Some(replaced) = published.groups.insert(group, progress) {
+            published.discard_group_rows(&replaced.descriptor);
         }
         Ok(())
     }
 
     /// Durably overwrites the group's stored applied position, and stores `log_base` as
     /// `install_state` does. The state in memory is not updated, so close the store afterwards.
-    pub fn count_as(&self, group: u32, applied: Applied, note: &[u8]) -> Result<(), StoreError> {
-        let _writing = self.writing.lock();
+    pub fn override_applied_position(
+        &self,
+        group: u32,
+        applied: AppliedPosition,
+        log_base: &[u8],
+    ) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
         let state = self.published.lock().state(group).cloned();
-        let Progress { place, .. } = state.ok_or(StoreError::NotHere)?;
-        self.write_state(group, &place, applied, note)
+        let GroupProgress { descriptor, .. } = state.ok_or(StoreError::WrongShard)?;
+        self.write_state(group, &descriptor, applied, log_base)
     }
 
     fn write_state(
         &self,
         group: u32,
-        place: &Place,
-        applied: Applied,
-        note: &[u8],
+        descriptor: &RangeDescriptor,
+        applied: AppliedPosition,
+        log_base: &[u8],
     ) -> Result<(), StoreError> {
-        let mut batch = Representation::default();
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        put_state(&mut batch, group, place, applied);
-        batch.put(&METADATA, &installed_key(group), note, &[]);
+        put_group_state(&mut batch, group, descriptor, applied);
+        batch.put(&METADATA, &log_base_key(group), log_base, &[]);
         self.database.write(batch.finish(), false)?;
-        self.flush_tables()?;
-        self.read_flushed() // the flush also persisted all other groups
+        self.flush_memtables()?;
+        self.reload_flushed_indexes() // the flush also persisted all other groups
     }
 
     /// Returns the stored log bases with their groups. After a crash, the WAL may not reflect them
     /// yet.
-    pub fn notes(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
-        let rows = metadata_of(&self.database.db)?.into_iter();
+    pub fn pending_log_bases(&self) -> Result<Vec<(u32, Vec<u8>)>, StoreError> {
+        let rows = read_metadata_rows(&self.database.db)?.into_iter();
         Ok(rows
-            .filter_map(|(key, value)| Some((group_of_note(&key)?, value)))
+            .filter_map(|(key, value)| Some((parse_log_base_key(&key)?, value)))
             .collect())
     }
 
     /// Deletes a log base once the WAL reflects it. The deletion is not flushed, because handling a
     /// log base twice is harmless.
-    pub fn forget_note(&self, group: u32) -> Result<(), StoreError> {
-        let _writing = self.writing.lock();
-        let mut batch = Representation::default();
+    pub fn delete_log_base(&self, group: u32) -> Result<(), StoreError> {
+        let _writer = self.writer.lock();
+        let mut batch = WriteBatchBuilder::default();
         batch.clear();
-        batch.delete(&METADATA, &installed_key(group));
+        batch.delete(&METADATA, &log_base_key(group));
         self.database.write(batch.finish(), false)
     }
 
     /// Deletes rows that no group owns any more, unless readers still need them. Cheap if there are
     /// none.
-    pub fn clear_left(&self) -> Result<(), StoreError> {
+    pub fn collect_garbage(&self) -> Result<(), StoreError> {
         let mut wants_flush = false;
         loop {
-            let idle = self.published.lock().spaces.take_idle();
-            let Some(left) = idle else { break };
-            match self.clear(&left) {
+            let next = self.published.lock().keyspaces.take_deletable_garbage();
+            let Some(garbage) = next else { break };
+            match self.delete_garbage(&garbage) {
                 Ok(is_large) => wants_flush |= is_large,
                 Err(error) => {
-                    self.published.lock().spaces.leave(left);
+                    self.published.lock().keyspaces.add_garbage(garbage);
                     return Err(error);
                 }
             }
         }
         if wants_flush {
-            self.flush_tables()?;
+            self.flush_memtables()?;
         }
         Ok(())
     }
 
-    fn clear(&self, left: &Left) -> Result<bool, StoreError> {
-        let _writing = self.writing.lock();
-        if let Some((from, end)) = &left.rows {
-            return self.database.clear_rows(from, end);
+    fn delete_garbage(&self, garbage: &Garbage) -> Result<bool, StoreError> {
+        let _writer = self.writer.lock();
+        if let Some((from, end)) = &garbage.rows {
+            return self.database.delete_rows(from, end);
         }
         // Deleting files takes effect immediately. Flush first, so that a crash cannot restore a
         // group state that refers to them.
-        if !left.is_settled {
-            self.flush_tables()?;
+        if !garbage.is_durable {
+            self.flush_memtables()?;
         }
-        self.database.clear_space(left.space.number())
+        self.database.delete_keyspace(garbage.keyspace.id())
     }
 
     /// Returns true if a row from an untrusted source, such as a received snapshot, is well-formed.
     /// `key` excludes the keyspace id.
-    pub fn is_row(key: &[u8], value: &[u8]) -> bool {
-        check_row(key, value)
+    pub fn is_valid_row(key: &[u8], value: &[u8]) -> bool {
+        is_valid_row(key, value)
     }
 }

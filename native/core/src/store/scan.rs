@@ -1,15 +1,15 @@
 //! Paged range scans, in ascending or descending order.
 
-use super::encode::{PageHead, PageWriter};
-use super::keys::{PREFIX_BYTES, Stored, USERS, range_rows};
+use super::encode::{ScanPageHeader, ScanPageWriter};
+use super::keys::{PREFIX_BYTES, StoredValue, USERS, range_rows};
+use super::read_snapshot::ReadSnapshot;
 use super::users::users_page;
-use super::view::ReadView;
 use super::{Store, StoreError};
 use crate::command::limits::{REPLY_BYTES_MAX, SCAN_PAGE_BYTES_MAX};
-use crate::command::{ScanPlan, parse_scan};
+use crate::command::{ParsedScan, parse_scan};
 
 /// The value of `ScanRequest.snapshot` that reads the current state without pinning it.
-const PRESENT: u64 = 0;
+const UNPINNED: u64 = 0;
 /// The value of `ScanRequest.snapshot` that pins a new read snapshot.
 const PIN: u64 = 1;
 
@@ -30,100 +30,120 @@ impl Store {
         now_ms: u64,
         out: &mut Vec<u8>,
     ) -> Result<(), StoreError> {
-        let plan = parse_scan(request)?;
-        let (view, id) = match plan.snapshot {
-            PRESENT => (self.view(group).ok_or(StoreError::NotHere)?, 0),
+        let parsed = parse_scan(request)?;
+        let (snapshot, id) = match parsed.snapshot {
+            UNPINNED => (self.read_snapshot(group).ok_or(StoreError::WrongShard)?, 0),
             PIN => {
-                let view = self.view(group).ok_or(StoreError::NotHere)?;
-                let id = self.views().lock().pin(view.clone(), now_ms)?;
-                (view, id)
+                let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+                let id = self.scan_snapshots().lock().pin(snapshot.clone(), now_ms)?;
+                (snapshot, id)
             }
-            id => match self.cut_at(id, plan.first) {
-                Some(view) => (view, id),
-                None => (self.views().lock().get(id, group, now_ms)?, id),
+            id => match self.cross_shard_snapshot_for_key(id, parsed.first) {
+                Some(snapshot) => (snapshot, id),
+                None => (self.scan_snapshots().lock().get(id, group, now_ms)?, id),
             },
         };
-        let page = page(&view, &plan);
-        let more = matches!(page, Ok((_, true)));
+        let page = page(&snapshot, &parsed);
+        let has_more = matches!(page, Ok((_, true)));
         // Release the snapshot after its last page. Also release it if its first page failed,
         // because the client never learns the id.
-        if id != 0 && !more && (page.is_ok() || plan.snapshot == PIN) {
-            self.views().lock().release(id);
+        if id != 0 && !has_more && (page.is_ok() || parsed.snapshot == PIN) {
+            self.scan_snapshots().lock().release(id);
         }
-        let (page, more) = page?;
+        let (page, has_more) = page?;
         page.finish(
             out,
-            PageHead {
-                revision: view.revision(),
-                more,
-                snapshot: if more { id } else { 0 },
+            ScanPageHeader {
+                revision: snapshot.revision(),
+                has_more,
+                snapshot_id: if has_more { id } else { 0 },
             },
         );
         Ok(())
     }
 
     /// Releases a pinned read snapshot. Unknown ids are ignored.
-    pub fn close_view(&self, id: u64) {
-        self.views().lock().release(id);
+    pub fn close_scan_snapshot(&self, id: u64) {
+        self.scan_snapshots().lock().release(id);
     }
 
     /// Releases the pinned read snapshots that have been idle for too long. `scan` does this too.
-    pub fn expire_views(&self, now_ms: u64) {
-        self.views().lock().expire(now_ms);
+    pub fn expire_scan_snapshots(&self, now_ms: u64) {
+        self.scan_snapshots().lock().expire(now_ms);
     }
 }
 
 /// Reads one page. Also returns whether more entries follow.
-fn page(view: &ReadView, plan: &ScanPlan<'_>) -> Result<(PageWriter, bool), StoreError> {
-    if plan.system && plan.first == USERS {
-        return Ok((users_page(view, plan.keys_only)?, false));
+fn page(
+    snapshot: &ReadSnapshot,
+    parsed: &ParsedScan<'_>,
+) -> Result<(ScanPageWriter, bool), StoreError> {
+    if parsed.system && parsed.first == USERS {
+        return Ok((users_page(snapshot, parsed.keys_only)?, false));
     }
-    let place = view.place();
-    if plan.system != place.scope.system || !place.scope.covers(plan.first, plan.end) {
-        return Err(StoreError::NotHere);
+    let descriptor = snapshot.descriptor();
+    if parsed.system != descriptor.key_range.system
+        || !descriptor.key_range.covers(parsed.first, parsed.end)
+    {
+        return Err(StoreError::WrongShard);
     }
-    let mut page = PageWriter::default();
-    if !plan.end.is_empty() && plan.first >= plan.end {
+    let mut page = ScanPageWriter::default();
+    if !parsed.end.is_empty() && parsed.first >= parsed.end {
         return Ok((page, false));
     }
     // An unpinned page checks for locks only among the keys that it covers. A new pinned snapshot
     // checks the whole range, because it must be a consistent point in time even if it is stale.
-    let demand_home = |first: &[u8], end: &[u8]| match plan.snapshot {
-        PRESENT if place.loans.may_change_in(first, end, plan.needs) => Err(StoreError::Lent),
-        PIN if place.loans.may_change_in(plan.first, plan.end, u64::MAX) => Err(StoreError::Lent),
+    let check_unlocked = |first: &[u8], end: &[u8]| match parsed.snapshot {
+        UNPINNED
+            if descriptor
+                .txn_locks
+                .blocks_range(first, end, parsed.required_revision) =>
+        {
+            Err(StoreError::KeyLocked)
+        }
+        PIN if descriptor
+            .txn_locks
+            .blocks_range(parsed.first, parsed.end, u64::MAX) =>
+        {
+            Err(StoreError::KeyLocked)
+        }
         _ => Ok(()),
     };
-    let page_bytes = plan
+    let page_bytes = parsed
         .page_bytes
         .min(SCAN_PAGE_BYTES_MAX)
         .min(REPLY_BYTES_MAX);
-    let mut entries = view.rows(range_rows(place.data.number(), plan.first, plan.end));
-    if plan.reverse {
+    let mut entries = snapshot.iterator(range_rows(
+        descriptor.data_keyspace.id(),
+        parsed.first,
+        parsed.end,
+    ));
+    if parsed.reverse {
         entries.seek_to_last()
     } else {
         entries.seek_to_first()
     }
     while let Some((key, row)) = entries.item() {
-        if let Some(stored) = Stored::open_at(row, view.applied().time)? {
+        if let Some(stored) = StoredValue::parse_if_live(row, snapshot.applied().time)? {
             let key = &key[PREFIX_BYTES..];
-            let value = if plan.keys_only { &[] } else { stored.bytes };
+            let value = if parsed.keys_only { &[] } else { stored.bytes };
             let fits = page.bytes_with(key.len() + value.len()) <= page_bytes || page.count() == 0;
-            if page.count() == plan.limit || !fits {
-                match plan.reverse {
-                    true => demand_home(key, plan.end)?,
-                    false => demand_home(plan.first, key)?,
+            if page.count() == parsed.limit || !fits {
+                match parsed.reverse {
+                    true => check_unlocked(key, parsed.end)?,
+                    false => check_unlocked(parsed.first, key)?,
                 }
                 return Ok((page, true));
             }
             page.push(key, stored.revision, value);
         }
-        if plan.reverse {
+        if parsed.reverse {
             entries.prev()
         } else {
             entries.next()
         }
     }
     entries.status()?;
-    demand_home(plan.first, plan.end)?;
+    check_unlocked(parsed.first, parsed.end)?;
     Ok((page, false))
 }

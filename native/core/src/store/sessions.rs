@@ -16,35 +16,35 @@ use rustc_hash::FxHashMap;
 
 use super::StoreError;
 use super::database::Database;
-use super::drafts::Draft;
 use super::keys::{PREFIX_BYTES, SESSION_HEAD, session_prefix};
+use super::staged_sessions::StagedSession;
 
-const HEAD_VERSION: u8 = 1;
-const HEAD_BYTES: usize = 37;
-const ENTRY_BYTES: usize = 13;
+const SESSION_VERSION: u8 = 1;
+const SESSION_HEADER_BYTES: usize = 37;
+const APPLIED_BATCH_BYTES: usize = 13;
 
 /// Where the results of an applied batch can be found.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kept {
+pub(super) enum ResultLocation {
     /// The results can be derived from the first revision.
-    Plain = 0,
+    Implied = 0,
     /// The results are in RocksDB, keyed by session id and sequence number.
     Stored = 1,
     /// The results were too large to store.
-    Nowhere = 2,
+    Discarded = 2,
 }
 
 /// An applied batch that the client has not acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct AppliedBatch {
     pub(super) first_revision: u64,
     pub(super) count: u32,
-    pub(super) kept: Kept,
+    pub(super) location: ResultLocation,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Session {
-    pub(super) proof: u64,
+    pub(super) secret_hash: u64,
     /// The sequence number of the last applied batch.
     pub(super) sequence: u64,
     pub(super) acknowledged: u64,
@@ -52,14 +52,14 @@ pub(super) struct Session {
     /// It is unique among sessions.
     pub(super) last_used: u64,
     /// The batches from `acknowledged + 1` to `sequence`.
-    pub(super) window: VecDeque<Answer>,
+    pub(super) window: VecDeque<AppliedBatch>,
 }
 
 /// Returns a one-way hash of a session secret: SipHash-2-4 of its eight bytes, with the key bytes 0
 /// to 15.
 ///
 /// Backups contain sessions and are available to clients, so they must not reveal the secrets.
-pub(super) fn proof(secret: u64) -> u64 {
+pub(super) fn hash_secret(secret: u64) -> u64 {
     #[allow(deprecated)] // Only this deprecated hasher is guaranteed to remain SipHash-2-4.
     let mut hasher = SipHasher::new_with_keys(0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908);
     hasher.write(&secret.to_le_bytes());
@@ -68,14 +68,15 @@ pub(super) fn proof(secret: u64) -> u64 {
 
 impl Session {
     /// Returns the entry for an applied, unacknowledged batch.
-    pub(super) fn answer(&self, sequence: u64) -> Answer {
+    pub(super) fn applied_batch(&self, sequence: u64) -> AppliedBatch {
         self.window[(sequence - self.acknowledged - 1) as usize]
     }
 
     /// Returns the sequence numbers up to `last` whose results are in RocksDB.
-    pub(super) fn stored_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
+    pub(super) fn stored_sequences_up_to(&self, last: u64) -> impl Iterator<Item = u64> + use<'_> {
         let sequences = self.acknowledged + 1..=last.min(self.sequence);
-        sequences.filter(|&sequence| self.answer(sequence).kept == Kept::Stored)
+        sequences
+            .filter(|&sequence| self.applied_batch(sequence).location == ResultLocation::Stored)
     }
 }
 
@@ -83,12 +84,12 @@ impl Session {
 pub(super) struct SessionTable {
     pub(super) sessions: FxHashMap<u64, Session>,
     /// Maps `last_used` to the session id. The first session is evicted when the table is full.
-    pub(super) order: BTreeMap<u64, u64>,
+    pub(super) by_last_used: BTreeMap<u64, u64>,
 }
 
 impl SessionTable {
-    pub(super) fn load(database: &Database, space: u32) -> Result<SessionTable, StoreError> {
-        let prefix = session_prefix(space);
+    pub(super) fn load(database: &Database, keyspace: u32) -> Result<SessionTable, StoreError> {
+        let prefix = session_prefix(keyspace);
         let mut options = ReadOptions::default();
         options.set_iterate_lower_bound([&prefix[..], &[SESSION_HEAD]].concat());
         options.set_iterate_upper_bound([&prefix[..], &[SESSION_HEAD + 1]].concat());
@@ -97,41 +98,43 @@ impl SessionTable {
         heads.seek_to_first();
         while let Some((key, value)) = heads.item() {
             let Some((&id, [])) = key[PREFIX_BYTES + 1..].split_first_chunk::<8>() else {
-                return Err(StoreError::damaged("a session row has a malformed key"));
+                return Err(StoreError::corrupted("a session row has a malformed key"));
             };
             let id = u64::from_be_bytes(id);
-            let session = decode_head(value)
-                .ok_or_else(|| StoreError::damaged("a session row has a malformed value"))?;
-            table.order.insert(session.last_used, id);
+            let session = decode_session(value)
+                .ok_or_else(|| StoreError::corrupted("a session row has a malformed value"))?;
+            table.by_last_used.insert(session.last_used, id);
             table.sessions.insert(id, session);
             heads.next();
         }
         heads.status()?;
-        if table.order.len() != table.sessions.len() {
-            return Err(StoreError::damaged("two sessions have the same last-used revision"));
+        if table.by_last_used.len() != table.sessions.len() {
+            return Err(StoreError::corrupted(
+                "two sessions have the same last-used revision",
+            ));
         }
         Ok(table)
     }
 
     /// Commits the staged sessions of an apply batch that is being closed.
-    pub(super) fn commit(&mut self, drafts: Vec<Draft>) {
-        for draft in drafts {
-            if let Some(old) = self.sessions.get(&draft.id) {
-                self.order.remove(&old.last_used);
+    pub(super) fn commit(&mut self, staged_sessions: Vec<StagedSession>) {
+        for staged in staged_sessions {
+            if let Some(old) = self.sessions.get(&staged.id) {
+                self.by_last_used.remove(&old.last_used);
             }
-            if draft.evicted {
-                self.sessions.remove(&draft.id);
+            if staged.evicted {
+                self.sessions.remove(&staged.id);
                 continue;
             }
-            let session = self.sessions.entry(draft.id).or_default();
-            session.window.extend(&draft.added);
-            let dropped = draft.acknowledged - session.acknowledged;
+            let session = self.sessions.entry(staged.id).or_default();
+            session.window.extend(&staged.added);
+            let dropped = staged.acknowledged - session.acknowledged;
             session.window.drain(..dropped as usize);
-            session.proof = draft.proof;
-            session.sequence = draft.sequence;
-            session.acknowledged = draft.acknowledged;
-            session.last_used = draft.last_used;
-            self.order.insert(session.last_used, draft.id);
+            session.secret_hash = staged.secret_hash;
+            session.sequence = staged.sequence;
+            session.acknowledged = staged.acknowledged;
+            session.last_used = staged.last_used;
+            self.by_last_used.insert(session.last_used, staged.id);
         }
     }
 }
@@ -142,68 +145,78 @@ impl SessionTable {
 /// 0             1             9          17             25          33
 /// | version = 1 | secret hash | sequence | acknowledged | last used | n u32 | n × (first revision u64, count u32, location u8) |
 /// ```
-pub(super) fn encode_head(out: &mut Vec<u8>, draft: &Draft, base: Option<&Session>) {
+pub(super) fn encode_session(
+    out: &mut Vec<u8>,
+    staged: &StagedSession,
+    committed: Option<&Session>,
+) {
     out.clear();
-    out.push(HEAD_VERSION);
+    out.push(SESSION_VERSION);
     let numbers = [
-        draft.proof,
-        draft.sequence,
-        draft.acknowledged,
-        draft.last_used,
+        staged.secret_hash,
+        staged.sequence,
+        staged.acknowledged,
+        staged.last_used,
     ];
     for number in numbers {
         out.extend_from_slice(&number.to_le_bytes());
     }
-    let unacknowledged = (draft.sequence - draft.acknowledged) as usize;
+    let unacknowledged = (staged.sequence - staged.acknowledged) as usize;
     out.extend_from_slice(&(unacknowledged as u32).to_le_bytes());
-    let window = base
+    let window = committed
         .into_iter()
-        .flat_map(|base| &base.window)
-        .chain(&draft.added);
-    let total = base.map_or(0, |base| base.window.len()) + draft.added.len();
-    for answer in window.skip(total - unacknowledged) {
-        out.extend_from_slice(&answer.first_revision.to_le_bytes());
-        out.extend_from_slice(&answer.count.to_le_bytes());
-        out.push(answer.kept as u8);
+        .flat_map(|committed| &committed.window)
+        .chain(&staged.added);
+    let total = committed.map_or(0, |committed| committed.window.len()) + staged.added.len();
+    for applied_batch in window.skip(total - unacknowledged) {
+        out.extend_from_slice(&applied_batch.first_revision.to_le_bytes());
+        out.extend_from_slice(&applied_batch.count.to_le_bytes());
+        out.push(applied_batch.location as u8);
     }
 }
 
-pub(super) fn is_session(value: &[u8]) -> bool {
-    decode_head(value).is_some()
+pub(super) fn is_valid_session(value: &[u8]) -> bool {
+    decode_session(value).is_some()
 }
 
-fn decode_head(value: &[u8]) -> Option<Session> {
-    let (head, window) = value.split_first_chunk::<HEAD_BYTES>()?;
-    let number = |at: usize| u64::from_le_bytes(head[at..at + 8].try_into().expect("the slice has 8 bytes"));
+fn decode_session(value: &[u8]) -> Option<Session> {
+    let (head, window) = value.split_first_chunk::<SESSION_HEADER_BYTES>()?;
+    let number = |offset: usize| {
+        u64::from_le_bytes(
+            head[offset..offset + 8]
+                .try_into()
+                .expect("the slice has 8 bytes"),
+        )
+    };
     let length = u32::from_le_bytes(head[33..37].try_into().expect("the slice has 4 bytes"));
     let session = Session {
-        proof: number(1),
+        secret_hash: number(1),
         sequence: number(9),
         acknowledged: number(17),
         last_used: number(25),
         window: window
-            .chunks(ENTRY_BYTES)
-            .map(decode_answer)
+            .chunks(APPLIED_BATCH_BYTES)
+            .map(decode_applied_batch)
             .collect::<Option<_>>()?,
     };
-    let whole = session.window.len() == length as usize
+    let is_consistent = session.window.len() == length as usize
         && session.sequence.checked_sub(session.acknowledged) == Some(u64::from(length));
-    (head[0] == HEAD_VERSION && whole).then_some(session)
+    (head[0] == SESSION_VERSION && is_consistent).then_some(session)
 }
 
-fn decode_answer(entry: &[u8]) -> Option<Answer> {
+fn decode_applied_batch(entry: &[u8]) -> Option<AppliedBatch> {
     let (first_revision, rest) = entry.split_first_chunk::<8>()?;
     let (count, rest) = rest.split_first_chunk::<4>()?;
-    let kept = match rest {
-        [0] => Kept::Plain,
-        [1] => Kept::Stored,
-        [2] => Kept::Nowhere,
+    let location = match rest {
+        [0] => ResultLocation::Implied,
+        [1] => ResultLocation::Stored,
+        [2] => ResultLocation::Discarded,
         _ => return None,
     };
-    Some(Answer {
+    Some(AppliedBatch {
         first_revision: u64::from_le_bytes(*first_revision),
         count: u32::from_le_bytes(*count),
-        kept,
+        location,
     })
 }
 
@@ -212,7 +225,10 @@ mod tests {
     /// The test vector of the reference implementation. A different hash would lock all clients out
     /// of their sessions.
     #[test]
-    fn a_proof_is_siphash_2_4() {
-        assert_eq!(super::proof(0x0706_0504_0302_0100), 0x93f5_f579_9a93_2462);
+    fn hash_secret_matches_the_siphash_2_4_test_vector() {
+        assert_eq!(
+            super::hash_secret(0x0706_0504_0302_0100),
+            0x93f5_f579_9a93_2462
+        );
     }
 }

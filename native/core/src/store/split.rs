@@ -21,114 +21,142 @@
 
 use std::sync::Arc;
 
-use super::burst::Burst;
-use super::history::change;
-use super::keys::{METADATA, Rows, installed_key, keyed_rows, state_key};
-use super::loans::Loans;
+use super::change_log::change;
+use super::descriptor::RangeDescriptor;
+use super::executor::Executor;
+use super::group_state::GroupState;
+use super::keys::{METADATA, RowRange, data_and_timer_rows, log_base_key, state_key};
+use super::keyspace::Keyspace;
 use super::log_base::LogBase;
-use super::place::Place;
-use super::published::Published;
-use super::representation::Representation;
-use super::spaces::Space;
-use super::state::State;
-use super::{Applied, Scope};
+use super::published::PublishedState;
+use super::txn::TxnLocks;
+use super::write_batch::WriteBatchBuilder;
+use super::{AppliedPosition, KeyRange};
 use crate::command::Split;
 
 /// A group that a split created on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Birth {
+pub struct SplitChild {
     pub group: u32,
     pub parent: u32,
     /// The position of the split record. The child's log begins after it.
-    pub applied: Applied,
+    pub applied: AppliedPosition,
     /// The child's initial `ConfState`, encoded.
     pub conf: Vec<u8>,
 }
 
 /// The effects of a split.
-pub(super) struct Parted {
+pub(super) struct SplitResult {
     /// The parent's descriptor after the split.
-    pub(super) place: Arc<Place>,
-    pub(super) off: Off,
+    pub(super) parent: Arc<RangeDescriptor>,
+    pub(super) split_off: SplitOff,
 }
 
 /// The destination of the keys that the parent gives up.
-pub(super) enum Off {
+pub(super) enum SplitOff {
     /// The keys form a new group on this node.
-    Made(Arc<Place>, Birth),
+    NewGroup(Arc<RangeDescriptor>, SplitChild),
     /// This node already has, or once had, a replica of the child. The parent's copy of the rows is
     /// deleted.
-    Given(Space, [Rows; 2]),
+    Discarded(Keyspace, [RowRange; 2]),
 }
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Executes a split record. An invalid split is ignored, and is not an error.
     pub(super) fn split(&mut self, payload: &[u8]) {
-        let (group, scope) = (self.context.group, &self.context.place.scope);
+        let (group, key_range) = (self.context.group, &self.context.descriptor.key_range);
         let split = Split::decode(payload);
-        let split = split.filter(|split| split.group != group && scope.split(&split.key).is_some());
+        let split =
+            split.filter(|split| split.group != group && key_range.split(&split.key).is_some());
         if let Some(split) = &split {
-            self.announce(change::SPLIT, split.group.into(), &split.key, &[]);
+            self.emit_event(change::SPLIT, split.group.into(), &split.key, &[]);
         }
-        self.open.split = split;
+        self.open_batch.split = split;
     }
 }
 
-impl Published {
+impl PublishedState {
     /// Computes the descriptors that result from a validated split of `parent`.
-    pub(super) fn part(
+    pub(super) fn plan_split(
         &mut self,
         parent: u32,
-        place: &Place,
-        applied: Applied,
+        descriptor: &RangeDescriptor,
+        applied: AppliedPosition,
         split: Split,
-    ) -> Parted {
-        let (rest, off) = place.scope.split(&split.key).expect("the split was validated during execution");
-        let (staying, going) = place.loans.split(&off);
-        let data = match rest.has_all_keys() {
-            true => self.spaces.draw(), // the child takes over the old keyspace
-            false => place.data.clone(),
+    ) -> SplitResult {
+        let (parent_range, child_side) = descriptor
+            .key_range
+            .split(&split.key)
+            .expect("the split was validated during execution");
+        let (parent_locks, child_locks) = descriptor.txn_locks.split(&child_side);
+        let data_keyspace = match parent_range.has_all_keys() {
+            true => self.keyspaces.allocate(), // the child takes over the old keyspace
+            false => descriptor.data_keyspace.clone(),
         };
-        let is_known =
+        let child_exists_or_existed =
             self.applied(split.group).index > 0 || self.tombstones.contains_key(&split.group);
-        let off = if is_known {
-            let rows = keyed_rows(place.data.number(), &off);
-            Off::Given(place.data.clone(), rows)
+        let child_side = if child_exists_or_existed {
+            let rows = data_and_timer_rows(descriptor.data_keyspace.id(), &child_side);
+            SplitOff::Discarded(descriptor.data_keyspace.clone(), rows)
         } else {
-            let home = self.spaces.draw();
-            let birth = Birth {
+            let session_keyspace = self.keyspaces.allocate();
+            let child = SplitChild {
                 group: split.group,
                 parent,
                 applied,
                 conf: split.conf,
             };
-            Off::Made(Place::new(place.data.clone(), home, off).with(going), birth)
+            SplitOff::NewGroup(
+                RangeDescriptor::new(
+                    descriptor.data_keyspace.clone(),
+                    session_keyspace,
+                    child_side,
+                )
+                .with_txn_locks(child_locks),
+                child,
+            )
         };
-        Parted {
-            place: Place::new(data, place.home.clone(), rest).with(staying),
-            off,
+        SplitResult {
+            parent: RangeDescriptor::new(
+                data_keyspace,
+                descriptor.session_keyspace.clone(),
+                parent_range,
+            )
+            .with_txn_locks(parent_locks),
+            split_off: child_side,
         }
     }
 }
 
 /// Adds the row with a group's `GroupState` to `batch`.
-pub(super) fn put_state(batch: &mut Representation, group: u32, place: &Place, applied: Applied) {
-    let state = State {
-        data: place.data.number(),
-        home: place.home.number(),
-        scope: Scope::clone(&place.scope),
+pub(super) fn put_group_state(
+    batch: &mut WriteBatchBuilder,
+    group: u32,
+    descriptor: &RangeDescriptor,
+    applied: AppliedPosition,
+) {
+    let state = GroupState {
+        data_keyspace: descriptor.data_keyspace.id(),
+        session_keyspace: descriptor.session_keyspace.id(),
+        key_range: KeyRange::clone(&descriptor.key_range),
         applied,
     };
     batch.put(&METADATA, &state_key(group), &state.encode(), &[]);
 }
 
 /// Adds a split child's group state, transaction locks and log base to `batch`.
-pub(super) fn put_birth(batch: &mut Representation, place: &Place, birth: &Birth) {
-    put_state(batch, birth.group, place, birth.applied);
-    place
-        .loans
-        .write(&Loans::default(), place.home.number(), batch);
-    let conf = (birth.applied.index, birth.conf.clone());
-    let note = LogBase::behind(&birth.applied, conf).encode();
-    batch.put(&METADATA, &installed_key(birth.group), &note, &[]);
+pub(super) fn put_split_child(
+    batch: &mut WriteBatchBuilder,
+    descriptor: &RangeDescriptor,
+    child: &SplitChild,
+) {
+    put_group_state(batch, child.group, descriptor, child.applied);
+    descriptor.txn_locks.write_diff(
+        &TxnLocks::default(),
+        descriptor.session_keyspace.id(),
+        batch,
+    );
+    let conf = (child.applied.index, child.conf.clone());
+    let log_base = LogBase::after(&child.applied, conf).encode();
+    batch.put(&METADATA, &log_base_key(child.group), &log_base, &[]);
 }

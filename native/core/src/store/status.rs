@@ -4,7 +4,7 @@ use rocksdb::properties;
 
 use super::database::Database;
 use super::keys::data_rows;
-use super::{Scope, Store};
+use super::{KeyRange, Store};
 
 /// Sizes are in bytes. Estimates come from RocksDB.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct StoreStatus {
     /// True if RocksDB has slowed down or stopped writes.
     pub stalled: bool,
     /// The number of pinned scan snapshots and cross-shard snapshots.
-    pub views: u64,
+    pub read_snapshots: u64,
     /// The number of sessions, or `None` if a group was busy executing records.
     pub sessions: Option<u64>,
 }
@@ -30,27 +30,31 @@ pub struct StoreStatus {
 impl Store {
     /// Returns a group's key range and the approximate size of its data on disk, or `None` if the
     /// group has no state on this node. Takes a few microseconds.
-    pub fn place(&self, group: u32) -> Option<(Scope, u64)> {
-        let place = self.published.lock().state(group)?.place.clone();
-        let scope = place.scope.clone();
-        let (from, end) = data_rows(place.data.number(), &scope);
-        Some((scope, self.database.table_bytes(&from, &end)))
+    pub fn place(&self, group: u32) -> Option<(KeyRange, u64)> {
+        let place = self.published.lock().state(group)?.descriptor.clone();
+        let key_range = place.key_range.clone();
+        let (from, end) = data_rows(place.data_keyspace.id(), &key_range);
+        Some((key_range, self.database.table_bytes(&from, &end)))
     }
 }
 
-pub(super) fn status(database: &Database, views: usize, sessions: Option<usize>) -> StoreStatus {
-    let number = |name: &rocksdb::properties::PropName| property(database, name);
+pub(super) fn status(
+    database: &Database,
+    read_snapshots: usize,
+    sessions: Option<usize>,
+) -> StoreStatus {
+    let read_property = |name: &rocksdb::properties::PropName| property(database, name);
     StoreStatus {
-        bytes: number(properties::LIVE_SST_FILES_SIZE),
-        memtable_bytes: number(properties::CUR_SIZE_ALL_MEM_TABLES),
-        cache_bytes: number(properties::BLOCK_CACHE_USAGE),
-        keys_estimate: number(properties::ESTIMATE_NUM_KEYS),
-        flushes_running: number(properties::NUM_RUNNING_FLUSHES),
-        compactions_running: number(properties::NUM_RUNNING_COMPACTIONS),
-        compaction_pending_bytes: number(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
-        background_errors: number(properties::BACKGROUND_ERRORS),
+        bytes: read_property(properties::LIVE_SST_FILES_SIZE),
+        memtable_bytes: read_property(properties::CUR_SIZE_ALL_MEM_TABLES),
+        cache_bytes: read_property(properties::BLOCK_CACHE_USAGE),
+        keys_estimate: read_property(properties::ESTIMATE_NUM_KEYS),
+        flushes_running: read_property(properties::NUM_RUNNING_FLUSHES),
+        compactions_running: read_property(properties::NUM_RUNNING_COMPACTIONS),
+        compaction_pending_bytes: read_property(properties::ESTIMATE_PENDING_COMPACTION_BYTES),
+        background_errors: read_property(properties::BACKGROUND_ERRORS),
         stalled: is_stalled(database),
-        views: views as u64,
+        read_snapshots: read_snapshots as u64,
         sessions: sessions.map(|sessions| sessions as u64),
     }
 }

@@ -16,7 +16,7 @@
 //! Assumes: the storage engine passes in only records that are committed and locally durable
 //!          (safety rule 4). Results depend only on the log and the state.
 //! Tested:  `tests/store/model.rs`, with random apply batch boundaries, writes and crashes;
-//!          `tests/store/evaluate.rs`.
+//!          `tests/store/execute.rs`.
 //!
 //! Lock order: `writer` (held for a whole write), then the group's lock in `apply_states` (held for
 //! a call of `execute`), then `published` (held briefly).
@@ -28,37 +28,37 @@ use std::sync::atomic::{AtomicU32, AtomicU64};
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
 
-use super::burst::{Burst, Context};
-use super::cuts::Cuts;
+use super::apply_state::{ApplyState, ApplyStates};
+use super::change_log::ChangeLog;
+use super::cross_shard_snapshots::CrossShardSnapshots;
 use super::database::Database;
-use super::digest::Digested;
-use super::fronts::{Front, Fronts};
-use super::history::History;
-use super::loans::Loans;
+use super::descriptor::RangeDescriptor;
+use super::digest::CachedDigest;
+use super::executor::{ExecutionContext, Executor};
+use super::group_state::{read_group_states, read_tombstones};
+use super::keyspace::{Garbage, Keyspace};
 use super::options::StoreLimits;
-use super::place::Place;
-use super::published::{Progress, Published};
-use super::recent::RecentValues;
-use super::spaces::{Left, Space};
-use super::state::{groups_of, tombstones_of};
+use super::orphans::find_orphans;
+use super::published::{GroupProgress, PublishedState};
+use super::row_cache::RowCache;
+use super::scan_snapshots::ScanSnapshots;
 use super::status::{StoreStatus, status};
-use super::unowned::unowned;
-use super::views::Views;
-use super::writing::Writing;
+use super::txn::TxnLocks;
+use super::writer::Writer;
 use super::{StoreError, StoreOptions};
-use crate::panics::caught;
+use crate::panics::catch_panic;
 use crate::record::RecordView;
 
 /// How far a group has applied its log. `index`, `term` and `time` (log time in ms) are those of
 /// the last record, and `revision` is the last revision assigned. `cluster_id` comes from the first
 /// no-op entry, and is all zeros until that entry is applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Applied {
+pub struct AppliedPosition {
     pub index: u64,
     pub term: u64,
     pub time: u64,
     pub revision: u64,
-    pub cluster: [u8; 16],
+    pub cluster_id: [u8; 16],
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,18 +77,18 @@ pub struct ApplyMode {
 /// Dropping the store does not flush it; unflushed records are applied again from the log. A
 /// `ReadSnapshot` keeps the database open.
 pub struct Store {
-    views: Mutex<Views>,
-    pub(super) cuts: Mutex<Cuts>,
-    pub(super) writing: Mutex<Writing>,
-    pub(super) fronts: Fronts,
-    pub(super) published: Mutex<Published>,
+    scan_snapshots: Mutex<ScanSnapshots>,
+    pub(super) cross_shard_snapshots: Mutex<CrossShardSnapshots>,
+    pub(super) writer: Mutex<Writer>,
+    pub(super) apply_states: ApplyStates,
+    pub(super) published: Mutex<PublishedState>,
     pub(super) database: Arc<Database>,
-    pub(super) recent: RecentValues,
-    pub(super) digested: Mutex<Option<Digested>>,
-    pub(super) deletions: AtomicU32,
-    pub(super) written: AtomicU64,
+    pub(super) row_cache: RowCache,
+    pub(super) cached_digest: Mutex<Option<CachedDigest>>,
+    pub(super) deletions_since_flush: AtomicU32,
+    pub(super) bytes_since_flush: AtomicU64,
     /// RocksDB's super version when the flushed indexes were last refreshed.
-    pub(super) flushed_version: AtomicU64,
+    pub(super) checked_super_version: AtomicU64,
     limits: StoreLimits,
 }
 
@@ -105,51 +105,62 @@ impl Store {
             identity.len()
         );
         let database = Arc::new(Database::open(path, identity, &options)?);
-        let groups = groups_of(&database.db)?;
-        let mut published = Published {
-            tombstones: tombstones_of(&database.db)?.into_iter().collect(),
-            ..Published::default()
+        let groups = read_group_states(&database.db)?;
+        let mut published = PublishedState {
+            tombstones: read_tombstones(&database.db)?.into_iter().collect(),
+            ..PublishedState::default()
         };
-        for (number, rows) in unowned(&database.db, &groups)? {
-            let space = published.spaces.found(number);
-            published.spaces.leave(Left {
-                space,
+        for (keyspace_id, rows) in find_orphans(&database.db, &groups)? {
+            let keyspace = published.keyspaces.register_existing(keyspace_id);
+            published.keyspaces.add_garbage(Garbage {
+                keyspace,
                 rows,
-                is_settled: true,
+                is_durable: true,
             });
         }
-        let fronts = Fronts::default();
-        let mut spaces: FxHashMap<u32, Space> = FxHashMap::default();
+        let apply_states = ApplyStates::default();
+        let mut keyspaces: FxHashMap<u32, Keyspace> = FxHashMap::default();
         for (group, state) in groups {
-            let [data, home] = [state.data, state.home].map(|number| {
-                let found = || published.spaces.found(number);
-                spaces.entry(number).or_insert_with(found).clone()
-            });
-            let loans = Loans::load(&database, state.home)?;
-            let (place, applied) = (
-                Place::new(data, home, state.scope).with(loans),
+            let [data_keyspace, session_keyspace] = [state.data_keyspace, state.session_keyspace]
+                .map(|keyspace_id| {
+                    let register = || published.keyspaces.register_existing(keyspace_id);
+                    keyspaces
+                        .entry(keyspace_id)
+                        .or_insert_with(register)
+                        .clone()
+                });
+            let txn_locks = TxnLocks::load(&database, state.session_keyspace)?;
+            let (descriptor, applied) = (
+                RangeDescriptor::new(data_keyspace, session_keyspace, state.key_range)
+                    .with_txn_locks(txn_locks),
                 state.applied,
             );
-            fronts.insert(group, Front::load(&database, place.clone(), applied)?);
-            let progress = Progress {
-                place,
+            apply_states.insert(
+                group,
+                ApplyState::load(&database, descriptor.clone(), applied)?,
+            );
+            let progress = GroupProgress {
+                descriptor,
                 applied,
-                flushed: applied.index,
+                flushed_index: applied.index,
             };
             published.groups.insert(group, progress);
         }
         Ok(Store {
-            views: Mutex::new(Views::new(options.view_seed, options.limits)),
-            cuts: Mutex::default(),
-            writing: Mutex::default(),
-            fronts,
+            scan_snapshots: Mutex::new(ScanSnapshots::new(
+                options.snapshot_id_seed,
+                options.limits,
+            )),
+            cross_shard_snapshots: Mutex::default(),
+            writer: Mutex::default(),
+            apply_states,
             published: Mutex::new(published),
             database,
-            recent: RecentValues::new(options.recent_bytes(), options.view_seed),
-            digested: Mutex::default(),
-            deletions: AtomicU32::new(0),
-            written: AtomicU64::new(0),
-            flushed_version: AtomicU64::new(0),
+            row_cache: RowCache::new(options.row_cache_bytes(), options.snapshot_id_seed),
+            cached_digest: Mutex::default(),
+            deletions_since_flush: AtomicU32::new(0),
+            bytes_since_flush: AtomicU64::new(0),
+            checked_super_version: AtomicU64::new(0),
             limits: options.limits,
         })
     }
@@ -166,18 +177,18 @@ impl Store {
 
     /// Returns the position up to which the group is executed, written and visible to reads. Does
     /// no I/O.
-    pub fn applied(&self, group: u32) -> Applied {
+    pub fn applied(&self, group: u32) -> AppliedPosition {
         self.published.lock().applied(group)
     }
 
     /// Returns the applied index that would survive a crash, as last seen by `open`, `flush` or
     /// `refresh_flushed`. Does no I/O.
-    pub fn flushed(&self, group: u32) -> u64 {
+    pub fn flushed_index(&self, group: u32) -> u64 {
         self.published
             .lock()
             .groups
             .get(&group)
-            .map_or(0, |progress| progress.flushed)
+            .map_or(0, |progress| progress.flushed_index)
     }
 
     /// Executes consecutive records that follow the last executed one, and returns the new
@@ -193,81 +204,83 @@ impl Store {
     ///   set and the work would block.
     /// - `InvalidEntry`: a record can never be applied. A panic during execution is reported this
     ///   way too.
-    pub fn evaluate<'r>(
+    pub fn execute<'r>(
         &self,
         group: u32,
         records: &mut dyn Iterator<Item = RecordView<'r>>,
         mode: ApplyMode,
         results: &mut Vec<u8>,
-    ) -> Result<Applied, StoreError> {
-        let slot = self.fronts.find_or_begin(group, || {
-            let place = self.published.lock().begin(group);
-            Front::new(place, Applied::default(), History::default())
+    ) -> Result<AppliedPosition, StoreError> {
+        let slot = self.apply_states.find_or_create(group, || {
+            let descriptor = self.published.lock().create_group(group);
+            ApplyState::new(descriptor, AppliedPosition::default(), ChangeLog::default())
         });
-        let front = &mut *slot.lock();
-        if front.open.split.is_some() {
+        let state = &mut *slot.lock();
+        if state.open_batch.split.is_some() {
             return Err(StoreError::Busy);
         }
-        let context = Context {
+        let context = ExecutionContext {
             database: &self.database,
-            sessions: &front.sessions,
+            sessions: &state.sessions,
             group,
-            place: &front.place,
+            descriptor: &state.descriptor,
             mode,
             limits: self.limits,
-            is_behind: front.closed > self.applied(group).index,
+            has_unwritten_batch: state.closed_index > self.applied(group).index,
         };
-        let before = results.len();
-        let mark = front.open.begin();
-        let timers = front.open.timers.writes().len();
-        let mut burst = Burst::new(context, &mut front.open);
-        let done = caught(|| {
-            while !burst.is_large(results.len() - before) {
+        let results_start = results.len();
+        let savepoint = state.open_batch.begin();
+        let first_timer = state.open_batch.timers.writes().len();
+        let mut executor = Executor::new(context, &mut state.open_batch);
+        let result = catch_panic(|| {
+            while !executor.is_full(results.len() - results_start) {
                 let Some(record) = records.next() else { break };
-                burst.record(record, results)?;
+                executor.record(record, results)?;
             }
             Ok(())
         });
-        let index = front.open.applied.index + 1;
-        let done = done.unwrap_or_else(|panic| {
-            Err(StoreError::log(
+        let index = state.open_batch.applied.index + 1;
+        let result = result.unwrap_or_else(|panic| {
+            Err(StoreError::invalid_entry(
                 index,
                 format!("internal error (a bug in eraft): {panic}"),
             ))
         });
-        if let Err(error) = done {
-            front.open.undo(mark);
-            results.truncate(before);
-            self.fronts.count(&slot, front.open.bytes());
+        if let Err(error) = result {
+            state.open_batch.undo(savepoint);
+            results.truncate(results_start);
+            self.apply_states
+                .set_open_bytes(&slot, state.open_batch.bytes());
             return Err(error);
         }
-        self.fronts.count(&slot, front.open.bytes());
-        slot.agenda
+        self.apply_states
+            .set_open_bytes(&slot, state.open_batch.bytes());
+        slot.expiry_index
             .lock()
-            .evaluated(&front.open.timers.writes()[timers..]);
-        Ok(front.open.applied)
+            .on_executed(&state.open_batch.timers.writes()[first_timer..]);
+        Ok(state.open_batch.applied)
     }
 
     /// Returns the approximate memory use of the group's open apply batch.
     pub fn open_bytes(&self, group: u32) -> usize {
-        self.fronts.open_bytes(group)
+        self.apply_states.open_bytes(group)
     }
 
     /// Returns true if the last executed record is a split, which must be written before execution
     /// continues.
-    pub fn is_splitting(&self, group: u32) -> bool {
-        let slot = self.fronts.find(group);
-        slot.is_some_and(|slot| slot.lock().open.split.is_some())
+    pub fn has_pending_split(&self, group: u32) -> bool {
+        let slot = self.apply_states.find(group);
+        slot.is_some_and(|slot| slot.lock().open_batch.split.is_some())
     }
 
     /// Returns the memory use of the open apply batches of all groups except `excluded`.
-    pub fn open_bytes_without(&self, others: &[u32]) -> usize {
-        self.fronts.open_bytes_without(others)
+    pub fn open_bytes_excluding(&self, excluded: &[u32]) -> usize {
+        self.apply_states.open_bytes_excluding(excluded)
     }
 
     /// Returns the group with the largest open apply batch, ignoring `excluded`.
-    pub fn fullest_without(&self, others: &[u32]) -> Option<u32> {
-        self.fronts.fullest_without(others)
+    pub fn largest_group_excluding(&self, excluded: &[u32]) -> Option<u32> {
+        self.apply_states.largest_group_excluding(excluded)
     }
 
     /// Executes and then writes, for callers that do not need the results early. Returns the errors
@@ -278,8 +291,8 @@ impl Store {
         records: &mut dyn Iterator<Item = RecordView<'r>>,
         mode: ApplyMode,
         results: &mut Vec<u8>,
-    ) -> Result<Applied, StoreError> {
-        self.evaluate(group, records, mode, results)?;
+    ) -> Result<AppliedPosition, StoreError> {
+        self.execute(group, records, mode, results)?;
         self.write(group, mode.no_slowdown)
     }
 
@@ -287,25 +300,26 @@ impl Store {
         &self.database
     }
 
-    pub(super) fn recent(&self) -> &RecentValues {
-        &self.recent
+    pub(super) fn row_cache(&self) -> &RowCache {
+        &self.row_cache
     }
 
-    pub(super) fn views(&self) -> &Mutex<Views> {
-        &self.views
+    pub(super) fn scan_snapshots(&self) -> &Mutex<ScanSnapshots> {
+        &self.scan_snapshots
     }
 
     /// Turns compaction throttling on or off, depending on the compaction backlog. Call this about
     /// once per second. Takes a few microseconds.
-    pub fn pace_compactions(&self) {
-        self.database.haste.judge(&self.database);
+    pub fn update_compaction_throttle(&self) {
+        self.database.compaction_urgency.update(&self.database);
     }
 
     /// Returns statistics for metrics. Takes a few microseconds.
     pub fn status(&self) -> StoreStatus {
-        let sessions = self.fronts.sessions();
-        let views = self.views.lock().len() + self.cuts.lock().len();
-        status(&self.database, views, sessions)
+        let sessions = self.apply_states.sessions();
+        let snapshot_count =
+            self.scan_snapshots.lock().len() + self.cross_shard_snapshots.lock().len();
+        status(&self.database, snapshot_count, sessions)
     }
 
     /// Returns true if RocksDB has slowed down or stopped writes because flushes or compactions are

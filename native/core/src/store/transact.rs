@@ -2,11 +2,11 @@
 //! succeed.
 
 use super::StoreError;
-use super::burst::Burst;
-use super::rows::{CONDITION_FAILED, OK, Outcome};
+use super::executor::Executor;
+use super::results::{CONDITION_FAILED, OK, Outcome};
 use crate::command::{Command, Commands, kind};
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Executes a transaction, and consumes its conditions and operations from `parts`.
     pub(super) fn transact(
         &mut self,
@@ -14,44 +14,53 @@ impl Burst<'_> {
         parts: &mut Commands<'_>,
         revision: u64,
     ) -> Result<(), StoreError> {
-        let row = self.rows.transaction();
-        let (mark, data) = (self.open.mark_keys(), self.rows.data().len());
-        let (mut conditions, mut failed, mut operations) = (0, 0, 0);
+        let result_offset = self.result_builder.begin_transaction();
+        let (savepoint, data_length) = (
+            self.open_batch.key_savepoint(),
+            self.result_builder.data().len(),
+        );
+        let (mut condition_count, mut failed_count, mut operation_count) = (0, 0, 0);
         let mut outcome = Outcome::DONE;
         for part in parts.by_ref().take(command.parts as usize) {
             if part.is_condition() {
-                outcome = self.work.refusal().unwrap_or(outcome);
+                outcome = self.budget.rejection().unwrap_or(outcome);
                 if outcome.status == OK {
-                    failed += u16::from(!self.holds(&part, conditions)?);
-                    conditions += 1;
+                    failed_count += u16::from(!self.condition_holds(&part, condition_count)?);
+                    condition_count += 1;
                 }
-            } else if failed == 0 && outcome.status == OK {
-                outcome = self.operate(&part, revision)?;
-                outcome.number = operations;
-                operations += 1;
+            } else if failed_count == 0 && outcome.status == OK {
+                outcome = self.execute_operation(&part, revision)?;
+                outcome.number = operation_count;
+                operation_count += 1;
             }
         }
-        if failed > 0 && outcome.status == OK {
-            outcome = Outcome::refused(CONDITION_FAILED);
-        } else if failed > 0 {
+        if failed_count > 0 && outcome.status == OK {
+            outcome = Outcome::rejected(CONDITION_FAILED);
+        } else if failed_count > 0 {
             // The cost budget ran out before all conditions were checked.
-            self.rows.forget_conditions(row, data);
-            failed = 0;
+            self.result_builder
+                .discard_conditions(result_offset, data_length);
+            failed_count = 0;
         }
         if outcome.status == OK {
             outcome = Outcome::DONE;
         } else {
-            self.open.undo_keys(mark);
+            self.open_batch.rollback_keys(savepoint);
         }
-        self.rows.patch_transaction(row, failed, outcome);
+        self.result_builder
+            .finish_transaction(result_offset, failed_count, outcome);
         Ok(())
     }
 
     /// Checks one condition. If it fails, adds a result with the key's current entry.
-    fn holds(&mut self, condition: &Command<'_>, position: u16) -> Result<bool, StoreError> {
-        let current = self.look(condition.key)?;
-        let entry = current.entry(&self.open.overlay);
-        let holds = match condition.kind {
+    fn condition_holds(
+        &mut self,
+        condition: &Command<'_>,
+        position: u16,
+    ) -> Result<bool, StoreError> {
+        let current = self.read_and_charge(condition.key)?;
+        let entry = current.entry(&self.open_batch.overlay);
+        let condition_holds = match condition.kind {
             kind::REVISION_IS => {
                 entry.map_or(0, |(revision, _)| revision) == condition.number as u64
             }
@@ -60,9 +69,9 @@ impl Burst<'_> {
             kind::ABSENT => entry.is_none(),
             kind => unreachable!("parse_batch rejects conditions of kind {kind}"),
         };
-        if !holds {
-            self.rows.failed_condition(position, entry);
+        if !condition_holds {
+            self.result_builder.push_failed_condition(position, entry);
         }
-        Ok(holds)
+        Ok(condition_holds)
     }
 }

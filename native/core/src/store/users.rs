@@ -6,14 +6,14 @@
 //! and no change log.
 
 use super::StoreError;
-use super::burst::Burst;
-use super::encode::PageWriter;
-use super::keys::{Stored, USERS, session_prefix};
-use super::rows::Outcome;
-use super::view::ReadView;
+use super::encode::ScanPageWriter;
+use super::executor::Executor;
+use super::keys::{StoredValue, USERS, session_prefix};
+use super::read_snapshot::ReadSnapshot;
+use super::results::Outcome;
 use crate::command::Command;
 
-impl Burst<'_> {
+impl Executor<'_> {
     /// Replaces the row if its revision equals `command.number`. The result is 1 if the row was
     /// replaced, and 0 otherwise.
     pub(super) fn replace_users(
@@ -21,27 +21,33 @@ impl Burst<'_> {
         command: &Command<'_>,
         revision: u64,
     ) -> Result<Outcome, StoreError> {
-        if let Some(refused) = self.work.refusal() {
-            return Ok(refused);
+        if let Some(rejection) = self.budget.rejection() {
+            return Ok(rejection);
         }
-        let written = self.open.users.find(USERS);
-        let home = session_prefix(self.context.place.home.number());
-        let current = self.fetch(written, home, USERS)?;
-        let (found, value) = current.entry(&self.open.users).unwrap_or_default();
-        self.work.found(value.len());
-        let is_expected = found == command.number as u64;
+        let overlay_position = self.open_batch.users.find(USERS);
+        let prefix = session_prefix(self.context.descriptor.session_keyspace.id());
+        let current = self.fetch(overlay_position, prefix, USERS)?;
+        let (current_revision, value) = current.entry(&self.open_batch.users).unwrap_or_default();
+        self.budget.charge(value.len());
+        let is_expected = current_revision == command.number as u64;
         if is_expected {
-            self.open.users.put(USERS, revision, command.value);
+            self.open_batch.users.put(USERS, revision, command.value);
         }
         Ok(Outcome::number(is_expected.into()))
     }
 }
 
 /// Returns a scan page that holds the users row, or an empty page if there is none.
-pub(super) fn users_page(view: &ReadView, keys_only: bool) -> Result<PageWriter, StoreError> {
-    let mut page = PageWriter::default();
-    if let Some(row) = view.get(&session_prefix(view.place().home.number()), USERS)? {
-        let stored = Stored::open(&row)?;
+pub(super) fn users_page(
+    snapshot: &ReadSnapshot,
+    keys_only: bool,
+) -> Result<ScanPageWriter, StoreError> {
+    let mut page = ScanPageWriter::default();
+    if let Some(row) = snapshot.get(
+        &session_prefix(snapshot.descriptor().session_keyspace.id()),
+        USERS,
+    )? {
+        let stored = StoredValue::parse(&row)?;
         let value = if keys_only { &[] } else { stored.bytes };
         page.push(USERS, stored.revision, value);
     }

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 
 use super::memory_state::{Disk, NameChange};
-use super::{File, FileSystem, Lock, Open};
+use super::{File, FileSystem, Lock, OpenMode};
 
 /// A fault to inject into one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,8 +53,8 @@ impl MemoryFileSystem {
     }
 
     /// Returns the number of operations so far, including reads.
-    pub fn operations(&self) -> u64 {
-        self.disk.lock().operations
+    pub fn operation_count(&self) -> u64 {
+        self.disk.lock().operation_count
     }
 
     /// Injects `fault` into the operation with the given number. Numbers start at 1.
@@ -68,8 +68,8 @@ impl MemoryFileSystem {
     }
 
     /// Returns the total size of all files.
-    pub fn used(&self) -> u64 {
-        self.disk.lock().used()
+    pub fn used_bytes(&self) -> u64 {
+        self.disk.lock().used_bytes()
     }
 
     /// Returns the paths of all files.
@@ -86,25 +86,25 @@ impl MemoryFileSystem {
     /// contents. Does not count as an operation.
     ///
     /// Panics if the file has no durable byte at `offset`.
-    pub fn rot(&self, path: &Path, offset: u64, mask: u8) {
+    pub fn flip_bits(&self, path: &Path, offset: u64, mask: u8) {
         let mut disk = self.disk.lock();
         let inode = disk.names[path];
-        disk.inodes[inode].rot(offset as usize, mask);
+        disk.inodes[inode].flip_bits(offset as usize, mask);
     }
 
     /// Returns a copy of the disk as it would be after a power loss: all synced data, and a subset
     /// of the unsynced changes chosen by `seed`.
     pub fn crash(&self, seed: u64) -> Self {
         Self {
-            disk: Arc::new(Mutex::new(self.disk.lock().crashed(seed))),
+            disk: Arc::new(Mutex::new(self.disk.lock().after_crash(seed))),
         }
     }
 
     /// Returns a copy of the disk in which all changes are durable, as after a clean shutdown or a
     /// process crash without power loss.
-    pub fn copy(&self) -> Self {
+    pub fn clean_copy(&self) -> Self {
         Self {
-            disk: Arc::new(Mutex::new(self.disk.lock().settled())),
+            disk: Arc::new(Mutex::new(self.disk.lock().clean_copy())),
         }
     }
 }
@@ -112,37 +112,31 @@ impl MemoryFileSystem {
 impl FileSystem for MemoryFileSystem {
     fn create_dir(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
-        disk.folders.extend(path.ancestors().map(Path::to_path_buf));
+        disk.begin_op()?;
+        disk.dirs.extend(path.ancestors().map(Path::to_path_buf));
         Ok(())
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
-        if !disk.folders.contains(folder) {
+        disk.begin_op()?;
+        if !disk.dirs.contains(dir) {
             return Err(io::ErrorKind::NotFound.into());
         }
-        let inside = disk
-            .names
-            .keys()
-            .filter(|path| path.parent() == Some(folder));
-        Ok(inside
+        let children = disk.names.keys().filter(|path| path.parent() == Some(dir));
+        Ok(children
             .filter_map(|path| path.file_name()?.to_str().map(str::to_owned))
             .collect())
     }
 
-    fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<dyn File>> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut disk = self.disk.lock();
-        let lost = disk.begin_change()?;
+        let result = disk.begin_mutating_op()?;
         let inode = match (mode, disk.names.get(path)) {
-            (Open::Direct, _) => return Err(io::ErrorKind::InvalidInput.into()),
-            (Open::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
-            (Open::Create, None) => {
-                if !path
-                    .parent()
-                    .is_some_and(|folder| disk.folders.contains(folder))
-                {
+            (OpenMode::Direct, _) => return Err(io::ErrorKind::InvalidInput.into()),
+            (OpenMode::Create, Some(_)) => return Err(io::ErrorKind::AlreadyExists.into()),
+            (OpenMode::Create, None) => {
+                if !path.parent().is_some_and(|dir| disk.dirs.contains(dir)) {
                     return Err(io::ErrorKind::NotFound.into());
                 }
                 let inode = disk.new_inode();
@@ -155,36 +149,36 @@ impl FileSystem for MemoryFileSystem {
             (_, Some(inode)) => *inode,
             (_, None) => return Err(io::ErrorKind::NotFound.into()),
         };
-        lost?;
+        result?;
         Ok(Arc::new(MemoryFile {
             disk: self.disk.clone(),
             inode,
-            writable: mode != Open::Read,
+            writable: mode != OpenMode::Read,
         }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        let lost = disk.begin_change()?;
+        let result = disk.begin_mutating_op()?;
         let inode = *disk.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         disk.change_name(NameChange::Rename {
             from: from.to_path_buf(),
             to: to.to_path_buf(),
             inode,
         });
-        lost
+        result
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        let lost = disk.begin_change()?;
+        let result = disk.begin_mutating_op()?;
         if !disk.names.contains_key(path) {
             return Err(io::ErrorKind::NotFound.into());
         }
         disk.change_name(NameChange::Remove {
             path: path.to_path_buf(),
         });
-        lost
+        result
     }
 
     /// Does not count as an operation, because it does not access the device.
@@ -192,21 +186,21 @@ impl FileSystem for MemoryFileSystem {
         let disk = self.disk.lock();
         match disk.names.get(path) {
             Some(inode) => Ok((0, *inode as u64)),
-            None if disk.folders.contains(path) => Ok((1, 0)),
+            None if disk.dirs.contains(path) => Ok((1, 0)),
             None => Err(io::ErrorKind::NotFound.into()),
         }
     }
 
-    fn sync_dir(&self, folder: &Path) -> io::Result<()> {
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
-        disk.sync_names(folder);
+        disk.begin_op()?;
+        disk.sync_names(dir);
         Ok(())
     }
 
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
+        disk.begin_op()?;
         if disk.locked.contains(path) {
             return Err(io::ErrorKind::WouldBlock.into());
         }
@@ -262,25 +256,25 @@ impl MemoryFile {
 impl File for MemoryFile {
     fn len(&self) -> io::Result<u64> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
+        disk.begin_op()?;
         Ok(disk.inodes[self.inode].content.len() as u64)
     }
 
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let mut disk = self.disk.lock();
-        disk.begin()?;
+        disk.begin_op()?;
         let content = &disk.inodes[self.inode].content;
-        let rest = content.get(offset as usize..).unwrap_or_default();
-        let read = rest.len().min(buffer.len());
-        buffer[..read].copy_from_slice(&rest[..read]);
+        let remaining = content.get(offset as usize..).unwrap_or_default();
+        let read = remaining.len().min(buffer.len());
+        buffer[..read].copy_from_slice(&remaining[..read]);
         Ok(read)
     }
 
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
         self.check_writable()?;
-        let mut bytes = parts
+        let mut bytes = slices
             .iter()
-            .map(|part| &**part)
+            .map(|slice| &**slice)
             .collect::<Vec<_>>()
             .concat();
         let half = bytes.len().div_ceil(2);
@@ -307,9 +301,9 @@ impl File for MemoryFile {
     fn set_len(&self, bytes: u64) -> io::Result<()> {
         self.check_writable()?;
         let mut disk = self.disk.lock();
-        let lost = disk.begin_change()?;
+        let result = disk.begin_mutating_op()?;
         disk.set_len(self.inode, bytes)?;
-        lost
+        result
     }
 
     fn allocate(&self, bytes: u64) -> io::Result<()> {
@@ -330,7 +324,7 @@ impl File for MemoryFile {
             }
             Some(Fault::PowerLoss) => Err(Disk::device_error()),
             Some(fault) => {
-                disk.lose(self.inode);
+                disk.fail_sync(self.inode);
                 Err(Disk::error_of(fault))
             }
         }

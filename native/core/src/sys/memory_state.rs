@@ -48,11 +48,11 @@ enum Change {
 #[derive(Default)]
 pub(super) struct Disk {
     pub(super) inodes: Vec<Inode>,
-    pub(super) folders: BTreeSet<PathBuf>,
+    pub(super) dirs: BTreeSet<PathBuf>,
     pub(super) names: BTreeMap<PathBuf, usize>,
     pub(super) locked: BTreeSet<PathBuf>,
     pub(super) faults: BTreeMap<u64, Fault>,
-    pub(super) operations: u64,
+    pub(super) operation_count: u64,
     pub(super) capacity: Option<u64>,
     durable_names: BTreeMap<PathBuf, usize>,
     pending_names: Vec<NameChange>,
@@ -76,14 +76,14 @@ impl Disk {
         if self.power_lost {
             return Err(Self::device_error());
         }
-        self.operations += 1;
-        let fault = self.faults.remove(&self.operations);
+        self.operation_count += 1;
+        let fault = self.faults.remove(&self.operation_count);
         self.power_lost = fault == Some(Fault::PowerLoss);
         Ok(fault)
     }
 
     /// Starts an operation that has no effect if it fails.
-    pub(super) fn begin(&mut self) -> io::Result<()> {
+    pub(super) fn begin_op(&mut self) -> io::Result<()> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(()),
             Some(fault) => Err(Self::error_of(fault)),
@@ -92,7 +92,7 @@ impl Disk {
 
     /// Starts an operation that may take effect despite a power loss. On `Ok`, the caller performs
     /// the operation and then returns the inner result.
-    pub(super) fn begin_change(&mut self) -> io::Result<io::Result<()>> {
+    pub(super) fn begin_mutating_op(&mut self) -> io::Result<io::Result<()>> {
         match self.next_fault()? {
             None | Some(Fault::Short) => Ok(Ok(())),
             Some(Fault::PowerLoss) => Ok(Err(Self::device_error())),
@@ -105,7 +105,7 @@ impl Disk {
         self.inodes.len() - 1
     }
 
-    pub(super) fn used(&self) -> u64 {
+    pub(super) fn used_bytes(&self) -> u64 {
         let linked: BTreeSet<usize> = self.names.values().copied().collect();
         linked
             .iter()
@@ -113,38 +113,39 @@ impl Disk {
             .sum()
     }
 
-    fn room(&self) -> u64 {
-        self.capacity
-            .map_or(u64::MAX, |capacity| capacity.saturating_sub(self.used()))
+    fn free_bytes(&self) -> u64 {
+        self.capacity.map_or(u64::MAX, |capacity| {
+            capacity.saturating_sub(self.used_bytes())
+        })
     }
 
     /// Writes as many bytes as fit. Fails with `StorageFull` if none fit.
     pub(super) fn write(&mut self, inode: usize, offset: u64, bytes: &[u8]) -> io::Result<usize> {
         let length = self.inodes[inode].content.len() as u64;
-        let end_max = length.saturating_add(self.room());
-        let fits = (end_max.saturating_sub(offset)).min(bytes.len() as u64) as usize;
-        if fits == 0 && !bytes.is_empty() {
+        let end_max = length.saturating_add(self.free_bytes());
+        let writable_bytes = (end_max.saturating_sub(offset)).min(bytes.len() as u64) as usize;
+        if writable_bytes == 0 && !bytes.is_empty() {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let offset = offset as usize;
         let file = &mut self.inodes[inode];
-        if offset + fits > file.content.len() {
-            file.content.resize(offset + fits, 0);
-            file.pending.push(Change::Length(offset + fits));
+        if offset + writable_bytes > file.content.len() {
+            file.content.resize(offset + writable_bytes, 0);
+            file.pending.push(Change::Length(offset + writable_bytes));
         }
-        let mut done = 0;
-        while done < fits {
-            let start = offset + done;
-            let count = (SECTOR_BYTES - start % SECTOR_BYTES).min(fits - done);
-            file.write_sector(start, &bytes[done..done + count]);
-            done += count;
+        let mut written_bytes = 0;
+        while written_bytes < writable_bytes {
+            let start = offset + written_bytes;
+            let count = (SECTOR_BYTES - start % SECTOR_BYTES).min(writable_bytes - written_bytes);
+            file.write_sector(start, &bytes[written_bytes..written_bytes + count]);
+            written_bytes += count;
         }
-        Ok(fits)
+        Ok(writable_bytes)
     }
 
     pub(super) fn set_len(&mut self, inode: usize, bytes: u64) -> io::Result<()> {
-        let more = bytes.saturating_sub(self.inodes[inode].content.len() as u64);
-        if more > self.room() {
+        let growth = bytes.saturating_sub(self.inodes[inode].content.len() as u64);
+        if growth > self.free_bytes() {
             return Err(io::ErrorKind::StorageFull.into());
         }
         let file = &mut self.inodes[inode];
@@ -161,10 +162,10 @@ impl Disk {
     }
 
     /// Simulates a failed sync: some pending changes become durable, and the others never will.
-    pub(super) fn lose(&mut self, inode: usize) {
-        let mut random = Random::new(self.operations);
+    pub(super) fn fail_sync(&mut self, inode: usize) {
+        let mut prng = Prng::new(self.operation_count);
         let file = &mut self.inodes[inode];
-        file.durable = file.survivors(&mut random);
+        file.durable = file.surviving_content(&mut prng);
         file.pending.clear();
     }
 
@@ -173,9 +174,9 @@ impl Disk {
         self.pending_names.push(change);
     }
 
-    pub(super) fn sync_names(&mut self, folder: &Path) {
+    pub(super) fn sync_names(&mut self, dir: &Path) {
         for change in std::mem::take(&mut self.pending_names) {
-            if change.folder() == Some(folder) {
+            if change.dir() == Some(dir) {
                 change.apply(&mut self.durable_names);
             } else {
                 self.pending_names.push(change);
@@ -184,37 +185,43 @@ impl Disk {
     }
 
     /// See `MemoryFileSystem::crash`.
-    pub(super) fn crashed(&self, seed: u64) -> Self {
-        let mut random = Random::new(seed);
+    pub(super) fn after_crash(&self, seed: u64) -> Self {
+        let mut prng = Prng::new(seed);
         let mut names = self.durable_names.clone();
-        let mood = random.below(4);
-        let cut = random.below(self.pending_names.len() as u64 + 1) as usize;
+        let crash_mode = prng.below(4);
+        let prefix_len = prng.below(self.pending_names.len() as u64 + 1) as usize;
         for (position, change) in self.pending_names.iter().enumerate() {
-            let survives = match mood {
+            let survives = match crash_mode {
                 0 => true,
                 1 => false,
-                2 => position < cut,
-                _ => random.below(2) == 0,
+                2 => position < prefix_len,
+                _ => prng.below(2) == 0,
             };
             if survives {
                 change.apply(&mut names);
             }
         }
-        let survivors = self.inodes.iter().map(|file| file.survivors(&mut random));
-        let inodes = survivors.map(Inode::settled).collect();
-        self.reborn(inodes, names)
+        let contents = self
+            .inodes
+            .iter()
+            .map(|file| file.surviving_content(&mut prng));
+        let inodes = contents.map(Inode::from_durable).collect();
+        self.restarted_with(inodes, names)
     }
 
     /// See `MemoryFileSystem::clean_copy`.
-    pub(super) fn settled(&self) -> Self {
+    pub(super) fn clean_copy(&self) -> Self {
         let contents = self.inodes.iter().map(|file| file.content.clone());
-        self.reborn(contents.map(Inode::settled).collect(), self.names.clone())
+        self.restarted_with(
+            contents.map(Inode::from_durable).collect(),
+            self.names.clone(),
+        )
     }
 
-    fn reborn(&self, inodes: Vec<Inode>, names: BTreeMap<PathBuf, usize>) -> Self {
+    fn restarted_with(&self, inodes: Vec<Inode>, names: BTreeMap<PathBuf, usize>) -> Self {
         Self {
             inodes,
-            folders: self.folders.clone(),
+            dirs: self.dirs.clone(),
             durable_names: names.clone(),
             names,
             capacity: self.capacity,
@@ -224,7 +231,7 @@ impl Disk {
 }
 
 impl Inode {
-    fn settled(content: Vec<u8>) -> Self {
+    fn from_durable(content: Vec<u8>) -> Self {
         Self {
             durable: content.clone(),
             content,
@@ -233,7 +240,7 @@ impl Inode {
     }
 
     /// Flips the bits of `mask` in a durable byte.
-    pub(super) fn rot(&mut self, offset: usize, mask: u8) {
+    pub(super) fn flip_bits(&mut self, offset: usize, mask: u8) {
         self.durable[offset] ^= mask;
         self.content[offset] ^= mask;
     }
@@ -243,11 +250,11 @@ impl Inode {
     fn write_sector(&mut self, offset: usize, bytes: &[u8]) {
         let range = offset..offset + bytes.len();
         let durable = self.durable.get(offset..).unwrap_or_default();
-        let known = durable.len().min(bytes.len());
-        let same = self.content[range.clone()] == *bytes
-            && durable[..known] == bytes[..known]
-            && bytes[known..].iter().all(|&byte| byte == 0);
-        if !same {
+        let durable_len = durable.len().min(bytes.len());
+        let is_unchanged = self.content[range.clone()] == *bytes
+            && durable[..durable_len] == bytes[..durable_len]
+            && bytes[durable_len..].iter().all(|&byte| byte == 0);
+        if !is_unchanged {
             self.content[range].copy_from_slice(bytes);
             let bytes = bytes.to_vec();
             self.pending.push(Change::Write { offset, bytes });
@@ -257,30 +264,30 @@ impl Inode {
     /// Returns the durable contents with a random subset of the pending changes applied. The crash
     /// mode selects all changes (0), none (1), a prefix (2), or each change with equal probability
     /// (3).
-    fn survivors(&self, random: &mut Random) -> Vec<u8> {
+    fn surviving_content(&self, prng: &mut Prng) -> Vec<u8> {
         let mut bytes = self.durable.clone();
         if self.pending.is_empty() {
             return bytes;
         }
-        let mood = random.below(4);
-        let cut = random.below(self.pending.len() as u64 + 1) as usize;
+        let crash_mode = prng.below(4);
+        let prefix_len = prng.below(self.pending.len() as u64 + 1) as usize;
         // Once a sector loses a change, it also loses all later changes.
-        let mut stopped: BTreeSet<usize> = BTreeSet::new();
+        let mut frozen_sectors: BTreeSet<usize> = BTreeSet::new();
         for (position, change) in self.pending.iter().enumerate() {
             let sector = match change {
                 Change::Write { offset, .. } => offset / SECTOR_BYTES,
                 Change::Length(_) => usize::MAX,
             };
-            let survives = match mood {
+            let survives = match crash_mode {
                 0 => true,
                 1 => false,
-                2 => position < cut,
-                _ => random.below(2) == 0,
+                2 => position < prefix_len,
+                _ => prng.below(2) == 0,
             };
             if !survives {
-                stopped.insert(sector);
+                frozen_sectors.insert(sector);
             }
-            if !stopped.contains(&sector) {
+            if !frozen_sectors.contains(&sector) {
                 change.apply(&mut bytes);
             }
         }
@@ -308,7 +315,7 @@ impl Change {
 }
 
 impl NameChange {
-    fn folder(&self) -> Option<&Path> {
+    fn dir(&self) -> Option<&Path> {
         match self {
             NameChange::Create { path, .. } | NameChange::Remove { path } => path.parent(),
             NameChange::Rename { to, .. } => to.parent(),
@@ -334,9 +341,9 @@ impl NameChange {
 }
 
 /// A seeded SplitMix64 pseudo-random number generator.
-pub(crate) struct Random(u64);
+pub(crate) struct Prng(u64);
 
-impl Random {
+impl Prng {
     pub(crate) fn new(seed: u64) -> Self {
         Self(seed)
     }

@@ -7,25 +7,25 @@
 //!
 //! May import: nothing of this crate.
 
+mod file_shrinker;
 mod memory;
 mod memory_state;
-mod private;
+mod permissions;
 mod real;
-mod shrinking;
 
 use std::io::{self, IoSlice};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+pub(crate) use file_shrinker::{FileShrinker, IO_CHUNK_BYTES};
 pub use memory::{Fault, MemoryFileSystem};
-pub(crate) use memory_state::Random;
-pub(crate) use private::{make_private, restrict};
+pub(crate) use memory_state::Prng;
+pub(crate) use permissions::{make_private, restrict_to_owner};
 pub use real::RealFileSystem;
-pub(crate) use shrinking::{PIECE_BYTES, Shrinking};
 
 /// The mode for `FileSystem::open`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Open {
+pub enum OpenMode {
     /// An existing file, for reading.
     Read,
     /// An existing file, for reading and writing.
@@ -56,7 +56,7 @@ pub trait File: Send + Sync {
 
     /// Writes `slices` consecutively and returns the number of bytes written. The write may be
     /// short, but writes at least one byte of a non-empty input.
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize>;
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize>;
 
     /// Truncates or extends the file. New bytes read as zeros.
     fn set_len(&self, bytes: u64) -> io::Result<()>;
@@ -79,10 +79,10 @@ pub trait FileSystem: Send + Sync {
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Returns the sorted names of the files in a directory.
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>>;
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// Opens a file, or creates it.
-    fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<dyn File>>;
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>>;
 
     /// Renames a file atomically, replacing any existing file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -95,7 +95,7 @@ pub trait FileSystem: Send + Sync {
     fn id(&self, path: &Path) -> io::Result<(u64, u64)>;
 
     /// Makes the entries of a directory durable.
-    fn sync_dir(&self, folder: &Path) -> io::Result<()>;
+    fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Locks the file at `path` and writes the human-readable `text` into it. The lock is held
     /// until the result is dropped or the process exits for any reason.
@@ -129,15 +129,15 @@ pub fn read_exact_at(file: &dyn File, mut offset: u64, mut buffer: &mut [u8]) ->
 pub fn write_all_at(
     file: &dyn File,
     mut offset: u64,
-    mut parts: &mut [IoSlice<'_>],
+    mut slices: &mut [IoSlice<'_>],
 ) -> io::Result<()> {
-    IoSlice::advance_slices(&mut parts, 0); // drops leading empty slices
-    while !parts.is_empty() {
-        match file.write_at(offset, &parts[..parts.len().min(PARTS_MAX)]) {
+    IoSlice::advance_slices(&mut slices, 0); // drops leading empty slices
+    while !slices.is_empty() {
+        match file.write_at(offset, &slices[..slices.len().min(SLICES_MAX)]) {
             Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
             Ok(written) => {
                 offset += written as u64;
-                IoSlice::advance_slices(&mut parts, written);
+                IoSlice::advance_slices(&mut slices, written);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
@@ -147,28 +147,28 @@ pub fn write_all_at(
 }
 
 /// IOV_MAX of Linux and macOS.
-const PARTS_MAX: usize = 1024;
+const SLICES_MAX: usize = 1024;
 
 /// Returns the available space on the file system that contains `path`, or `None` if it is unknown.
 /// Ignores quotas.
 pub(crate) fn free_bytes(path: &Path) -> Option<u64> {
     let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes()).ok()?;
-    let mut found = std::mem::MaybeUninit::<libc::statvfs>::uninit();
+    let mut stats = std::mem::MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: both pointers are valid for the call, which fully initializes `stats` when it returns
     // 0.
-    let found = unsafe {
-        if libc::statvfs(path.as_ptr(), found.as_mut_ptr()) != 0 {
+    let stats = unsafe {
+        if libc::statvfs(path.as_ptr(), stats.as_mut_ptr()) != 0 {
             return None;
         }
-        found.assume_init()
+        stats.assume_init()
     };
     #[allow(clippy::useless_conversion)] // the field types differ between platforms
-    Some(u64::from(found.f_bavail) * u64::from(found.f_frsize))
+    Some(u64::from(stats.f_bavail) * u64::from(stats.f_frsize))
 }
 
 /// Reads a whole file into memory.
 pub fn read_file(fs: &dyn FileSystem, path: &Path) -> io::Result<Vec<u8>> {
-    let file = fs.open(path, Open::Read)?;
+    let file = fs.open(path, OpenMode::Read)?;
     let mut bytes = vec![0; file.len()? as usize];
     read_exact_at(&*file, 0, &mut bytes)?;
     Ok(bytes)
@@ -182,26 +182,29 @@ pub fn write_file_durably(fs: &dyn FileSystem, path: &Path, bytes: &[u8]) -> io:
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
     }
-    let file = fs.open(&temporary, Open::Create)?;
+    let file = fs.open(&temporary, OpenMode::Create)?;
     write_all_at(&*file, 0, &mut [IoSlice::new(bytes)])?;
     file.sync()?;
     fs.rename(&temporary, path)?;
-    fs.sync_dir(path.parent().expect("a file path must have a parent directory"))
+    fs.sync_dir(
+        path.parent()
+            .expect("a file path must have a parent directory"),
+    )
 }
 
 /// Returns true if the error means that disk space, quota, file descriptors or memory ran out. The
 /// disk itself is healthy, so the operation may be retried, unless it was an fsync.
-pub fn is_shortage(error: &io::Error) -> bool {
+pub fn is_resource_exhaustion(error: &io::Error) -> bool {
     let kinds = [
         io::ErrorKind::StorageFull,
         io::ErrorKind::QuotaExceeded,
         io::ErrorKind::OutOfMemory,
     ];
-    kinds.contains(&error.kind()) || is_short_of_handles(error)
+    kinds.contains(&error.kind()) || is_open_limit_error(error)
 }
 
 /// Returns true if the process or the system has run out of file descriptors or kernel memory.
-fn is_short_of_handles(error: &io::Error) -> bool {
+fn is_open_limit_error(error: &io::Error) -> bool {
     let codes = [libc::EMFILE, libc::ENFILE, libc::ENOMEM];
     error
         .raw_os_error()

@@ -9,20 +9,20 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use super::{File, FileSystem, Lock, Open, is_short_of_handles};
+use super::{File, FileSystem, Lock, OpenMode, is_open_limit_error};
 
 /// How often to try opening a file while file descriptors are exhausted. Short-lived connections
 /// also use descriptors, so the condition often passes.
-const OPENINGS_MAX: u32 = 100;
-const OPENING_PAUSE: Duration = Duration::from_millis(20);
+const OPEN_ATTEMPTS_MAX: u32 = 100;
+const OPEN_RETRY_DELAY: Duration = Duration::from_millis(20);
 /// The limit for opening a directory in order to sync it. It is higher because a rename cannot be
 /// undone, so a failure here is fatal for the node.
-const SYNC_OPENINGS_MAX: u32 = 3_000;
+const DIR_SYNC_OPEN_ATTEMPTS_MAX: u32 = 3_000;
 
-fn patiently<T>(times: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    for _ in 1..times {
+fn open_with_retry<T>(attempts: u32, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    for _ in 1..attempts {
         match open() {
-            Err(error) if is_short_of_handles(&error) => thread::sleep(OPENING_PAUSE),
+            Err(error) if is_open_limit_error(&error) => thread::sleep(OPEN_RETRY_DELAY),
             opened => return opened,
         }
     }
@@ -42,9 +42,9 @@ impl FileSystem for RealFileSystem {
             .create(path)
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
-        for entry in patiently(OPENINGS_MAX, || fs::read_dir(folder))? {
+        for entry in open_with_retry(OPEN_ATTEMPTS_MAX, || fs::read_dir(dir))? {
             let entry = entry?;
             if entry.file_type()?.is_file() {
                 // Skip names that are not UTF-8; eraft never creates them.
@@ -55,27 +55,28 @@ impl FileSystem for RealFileSystem {
         Ok(names)
     }
 
-    fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<dyn File>> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         let mut options = fs::OpenOptions::new();
         options.read(true).mode(0o600);
         let mut flags = libc::O_NOFOLLOW;
         match mode {
-            Open::Read => {}
-            Open::Write => {
+            OpenMode::Read => {}
+            OpenMode::Write => {
                 options.write(true);
             }
-            Open::Create => {
+            OpenMode::Create => {
                 options.write(true).create_new(true);
             }
-            Open::Direct => {
+            OpenMode::Direct => {
                 options.write(true);
                 flags |= direct_flag()?;
             }
         }
         options.custom_flags(flags);
-        Ok(Arc::new(RealFile(patiently(OPENINGS_MAX, || {
-            options.open(path)
-        })?)))
+        Ok(Arc::new(RealFile(open_with_retry(
+            OPEN_ATTEMPTS_MAX,
+            || options.open(path),
+        )?)))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
@@ -87,12 +88,12 @@ impl FileSystem for RealFileSystem {
     }
 
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
-        let found = fs::metadata(path)?;
-        Ok((found.dev(), found.ino()))
+        let metadata = fs::metadata(path)?;
+        Ok((metadata.dev(), metadata.ino()))
     }
 
-    fn sync_dir(&self, folder: &Path) -> io::Result<()> {
-        patiently(SYNC_OPENINGS_MAX, || fs::File::open(folder))?.sync_all()
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        open_with_retry(DIR_SYNC_OPEN_ATTEMPTS_MAX, || fs::File::open(dir))?.sync_all()
     }
 
     fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
@@ -144,18 +145,18 @@ impl File for RealFile {
         self.0.read_at(buffer, offset)
     }
 
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        if let [only] = parts {
-            return self.0.write_at(only, offset);
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        if let [slice] = slices {
+            return self.0.write_at(slice, offset);
         }
         let offset = libc::off_t::try_from(offset).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        let count = i32::try_from(parts.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let count = i32::try_from(slices.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
         // SAFETY: std guarantees that `IoSlice` has the layout of `iovec`. `slices` outlives the
         // call, and the kernel only reads its `count` elements and the bytes that they borrow.
         let written = unsafe {
             libc::pwritev(
                 self.0.as_raw_fd(),
-                parts.as_ptr().cast::<libc::iovec>(),
+                slices.as_ptr().cast::<libc::iovec>(),
                 count,
                 offset,
             )

@@ -13,9 +13,9 @@ pub enum WalError {
     /// end of the lost range is unknown.
     #[error(
         "the log is corrupted: {} at byte {offset}: {reason}; entries from index {first_index} {} may be lost",
-        .file.display(), Until(.last_index)
+        .file.display(), RangeEnd(.last_index)
     )]
-    Damaged {
+    Corrupted {
         file: PathBuf,
         offset: u64,
         group: Option<u32>,
@@ -25,7 +25,7 @@ pub enum WalError {
     },
     /// The file was written by a newer version of eraft. No file was modified.
     #[error("{} has log format {found}; this eraft reads format {}", .file.display(), super::layout::FORMAT_VERSION)]
-    Version { file: PathBuf, found: u32 },
+    UnsupportedFormat { file: PathBuf, found: u32 },
     /// A system call failed. While the WAL is open, a failed write is fatal unless
     /// `resource_exhausted` is set.
     #[error("cannot {operation} {}: {message}", .file.display())]
@@ -34,7 +34,7 @@ pub enum WalError {
         file: PathBuf,
         /// The errno, if there is one.
         code: Option<i32>,
-        full: bool,
+        resource_exhausted: bool,
         not_found: bool,
         message: String,
     },
@@ -43,14 +43,14 @@ pub enum WalError {
     Panicked { message: String },
     /// The caller violated the contract of `submit`. Nothing was queued.
     #[error("invalid WAL batch: {reason} (group {group}, index {index})")]
-    Invalid {
+    InvalidBatch {
         group: u32,
         index: u64,
         reason: &'static str,
     },
     /// The `WalOptions` are invalid. No file was modified.
     #[error("invalid WAL option: {reason}")]
-    Options { reason: &'static str },
+    InvalidOptions { reason: &'static str },
     #[error("the log is closed")]
     Closed,
     /// The requested entries were compacted. `first_index` is the first readable entry.
@@ -68,7 +68,7 @@ impl WalError {
             operation,
             file: file.to_path_buf(),
             code: error.raw_os_error(),
-            full: sys::is_shortage(&error),
+            resource_exhausted: sys::is_resource_exhaustion(&error),
             not_found: error.kind() == io::ErrorKind::NotFound,
             message: error.to_string(),
         }
@@ -81,7 +81,7 @@ impl WalError {
             operation: "sync",
             file: file.to_path_buf(),
             code: error.raw_os_error(),
-            full: false,
+            resource_exhausted: false,
             not_found: false,
             message: error.to_string(),
         }
@@ -89,14 +89,20 @@ impl WalError {
 
     /// Returns true if the operation failed from resource exhaustion, usually a full disk, and may
     /// be retried.
-    pub fn is_full(&self) -> bool {
-        matches!(self, Self::Io { full: true, .. })
+    pub fn is_resource_exhausted(&self) -> bool {
+        matches!(
+            self,
+            Self::Io {
+                resource_exhausted: true,
+                ..
+            }
+        )
     }
 }
 
-struct Until<'a>(&'a Option<u64>);
+struct RangeEnd<'a>(&'a Option<u64>);
 
-impl std::fmt::Display for Until<'_> {
+impl std::fmt::Display for RangeEnd<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
             Some(last) => write!(f, "to {last}"),

@@ -4,66 +4,77 @@
 
 use std::path::Path;
 
-use super::damage::{Cut, GroupNote, Note, Stage};
-use super::evidence::Evidence;
 use super::items::{GroupItem, Item, items};
 use super::layout::*;
 use super::rebuild::Rebuild;
-use super::scan::Scan;
+use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage};
+use super::salvage::SalvageScan;
+use super::scan::FrameScanner;
 use super::shared::{segment_numbers, segment_path};
 use super::{Base, Batch, Damage, HardState, WalError, submit};
-use crate::command::fuzz::{repair_records, sample_record};
-use crate::fuzz::{Decoder, Samples, length_at, repair, repair_first};
-use crate::record::{KIND_BLANK, KIND_CONF};
+use crate::command::fuzz::{repair_record_checksums, sample_record};
+use crate::fuzz::{Decoder, Samples, fix_checksum, fix_leading_checksum, length_at};
+use crate::record::{KIND_CONF, KIND_NOOP};
 use crate::sys::{FileSystem, MemoryFileSystem, write_file_durably};
 
-pub(crate) const SEGMENT: Decoder = Decoder::new("segment", sample_segments, segment);
+pub(crate) const SEGMENT: Decoder = Decoder::new("segment", sample_segments, fuzz_segment);
 pub(crate) const ITEMS: Decoder = Decoder::new(
     "items",
-    || vec![encoded(&sample_items())],
+    || vec![encode_items(&sample_items())],
     |bytes| {
-        let all: Option<Vec<_>> = items(bytes).collect();
-        all.map(|all| assert!(items(&encoded(&all)).flatten().eq(all)))
+        let item_list: Option<Vec<_>> = items(bytes).collect();
+        item_list
+            .map(|item_list| assert!(items(&encode_items(&item_list)).flatten().eq(item_list)))
             .is_some()
     },
 );
-pub(crate) const NOTE: Decoder = Decoder::new("damage-note", sample_notes, |bytes| {
-    repair_first(bytes);
-    Note::decode(bytes)
-        .map(|note| assert_eq!(Note::decode(&note.encode()), Some(note)))
-        .is_some()
-});
+pub(crate) const REPAIR_STATE: Decoder =
+    Decoder::new("damage-note", sample_repair_states, |bytes| {
+        fix_leading_checksum(bytes);
+        RepairState::decode(bytes)
+            .map(|repair_state| {
+                assert_eq!(
+                    RepairState::decode(&repair_state.encode()),
+                    Some(repair_state)
+                )
+            })
+            .is_some()
+    });
 pub(crate) const REPAIR: Decoder =
     Decoder::new("log-repair", sample_segments, open_and_repair).with_memory(1 << 20);
 
 const SALT: u64 = 7;
 
-fn segment(bytes: &mut [u8]) -> bool {
-    repair_segment(bytes);
+fn fuzz_segment(bytes: &mut [u8]) -> bool {
+    fix_segment_checksums(bytes);
     let Ok(header) = SegmentHeader::decode(bytes) else {
         return false;
     };
-    let (mut scan, mut rebuild) = (Scan::new(bytes, header), Rebuild::default());
-    rebuild.enter(1, Path::new(""));
-    while let Some(found) = scan.next_frame() {
-        if found.header.kind == FrameKind::Seal || rebuild.apply(Path::new(""), 0, &found).is_err()
+    let (mut scan, mut rebuild) = (FrameScanner::new(bytes, header), Rebuild::default());
+    rebuild.begin_segment(1, Path::new(""));
+    while let Some(frame) = scan.next_frame() {
+        if frame.header.kind == FrameKind::Seal || rebuild.apply(Path::new(""), 0, &frame).is_err()
         {
             break;
         }
         assert!(
             submit::parse(Batch {
-                records: found.records.to_vec(),
+                records: frame.records.to_vec(),
                 ..Batch::default()
             })
             .is_ok()
         );
     }
-    Evidence::new(scan.sequence, [header.salt].into()).look(header.segment, bytes, scan.offset);
+    SalvageScan::new(scan.sequence, [header.salt].into()).scan_segment(
+        header.segment,
+        bytes,
+        scan.offset,
+    );
     let Ok(groups) = rebuild.finish() else {
         return false;
     };
-    for (number, group) in &groups {
-        let state = group.state(*number);
+    for (group_id, group) in &groups {
+        let state = group.recovered_state(*group_id);
         assert!(state.hard_state.commit <= state.last_index);
         assert_eq!(
             state.sizes.len() as u64,
@@ -75,17 +86,20 @@ fn segment(bytes: &mut [u8]) -> bool {
 
 /// Checks that a WAL that was opened with repair can then be opened without it.
 fn open_and_repair(bytes: &mut [u8]) -> bool {
-    repair_segment(bytes);
+    fix_segment_checksums(bytes);
     let (fs, dir) = (MemoryFileSystem::new(), Path::new("/log"));
     fs.create_dir(dir).unwrap();
     write_file_durably(&fs, &segment_path(dir, 1), bytes).unwrap();
-    let numbers = || Ok(segment_numbers(&fs.list(dir).unwrap()));
-    let open = |groups: &[u32]| super::repair::open(&fs, dir, numbers, (groups, SALT));
+    let list_segments = || Ok(segment_numbers(&fs.list(dir).unwrap()));
+    let open = |groups: &[u32]| super::repair::open(&fs, dir, list_segments, (groups, SALT));
     open(&[1])
         .map(|_| drop(open(&[]).unwrap()))
         .map_err(|error| {
             assert!(
-                matches!(error, WalError::Damaged { .. } | WalError::Version { .. }),
+                matches!(
+                    error,
+                    WalError::Corrupted { .. } | WalError::UnsupportedFormat { .. }
+                ),
                 "{error}"
             )
         })
@@ -93,24 +107,24 @@ fn open_and_repair(bytes: &mut [u8]) -> bool {
 }
 
 /// Recomputes all checksums of a segment, including the chain of commit checksums.
-fn repair_segment(mut bytes: &mut [u8]) -> Option<()> {
+fn fix_segment_checksums(mut bytes: &mut [u8]) -> Option<()> {
     let header = bytes.split_off_mut(..SEGMENT_HEADER_BYTES)?;
-    repair_first(header);
+    fix_leading_checksum(header);
     let mut previous = get_u32(header, 48);
     loop {
-        let head = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
-        repair(head, 68, previous);
-        repair_first(head);
-        let body = bytes.split_off_mut(..length_at(head, 60)?)?;
-        let (items, records) = body.split_at_mut_checked(length_at(head, 64)?)?;
-        let commit = commit_checksum(head, items, repair_records(records));
-        previous = repair(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, commit);
+        let frame_header = bytes.split_off_mut(..FRAME_HEADER_BYTES)?;
+        fix_checksum(frame_header, 68, previous);
+        fix_leading_checksum(frame_header);
+        let body = bytes.split_off_mut(..length_at(frame_header, 60)?)?;
+        let (items, records) = body.split_at_mut_checked(length_at(frame_header, 64)?)?;
+        let commit = commit_checksum(frame_header, items, repair_record_checksums(records));
+        previous = fix_checksum(bytes.split_off_mut(..FRAME_TRAILER_BYTES)?, 0, commit);
     }
 }
 
-fn encoded(all: &[Item<'_>]) -> Vec<u8> {
+fn encode_items(item_list: &[Item<'_>]) -> Vec<u8> {
     let mut bytes = Vec::new();
-    all.iter().for_each(|item| item.encode(&mut bytes));
+    item_list.iter().for_each(|item| item.encode(&mut bytes));
     bytes
 }
 
@@ -118,7 +132,7 @@ fn encoded(all: &[Item<'_>]) -> Vec<u8> {
 fn sample_items() -> [Item<'static>; 6] {
     let group = 1;
     [
-        Item::Oldest { segment: 1 },
+        Item::OldestSegment { segment: 1 },
         Item::Group {
             group,
             item: GroupItem::default(),
@@ -143,9 +157,9 @@ fn sample_items() -> [Item<'static>; 6] {
                 term: 1,
                 ..Base::default()
             },
-            keeps: false,
+            keeps_entries: false,
         },
-        Item::Gone { group: 2 },
+        Item::RemoveGroup { group: 2 },
     ]
 }
 
@@ -153,35 +167,35 @@ fn sample_segments() -> Samples {
     use FrameKind::*;
     let items = sample_items();
     let (first, second) = (
-        sample_record(KIND_BLANK, 1, b""),
+        sample_record(KIND_NOOP, 1, b""),
         sample_record(KIND_CONF, 2, b"members"),
     );
     let checkpoint = (Checkpoint, &items[..2], &[][..]);
     vec![
-        segment_of(&[checkpoint, (Batch, &items[2..], &second), (Mark, &[], &[])]),
-        segment_of(&[
+        build_segment(&[checkpoint, (Batch, &items[2..], &second), (Mark, &[], &[])]),
+        build_segment(&[
             checkpoint,
             (Batch, &[], &[&first[..], &second].concat()),
-            (Moved, &[], &first),
+            (Rewrite, &[], &first),
         ]),
     ]
 }
 
-fn segment_of(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
+fn build_segment(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
     let mut bytes = vec![0; SEGMENT_HEADER_BYTES];
     for (sequence, &(kind, items, records)) in (1..).zip(frames) {
-        let items = encoded(items);
+        let items = encode_items(items);
         let header = FrameHeader {
             salt: SALT,
             segment: 1,
             sequence,
-            synced: sequence - 1,
+            synced_sequence: sequence - 1,
             first_index: 0,
             last_index: 0,
             group: 0,
-            length: (items.len() + records.len()) as u32,
-            items: items.len() as u32,
-            previous: 0,
+            body_bytes: (items.len() + records.len()) as u32,
+            items_bytes: items.len() as u32,
+            previous_checksum: 0,
             kind,
         };
         bytes.extend([&header.encode()[..], &items, records, &encode_trailer(0)].concat());
@@ -191,14 +205,14 @@ fn segment_of(frames: &[(FrameKind, &[Item<'_>], &[u8])]) -> Vec<u8> {
         salt: SALT,
         segment_bytes: bytes.len() as u64,
         first_sequence: 1,
-        previous: 0,
+        previous_checksum: 0,
     };
     bytes[..SEGMENT_HEADER_BYTES].copy_from_slice(&header.encode());
     bytes
 }
 
-fn sample_notes() -> Samples {
-    let group = GroupNote {
+fn sample_repair_states() -> Samples {
+    let group = GroupRepairState {
         group: 1,
         damage: Damage {
             description: "torn".into(),
@@ -211,11 +225,11 @@ fn sample_notes() -> Samples {
         repaired: false,
     };
     vec![
-        Note {
+        RepairState {
             stage: Stage::Planned,
             id: 5,
-            cut: Cut::default(),
-            aside: vec![1, 2],
+            intact: IntactRange::default(),
+            quarantined: vec![1, 2],
             groups: vec![group],
         }
         .encode(),

@@ -29,7 +29,7 @@ struct TailEntry {
 
 /// The part of a group's state that is on disk.
 #[derive(Clone, Debug, Default)]
-pub struct Written {
+pub struct DurableState {
     pub hard_state: HardState,
     pub conf: Option<(u64, Arc<[u8]>)>,
     /// (index, term) of the last compacted entry.
@@ -40,12 +40,12 @@ pub struct Written {
     pub next_revision: u64,
 }
 
-impl Written {
+impl DurableState {
     /// Makes the log start after `base`. Later entries remain if `keeps_entries` is set. If no
     /// entry remains, the base becomes the last entry.
-    pub fn begin_behind(&mut self, base: &Base, keeps: bool) {
+    pub fn apply_base(&mut self, base: &Base, keeps_entries: bool) {
         self.compacted = (base.index, base.term);
-        if !keeps || self.last_index == base.index {
+        if !keeps_entries || self.last_index == base.index {
             (self.last_index, self.last_term) = (base.index, base.term);
             (self.last_time, self.next_revision) = (base.time, base.next_revision);
         }
@@ -53,10 +53,10 @@ impl Written {
 }
 
 /// The term and location of rewritten entries, by index.
-pub type Moved = BTreeMap<u64, (u64, Location)>;
+pub type RewrittenEntries = BTreeMap<u64, (u64, Location)>;
 
 #[derive(Default)]
-pub struct Group {
+pub struct GroupLog {
     /// Part of the submitted state. `persisted.compacted` lags it until a queued base is durable.
     pub compacted_index: u64,
     pub compacted_term: u64,
@@ -64,23 +64,23 @@ pub struct Group {
     pub(super) entries: VecDeque<Location>,
     /// (first index, term) of each run of entries with the same term, starting at `compacted_index
     /// + 1`.
-    pub(super) terms: VecDeque<(u64, u64)>,
+    pub(super) term_runs: VecDeque<(u64, u64)>,
     /// The records of the last `tail.len()` entries, in ascending order of serial number.
     tail: VecDeque<TailEntry>,
     /// The latest accepted hard state.
     pub submitted: HardState,
     /// The caller no longer needs the entries up to this index, so their segments may be deleted.
-    pub wanted: u64,
-    pub written: Written,
+    pub released_index: u64,
+    pub persisted: DurableState,
     /// Number of bases that are queued but not yet durable.
     pub pending_bases: u32,
     /// Index of the last base since the WAL was opened. A lower submitted commit index is raised to
     /// this value.
     pub base_index: u64,
     /// True while the group's removal is queued. Submissions for the group are rejected.
-    pub is_going: bool,
+    pub is_removing: bool,
     /// WAL sequence number of the last submission that overwrote entries.
-    pub replacing: u64,
+    pub last_overwrite_seq: u64,
     /// See `GroupState::damage`.
     pub damage: Option<Damage>,
     /// (index, payload) of the configuration entries after `persisted.conf`, as found when the WAL
@@ -91,7 +91,7 @@ pub struct Group {
     pub conf_item_bytes: usize,
 }
 
-impl Group {
+impl GroupLog {
     pub fn last_index(&self) -> u64 {
         self.compacted_index + self.entries.len() as u64
     }
@@ -100,7 +100,7 @@ impl Group {
         self.compacted_index + 1
     }
 
-    fn tail_first(&self) -> u64 {
+    fn tail_first_index(&self) -> u64 {
         self.last_index() + 1 - self.tail.len() as u64
     }
 
@@ -112,8 +112,8 @@ impl Group {
         if index < self.compacted_index || index > self.last_index() {
             return None;
         }
-        let run = self.terms.partition_point(|&(first, _)| first <= index);
-        Some(self.terms[run - 1].1)
+        let run = self.term_runs.partition_point(|&(first, _)| first <= index);
+        Some(self.term_runs[run - 1].1)
     }
 
     /// Returns the location of a retained entry.
@@ -124,18 +124,24 @@ impl Group {
 
     /// Marks the entries up to `index` as no longer needed. Entries that are not durable yet are
     /// never released.
-    pub fn unwant(&mut self, index: u64) {
-        let durable = self.entries.partition_point(|entry| entry.segment != 0) as u64;
-        self.wanted = self.wanted.max(index.min(self.compacted_index + durable));
+    pub fn release_through(&mut self, index: u64) {
+        let durable_count = self.entries.partition_point(|entry| entry.segment != 0) as u64;
+        self.released_index = self
+            .released_index
+            .max(index.min(self.compacted_index + durable_count));
     }
 
     /// Drops the entry at `index` and all later ones. `index` must be above `compacted_index`.
-    fn supersede(&mut self, index: u64) {
+    fn truncate_from(&mut self, index: u64) {
         let dropped = (self.last_index() + 1 - index) as usize;
         self.tail.truncate(self.tail.len().saturating_sub(dropped));
         self.entries.truncate(self.entries.len() - dropped);
-        while self.terms.back().is_some_and(|&(first, _)| first >= index) {
-            self.terms.pop_back();
+        while self
+            .term_runs
+            .back()
+            .is_some_and(|&(first, _)| first >= index)
+        {
+            self.term_runs.pop_back();
         }
     }
 
@@ -147,11 +153,11 @@ impl Group {
             "the entry's index must be after the compacted index and must not leave a gap"
         );
         if index <= self.last_index() {
-            self.supersede(index);
+            self.truncate_from(index);
         }
         self.entries.push_back(location);
-        if self.terms.back().is_none_or(|&(_, last)| last != term) {
-            self.terms.push_back((index, term));
+        if self.term_runs.back().is_none_or(|&(_, last)| last != term) {
+            self.term_runs.push_back((index, term));
         }
     }
 
@@ -181,7 +187,7 @@ impl Group {
 
     /// Sets the location of a record that has become durable. Does nothing if the entry has since
     /// been overwritten.
-    pub fn locate(&mut self, index: u64, serial: u64, segment: u32, offset: u32) {
+    pub fn set_location(&mut self, index: u64, serial: u64, segment: u32, offset: u32) {
         let Some(position) = index.checked_sub(self.first_index()) else {
             return;
         };
@@ -199,28 +205,28 @@ impl Group {
 
     /// Returns true if an overwrite or a base is queued but not durable. Recovery would then still
     /// need entries that are no longer in `entries`.
-    pub fn is_replacing(&self, durable: u64) -> bool {
-        self.pending_bases > 0 || self.replacing > durable
+    pub fn has_pending_overwrite(&self, durable_seq: u64) -> bool {
+        self.pending_bases > 0 || self.last_overwrite_seq > durable_seq
     }
 
     /// Returns the index and location of each durable entry that has not been released.
-    fn needed(&self) -> impl Iterator<Item = (u64, Location)> {
-        let unwanted = self.wanted.saturating_sub(self.compacted_index);
-        let entries = self.entries.iter().skip(unwanted as usize).copied();
-        (self.compacted_index + unwanted + 1..)
+    fn live_entries(&self) -> impl Iterator<Item = (u64, Location)> {
+        let released_count = self.released_index.saturating_sub(self.compacted_index);
+        let entries = self.entries.iter().skip(released_count as usize).copied();
+        (self.compacted_index + released_count + 1..)
             .zip(entries)
             .take_while(|(_, entry)| entry.segment != 0)
     }
 
-    pub fn needed_bytes(&self) -> u64 {
-        self.needed()
+    pub fn live_bytes(&self) -> u64 {
+        self.live_entries()
             .map(|(_, entry)| u64::from(entry.length))
             .sum()
     }
 
     /// Returns the live entries that are stored in `segment`.
-    pub fn needed_in(&self, segment: u32) -> impl Iterator<Item = (u64, Location)> {
-        self.needed()
+    pub fn live_entries_in(&self, segment: u32) -> impl Iterator<Item = (u64, Location)> {
+        self.live_entries()
             .filter(move |(_, entry)| entry.segment == segment)
     }
 
@@ -235,23 +241,26 @@ impl Group {
 
     /// Extends the log backward with `entries`, so that it starts after (`index`, `term`). Returns
     /// false if `entries` does not cover the whole gap.
-    pub fn prepend(&mut self, index: u64, term: u64, entries: &Moved) -> bool {
+    pub fn prepend(&mut self, index: u64, term: u64, entries: &RewrittenEntries) -> bool {
         let (end, missing) = (self.compacted_index, index + 1..=self.compacted_index);
         if entries.range(missing.clone()).count() as u64 != end - index {
             return false;
         }
-        let (known, terms) = (
+        let (existing_entries, term_runs) = (
             std::mem::take(&mut self.entries),
-            std::mem::take(&mut self.terms),
+            std::mem::take(&mut self.term_runs),
         );
-        self.rebase(index, term);
+        self.reset_to(index, term);
         for (index, (term, location)) in entries.range(missing) {
             self.push(*index, *term, *location);
         }
-        let last = self.terms.back().map(|(_, term)| *term);
-        let goes_on = terms.front().is_some_and(|(_, term)| last == Some(*term));
-        self.entries.extend(known);
-        self.terms.extend(terms.into_iter().skip(goes_on.into()));
+        let last_term = self.term_runs.back().map(|(_, term)| *term);
+        let continues_run = term_runs
+            .front()
+            .is_some_and(|(_, term)| last_term == Some(*term));
+        self.entries.extend(existing_entries);
+        self.term_runs
+            .extend(term_runs.into_iter().skip(continues_run.into()));
         true
     }
 
@@ -262,28 +271,28 @@ impl Group {
         }
         self.compacted_term = self.term_at(index).expect("the compacted entry must exist");
         let dropped = (index - self.compacted_index) as usize;
-        let beyond_tail = self.entries.len() - self.tail.len();
-        self.tail.drain(..dropped.saturating_sub(beyond_tail));
+        let disk_only_count = self.entries.len() - self.tail.len();
+        self.tail.drain(..dropped.saturating_sub(disk_only_count));
         self.entries.drain(..dropped);
         self.compacted_index = index;
         while self
-            .terms
+            .term_runs
             .get(1)
             .is_some_and(|&(first, _)| first <= index + 1)
         {
-            self.terms.pop_front();
+            self.term_runs.pop_front();
         }
-        match self.terms.front_mut() {
+        match self.term_runs.front_mut() {
             Some(run) if !self.entries.is_empty() => run.0 = run.0.max(index + 1),
-            _ => self.terms.clear(),
+            _ => self.term_runs.clear(),
         }
     }
 
     /// Applies a newly queued base to the submitted state.
-    pub fn begin_behind(&mut self, base: &Base, keeps: bool) {
-        match keeps {
+    pub fn apply_base(&mut self, base: &Base, keeps_entries: bool) {
+        match keeps_entries {
             true => self.compact(base.index),
-            false => self.rebase(base.index, base.term),
+            false => self.reset_to(base.index, base.term),
         }
         self.pending_bases += 1;
         self.base_index = base.index;
@@ -291,26 +300,27 @@ impl Group {
     }
 
     /// Applies a base to the persisted state once it is durable.
-    pub fn publish_base(&mut self, base: &Base, keeps: bool) {
+    pub fn publish_base(&mut self, base: &Base, keeps_entries: bool) {
         self.pending_bases -= 1;
-        self.written.begin_behind(base, keeps);
-        self.wanted = self.wanted.max(base.index);
+        self.persisted.apply_base(base, keeps_entries);
+        self.released_index = self.released_index.max(base.index);
     }
 
     /// Returns the (index, term) of the last compacted entry after the entries up to
     /// `discarded_index`, if any, are discarded.
-    pub fn compaction(&self, gone: Option<u64>) -> (u64, u64) {
-        let index = gone.filter(|gone| *gone > self.written.compacted.0);
+    pub fn compaction_point(&self, discarded_index: Option<u64>) -> (u64, u64) {
+        let index =
+            discarded_index.filter(|discarded_index| *discarded_index > self.persisted.compacted.0);
         let entry = index.map(|index| (index, self.term_at(index)));
-        entry.map_or(self.written.compacted, |(index, term)| {
+        entry.map_or(self.persisted.compacted, |(index, term)| {
             (index, term.expect("the compacted entry must exist"))
         })
     }
 
     /// Discards all entries and makes the log start after (`index`, `term`).
-    pub fn rebase(&mut self, index: u64, term: u64) {
+    pub fn reset_to(&mut self, index: u64, term: u64) {
         self.entries.clear();
-        self.terms.clear();
+        self.term_runs.clear();
         self.tail.clear();
         (self.compacted_index, self.compacted_term) = (index, term);
     }
@@ -333,13 +343,13 @@ impl Group {
     /// at least one record, and further ones up to `bytes_max`. Returns `None` if `from` is not in
     /// the tail.
     pub fn chunks(&self, from: u64, to: u64, bytes_max: usize) -> Option<(Vec<Chunk>, u64)> {
-        if from < self.tail_first() || from > self.last_index().min(to) {
+        if from < self.tail_first_index() || from > self.last_index().min(to) {
             return None;
         }
         let mut chunks: Vec<Chunk> = Vec::new();
         let mut bytes = 0;
         let mut index = from;
-        let skipped = (from - self.tail_first()) as usize;
+        let skipped = (from - self.tail_first_index()) as usize;
         for entry in self.tail.iter().skip(skipped) {
             let length = self
                 .location(index)

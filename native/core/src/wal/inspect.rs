@@ -5,15 +5,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::WalError;
-use super::damage::Note;
 use super::recovery::recover;
+use super::repair_state::RepairState;
 use super::shared::segment_numbers;
 use super::types::GroupState;
-use crate::sys::{File, FileSystem, Lock, Open};
+use crate::sys::{File, FileSystem, Lock, OpenMode};
 
 /// The state that opening the WAL would recover.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LogFacts {
+pub struct LogSummary {
     pub segments: usize,
     /// Total size of the segments.
     pub bytes: u64,
@@ -22,12 +22,17 @@ pub struct LogFacts {
 
 /// Runs recovery in read-only mode. Like `Wal::open`, it reads every retained byte. Errors:
 /// `Corrupted`, `UnsupportedFormat`, `Io`.
-pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogFacts, WalError> {
+pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogSummary, WalError> {
     let names = fs.list(dir).map_err(WalError::io("list", dir))?;
-    let numbers = segment_numbers(&names);
-    let note = Note::read(fs, dir)?;
-    let found = recover(&ReadOnly(fs), dir, &numbers, note.as_ref())?;
-    let state = found.state;
+    let segment_ids = segment_numbers(&names);
+    let repair_state = RepairState::read(fs, dir)?;
+    let recovered = recover(
+        &ReadOnlyFileSystem(fs),
+        dir,
+        &segment_ids,
+        repair_state.as_ref(),
+    )?;
+    let state = recovered.state;
     let sizes = state.segments.values();
     let sizes = sizes.map(|entry| {
         entry
@@ -35,61 +40,63 @@ pub fn inspect_log(fs: &dyn FileSystem, dir: &Path) -> Result<LogFacts, WalError
             .bytes
             .load(std::sync::atomic::Ordering::Relaxed)
     });
-    Ok(LogFacts {
+    Ok(LogSummary {
         segments: state.segments.len(),
         bytes: sizes.sum(),
         groups: state
             .groups
             .iter()
-            .map(|(number, group)| group.state(*number))
+            .map(|(group_id, group)| group.recovered_state(*group_id))
             .collect(),
     })
 }
 
 /// A wrapper that rejects all modifications. Recovery overwrites the last frame with identical
 /// bytes, so such a write is skipped and reported as successful.
-struct ReadOnly<'a>(&'a dyn FileSystem);
+struct ReadOnlyFileSystem<'a>(&'a dyn FileSystem);
 
 struct ReadOnlyFile(Arc<dyn File>);
 
-fn refused<T>() -> io::Result<T> {
+fn read_only_error<T>() -> io::Result<T> {
     Err(io::ErrorKind::ReadOnlyFilesystem.into())
 }
 
-impl FileSystem for ReadOnly<'_> {
+impl FileSystem for ReadOnlyFileSystem<'_> {
     fn create_dir(&self, _path: &Path) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
-    fn list(&self, folder: &Path) -> io::Result<Vec<String>> {
-        self.0.list(folder)
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.0.list(dir)
     }
 
-    fn open(&self, path: &Path, mode: Open) -> io::Result<Arc<dyn File>> {
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
         match mode {
-            Open::Read | Open::Write => Ok(Arc::new(ReadOnlyFile(self.0.open(path, Open::Read)?))),
-            Open::Create | Open::Direct => refused(),
+            OpenMode::Read | OpenMode::Write => {
+                Ok(Arc::new(ReadOnlyFile(self.0.open(path, OpenMode::Read)?)))
+            }
+            OpenMode::Create | OpenMode::Direct => read_only_error(),
         }
     }
 
     fn rename(&self, _from: &Path, _to: &Path) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn remove(&self, _path: &Path) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
         self.0.id(path)
     }
 
-    fn sync_dir(&self, _folder: &Path) -> io::Result<()> {
+    fn sync_dir(&self, _dir: &Path) -> io::Result<()> {
         Ok(())
     }
 
     fn lock(&self, _path: &Path, _text: &str) -> io::Result<Box<dyn Lock>> {
-        refused()
+        read_only_error()
     }
 }
 
@@ -102,26 +109,26 @@ impl File for ReadOnlyFile {
         self.0.read_at(offset, buffer)
     }
 
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> io::Result<usize> {
-        let mut there = Vec::new();
-        let mut at = offset;
-        for part in parts {
-            there.resize(part.len(), 0);
-            crate::sys::read_exact_at(&*self.0, at, &mut there)?;
-            if there != **part {
-                return refused(); // the write would change the file
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        let mut existing = Vec::new();
+        let mut position = offset;
+        for slice in slices {
+            existing.resize(slice.len(), 0);
+            crate::sys::read_exact_at(&*self.0, position, &mut existing)?;
+            if existing != **slice {
+                return read_only_error(); // the write would change the file
             }
-            at += part.len() as u64;
+            position += slice.len() as u64;
         }
-        Ok((at - offset) as usize)
+        Ok((position - offset) as usize)
     }
 
     fn set_len(&self, _bytes: u64) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn allocate(&self, _bytes: u64) -> io::Result<()> {
-        refused()
+        read_only_error()
     }
 
     fn sync(&self) -> io::Result<()> {

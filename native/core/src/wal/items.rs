@@ -21,15 +21,15 @@ use super::types::{Base, HardState};
 const HARD_STATE: u8 = 1;
 const CONF: u8 = 2;
 const GROUP: u8 = 3;
-const OLDEST: u8 = 4;
+const OLDEST_SEGMENT: u8 = 4;
 const BASE: u8 = 5;
-const GONE: u8 = 6;
+const REMOVE_GROUP: u8 = 6;
 
 pub const HARD_STATE_BYTES: usize = 32;
 pub const GROUP_BYTES: usize = 80;
-pub const OLDEST_BYTES: usize = 16;
+pub const OLDEST_SEGMENT_BYTES: usize = 16;
 pub const BASE_BYTES: usize = 48;
-pub const GONE_BYTES: usize = 16;
+pub const REMOVE_GROUP_BYTES: usize = 16;
 
 /// Returns the encoded size of a configuration item with a payload of `length` bytes.
 pub const fn conf_bytes(length: usize) -> usize {
@@ -63,7 +63,7 @@ pub enum Item<'a> {
         group: u32,
         item: GroupItem,
     },
-    Oldest {
+    OldestSegment {
         segment: u64,
     },
     /// Makes the group's log start after `base`. Later entries remain only if `keeps_entries` is
@@ -71,10 +71,10 @@ pub enum Item<'a> {
     Base {
         group: u32,
         base: Base,
-        keeps: bool,
+        keeps_entries: bool,
     },
     /// Discards everything that the WAL has stored for the group so far.
-    Gone {
+    RemoveGroup {
         group: u32,
     },
 }
@@ -86,9 +86,9 @@ impl Item<'_> {
             Item::HardState { group, .. } => (HARD_STATE, *group, HARD_STATE_BYTES),
             Item::Conf { group, conf, .. } => (CONF, *group, conf_bytes(conf.len())),
             Item::Group { group, .. } => (GROUP, *group, GROUP_BYTES),
-            Item::Oldest { .. } => (OLDEST, 0, OLDEST_BYTES),
+            Item::OldestSegment { .. } => (OLDEST_SEGMENT, 0, OLDEST_SEGMENT_BYTES),
             Item::Base { group, .. } => (BASE, *group, BASE_BYTES),
-            Item::Gone { group } => (GONE, *group, GONE_BYTES),
+            Item::RemoveGroup { group } => (REMOVE_GROUP, *group, REMOVE_GROUP_BYTES),
         };
         out.resize(start + length, 0);
         let bytes = &mut out[start..];
@@ -110,23 +110,27 @@ impl Item<'_> {
                 put_u64(bytes, 64, item.last_time);
                 put_u64(bytes, 72, item.next_revision);
             }
-            Item::Oldest { segment } => put_u64(bytes, 8, *segment),
-            Item::Gone { .. } => {}
-            Item::Base { base, keeps, .. } => {
+            Item::OldestSegment { segment } => put_u64(bytes, 8, *segment),
+            Item::RemoveGroup { .. } => {}
+            Item::Base {
+                base,
+                keeps_entries,
+                ..
+            } => {
                 put_u64(bytes, 8, base.index);
                 put_u64(bytes, 16, base.term);
                 put_u64(bytes, 24, base.time);
                 put_u64(bytes, 32, base.next_revision);
-                put_u32(bytes, 40, u32::from(*keeps));
+                put_u32(bytes, 40, u32::from(*keeps_entries));
             }
         }
     }
 
     /// Decodes the item at the start of `bytes`. Returns the item and its length.
     fn decode(bytes: &[u8]) -> Option<(Item<'_>, usize)> {
-        let head = bytes.get(..16)?;
-        let group = get_u32(head, 4);
-        match head[0] {
+        let header = bytes.get(..16)?;
+        let group = get_u32(header, 4);
+        match header[0] {
             HARD_STATE => {
                 let bytes = bytes.get(..HARD_STATE_BYTES)?;
                 Some((
@@ -143,7 +147,7 @@ impl Item<'_> {
                 Some((
                     Item::Conf {
                         group,
-                        index: get_u64(head, 8),
+                        index: get_u64(header, 8),
                         conf,
                     },
                     conf_bytes(length),
@@ -160,16 +164,16 @@ impl Item<'_> {
                     last_time: get_u64(bytes, 64),
                     next_revision: get_u64(bytes, 72),
                 };
-                let is_sound = item.compacted_index.max(item.last_index) <= COUNT_MAX;
-                is_sound.then_some((Item::Group { group, item }, bytes.len()))
+                let is_valid = item.compacted_index.max(item.last_index) <= COUNT_MAX;
+                is_valid.then_some((Item::Group { group, item }, bytes.len()))
             }
-            OLDEST => Some((
-                Item::Oldest {
-                    segment: get_u64(head, 8),
+            OLDEST_SEGMENT => Some((
+                Item::OldestSegment {
+                    segment: get_u64(header, 8),
                 },
-                OLDEST_BYTES,
+                OLDEST_SEGMENT_BYTES,
             )),
-            GONE => Some((Item::Gone { group }, GONE_BYTES)),
+            REMOVE_GROUP => Some((Item::RemoveGroup { group }, REMOVE_GROUP_BYTES)),
             BASE => {
                 let bytes = bytes.get(..BASE_BYTES)?;
                 let base = Base {
@@ -178,9 +182,15 @@ impl Item<'_> {
                     time: get_u64(bytes, 24),
                     next_revision: get_u64(bytes, 32),
                 };
-                let keeps = get_u32(bytes, 40) != 0;
-                (base.index <= COUNT_MAX)
-                    .then_some((Item::Base { group, base, keeps }, bytes.len()))
+                let keeps_entries = get_u32(bytes, 40) != 0;
+                (base.index <= COUNT_MAX).then_some((
+                    Item::Base {
+                        group,
+                        base,
+                        keeps_entries,
+                    },
+                    bytes.len(),
+                ))
             }
             _ => None,
         }

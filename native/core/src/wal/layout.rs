@@ -42,14 +42,14 @@ pub struct SegmentHeader {
     pub salt: u64,
     pub segment_bytes: u64,
     pub first_sequence: u64,
-    pub previous: u32,
+    pub previous_checksum: u32,
 }
 
 /// The reason why a segment header cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SegmentFault {
-    Damaged,
-    Version(u32),
+pub enum SegmentHeaderError {
+    Corrupted,
+    UnsupportedFormat(u32),
 }
 
 impl SegmentHeader {
@@ -61,18 +61,18 @@ impl SegmentHeader {
         put_u64(&mut bytes, 24, self.salt);
         put_u64(&mut bytes, 32, self.segment_bytes);
         put_u64(&mut bytes, 40, self.first_sequence);
-        put_u32(&mut bytes, 48, self.previous);
+        put_u32(&mut bytes, 48, self.previous_checksum);
         let checksum = crc32c::crc32c(&bytes[4..]);
         put_u32(&mut bytes, 0, checksum);
         bytes
     }
 
-    pub fn decode(bytes: &[u8]) -> Result<Self, SegmentFault> {
+    pub fn decode(bytes: &[u8]) -> Result<Self, SegmentHeaderError> {
         let bytes = bytes
             .get(..SEGMENT_HEADER_BYTES)
-            .ok_or(SegmentFault::Damaged)?;
+            .ok_or(SegmentHeaderError::Corrupted)?;
         if get_u32(bytes, 0) != crc32c::crc32c(&bytes[4..]) || get_u32(bytes, 4) != SEGMENT_MAGIC {
-            return Err(SegmentFault::Damaged);
+            return Err(SegmentHeaderError::Corrupted);
         }
         match get_u32(bytes, 8) {
             FORMAT_VERSION_OLDEST..=FORMAT_VERSION => Ok(Self {
@@ -80,9 +80,9 @@ impl SegmentHeader {
                 salt: get_u64(bytes, 24),
                 segment_bytes: get_u64(bytes, 32),
                 first_sequence: get_u64(bytes, 40),
-                previous: get_u32(bytes, 48),
+                previous_checksum: get_u32(bytes, 48),
             }),
-            found => Err(SegmentFault::Version(found)),
+            found => Err(SegmentHeaderError::UnsupportedFormat(found)),
         }
     }
 }
@@ -101,7 +101,7 @@ pub enum FrameKind {
     Seal = 4,
     /// Copies of live records from older segments, so that those segments can be deleted. The
     /// copies do not overwrite any entries.
-    Moved = 5,
+    Rewrite = 5,
 }
 
 /// The first bytes of a frame. A frame is the unit that the WAL writes and syncs.
@@ -125,13 +125,13 @@ pub struct FrameHeader {
     pub salt: u64,
     pub segment: u64,
     pub sequence: u64,
-    pub synced: u64,
+    pub synced_sequence: u64,
     pub first_index: u64,
     pub last_index: u64,
     pub group: u32,
-    pub length: u32,
-    pub items: u32,
-    pub previous: u32,
+    pub body_bytes: u32,
+    pub items_bytes: u32,
+    pub previous_checksum: u32,
     pub kind: FrameKind,
 }
 
@@ -142,13 +142,13 @@ impl FrameHeader {
         put_u64(&mut bytes, 8, self.salt);
         put_u64(&mut bytes, 16, self.segment);
         put_u64(&mut bytes, 24, self.sequence);
-        put_u64(&mut bytes, 32, self.synced);
+        put_u64(&mut bytes, 32, self.synced_sequence);
         put_u64(&mut bytes, 40, self.first_index);
         put_u64(&mut bytes, 48, self.last_index);
         put_u32(&mut bytes, 56, self.group);
-        put_u32(&mut bytes, 60, self.length);
-        put_u32(&mut bytes, 64, self.items);
-        put_u32(&mut bytes, 68, self.previous);
+        put_u32(&mut bytes, 60, self.body_bytes);
+        put_u32(&mut bytes, 64, self.items_bytes);
+        put_u32(&mut bytes, 68, self.previous_checksum);
         bytes[72] = self.kind as u8;
         bytes[73] = FORMAT_VERSION as u8;
         let checksum = crc32c::crc32c(&bytes[4..]);
@@ -166,32 +166,32 @@ impl FrameHeader {
             salt: get_u64(bytes, 8),
             segment: get_u64(bytes, 16),
             sequence: get_u64(bytes, 24),
-            synced: get_u64(bytes, 32),
+            synced_sequence: get_u64(bytes, 32),
             first_index: get_u64(bytes, 40),
             last_index: get_u64(bytes, 48),
             group: get_u32(bytes, 56),
-            length: get_u32(bytes, 60),
-            items: get_u32(bytes, 64),
-            previous: get_u32(bytes, 68),
+            body_bytes: get_u32(bytes, 60),
+            items_bytes: get_u32(bytes, 64),
+            previous_checksum: get_u32(bytes, 68),
             kind: match bytes[72] {
                 1 => FrameKind::Batch,
                 2 => FrameKind::Checkpoint,
                 3 => FrameKind::Mark,
                 4 => FrameKind::Seal,
-                5 => FrameKind::Moved,
+                5 => FrameKind::Rewrite,
                 _ => return None,
             },
         };
-        let sound = header.items <= header.length
-            && header.length.is_multiple_of(8)
-            && header.sequence.max(header.synced) <= COUNT_MAX;
-        let known = FORMAT_VERSION_OLDEST..=FORMAT_VERSION;
-        (sound && known.contains(&u32::from(bytes[73]))).then_some(header)
+        let is_valid = header.items_bytes <= header.body_bytes
+            && header.body_bytes.is_multiple_of(8)
+            && header.sequence.max(header.synced_sequence) <= COUNT_MAX;
+        let supported_versions = FORMAT_VERSION_OLDEST..=FORMAT_VERSION;
+        (is_valid && supported_versions.contains(&u32::from(bytes[73]))).then_some(header)
     }
 
     /// Returns the total size of the header, body and trailer.
     pub fn frame_bytes(&self) -> usize {
-        FRAME_OVERHEAD_BYTES + self.length as usize
+        FRAME_OVERHEAD_BYTES + self.body_bytes as usize
     }
 }
 
@@ -216,28 +216,28 @@ pub fn commit_checksum(header: &[u8], items: &[u8], records: impl Iterator<Item 
 }
 
 /// The body of a frame whose checksums are valid.
-pub struct Verified<'a> {
-    pub commit: u32,
+pub struct VerifiedFrame<'a> {
+    pub checksum: u32,
     pub items: &'a [u8],
     pub records: &'a [u8],
 }
 
 /// Verifies the commit checksum and every record of the frame at the start of `bytes`. `header` is
 /// its decoded header.
-pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<Verified<'a>> {
+pub fn verify_frame<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<VerifiedFrame<'a>> {
     let bytes = bytes.get(..header.frame_bytes())?;
     let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);
-    let (head, body) = covered.split_at(FRAME_HEADER_BYTES);
-    let (items, records) = body.split_at(header.items as usize);
-    let mut sound = true;
+    let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
+    let (items, records) = body.split_at(header.items_bytes as usize);
+    let mut is_valid = true;
     let checksums = record::records(records).map_while(|record| {
-        sound = record.is_ok();
+        is_valid = record.is_ok();
         Some(record.ok()?.checksum())
     });
-    let commit = commit_checksum(head, items, checksums);
-    sound &= get_u32(trailer, 0) == commit && get_u32(trailer, 4) == END_MAGIC;
-    sound.then_some(Verified {
-        commit,
+    let commit = commit_checksum(header_bytes, items, checksums);
+    is_valid &= get_u32(trailer, 0) == commit && get_u32(trailer, 4) == END_MAGIC;
+    is_valid.then_some(VerifiedFrame {
+        checksum: commit,
         items,
         records,
     })

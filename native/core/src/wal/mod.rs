@@ -22,36 +22,36 @@
 //! `docs/log-format.md` specifies the format, the possible crash states and how recovery handles
 //! each. Start reading at `writer.rs`.
 
-mod damage;
+mod busy_poll;
 mod error;
-mod evidence;
-mod forget;
-mod frame;
-mod frames;
+mod frame_builder;
+mod frame_locations;
 #[cfg(any(test, fuzzing))]
 pub(crate) mod fuzz;
 mod group;
 mod inspect;
 mod items;
 pub mod layout;
-mod moved;
 mod open;
 mod output;
+mod prealloc;
 mod read;
 mod rebase;
 mod rebuild;
 mod recovery;
+mod remove_group;
 mod repair;
+mod repair_state;
 mod report;
+mod rewrite;
 mod rotate;
+mod salvage;
 mod scan;
 mod shared;
-mod spares;
 mod state;
 mod submit;
 mod threads;
 mod types;
-mod vigil;
 mod writer;
 
 use std::path::Path;
@@ -62,8 +62,8 @@ use std::thread::JoinHandle;
 use parking_lot::Mutex;
 
 pub use error::WalError;
-pub use frames::{FramePlace, durable_frames};
-pub use inspect::{LogFacts, inspect_log};
+pub use frame_locations::{FrameLocation, durable_frames};
+pub use inspect::{LogSummary, inspect_log};
 pub use types::{
     Base, Batch, Chunk, Damage, DurableGroup, GroupState, GroupStatus, HardState,
     SYNC_BUCKET_MICROS, TailRead, WalOptions, WalProgress, WalStatus,
@@ -72,7 +72,7 @@ pub use types::{
 use crate::sys::FileSystem;
 use shared::Shared;
 use state::Closing;
-use writer::Turn;
+use writer::StepOutcome;
 
 /// An open WAL. It can be shared between threads. Dropping it without `close` discards queued
 /// writes, as a crash would.
@@ -103,7 +103,7 @@ impl Wal {
             state
                 .groups
                 .iter()
-                .map(|(number, group)| group.state(*number))
+                .map(|(group_id, group)| group.recovered_state(*group_id))
                 .collect()
         };
         let wal = Self {
@@ -118,9 +118,9 @@ impl Wal {
 
     /// Queues a batch and wakes the writer. See `enqueue`.
     pub fn submit(&self, batch: Batch) -> Result<u64, WalError> {
-        let ticket = self.queue(batch)?;
-        self.write();
-        Ok(ticket)
+        let wal_seq = self.enqueue(batch)?;
+        self.wake_writer();
+        Ok(wal_seq)
     }
 
     /// Queues a batch and returns its WAL sequence number. The records are readable immediately,
@@ -130,31 +130,31 @@ impl Wal {
     /// not their checksums.
     ///
     /// Errors: `InvalidBatch` (nothing is queued), `Closed`, or an earlier fatal error.
-    pub fn queue(&self, batch: Batch) -> Result<u64, WalError> {
+    pub fn enqueue(&self, batch: Batch) -> Result<u64, WalError> {
         let parsed = submit::parse(batch)?;
         let mut state = self.shared.state.lock();
         state.check_open()?;
-        submit::accept(&mut state, parsed, self.shared.options.segment_bytes)
+        submit::enqueue(&mut state, parsed, self.shared.options.segment_bytes)
     }
 
     /// Wakes the writer thread. This is cheap while the writer is busy, because it checks the queue
     /// again before it sleeps. Without this call, queued batches wait until the writer's idle
     /// timeout.
-    pub fn write(&self) {
-        self.shared.write_asked.store(true, Ordering::Relaxed);
+    pub fn wake_writer(&self) {
+        self.shared.write_requested.store(true, Ordering::Relaxed);
         self.shared.wake_writer.notify_one();
     }
 
     /// Returns the WAL sequence number up to which all submissions are durable. It never decreases.
-    pub fn durable(&self) -> u64 {
-        self.shared.state.lock().durable
+    pub fn durable_seq(&self) -> u64 {
+        self.shared.state.lock().durable_seq
     }
 
     /// Returns the WAL sequence number up to which all terms and votes are durable. It can be ahead
     /// of `durable_seq`, because votes are written before queued records.
-    pub fn durable_votes(&self) -> u64 {
+    pub fn durable_votes_seq(&self) -> u64 {
         let state = self.shared.state.lock();
-        state.durable_votes.max(state.durable)
+        state.durable_votes_seq.max(state.durable_seq)
     }
 
     /// Returns the first fatal write or sync error, which is permanent. After it, submissions above
@@ -171,25 +171,25 @@ impl Wal {
     /// copy.
     pub fn read_tail(
         &self,
-        group: u32,
+        group_id: u32,
         from: u64,
         to: u64,
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> TailRead {
-        read::read_tail(&self.shared, group, (from, to), bytes_max, out)
+        read::read_tail(&self.shared, group_id, (from, to), bytes_max, out)
     }
 
     /// Like `read_tail`, but returns shared buffers and the index of their last record. Returns
     /// `None` if `from` is not in memory.
     pub fn tail_chunks(
         &self,
-        group: u32,
+        group_id: u32,
         from: u64,
         to: u64,
         bytes_max: usize,
     ) -> Option<(Vec<Chunk>, u64)> {
-        read::tail_chunks(&self.shared, group, from, to, bytes_max)
+        read::tail_chunks(&self.shared, group_id, from, to, bytes_max)
     }
 
     /// Reads records `from..=to` of a group: at least one, and further ones up to `bytes_max`.
@@ -198,22 +198,22 @@ impl Wal {
     /// Errors: `Compacted`, `OutOfRange`, `Io`, `Corrupted`. None of them is fatal for the WAL.
     pub fn read(
         &self,
-        group: u32,
+        group_id: u32,
         from: u64,
         to: u64,
         bytes_max: usize,
     ) -> Result<Vec<u8>, WalError> {
-        read::read(&self.shared, group, (from, to), bytes_max)
+        read::read(&self.shared, group_id, (from, to), bytes_max)
     }
 
     /// Allows the WAL to discard a group's entries up to `index`, which must all be applied. A
     /// segment is deleted once no group needs it and a durable checkpoint records that. Until then
     /// its entries remain readable.
-    pub fn truncate(&self, group: u32, index: u64) {
+    pub fn compact(&self, group_id: u32, index: u64) {
         let mut state = self.shared.state.lock();
-        if let Some(group) = state.groups.get_mut(&group) {
-            group.unwant(index);
-            state.release_asked = true;
+        if let Some(group_id) = state.groups.get_mut(&group_id) {
+            group_id.release_through(index);
+            state.release_requested = true;
             self.shared.wake_writer.notify_one();
         }
     }
@@ -234,7 +234,7 @@ impl Wal {
     /// below the compacted index or the entry conflicts with a committed entry.
     pub fn rebase(
         &self,
-        group: u32,
+        group_id: u32,
         index: u64,
         term: u64,
         time: u64,
@@ -247,38 +247,38 @@ impl Wal {
             time,
             next_revision,
         };
-        let ticket = {
+        let wal_seq = {
             let mut state = self.shared.state.lock();
             state.check_open()?;
-            rebase::accept(
+            rebase::enqueue(
                 &mut state,
-                group,
+                group_id,
                 base,
                 conf,
                 self.shared.options.segment_bytes,
             )?
         };
-        self.write();
-        Ok(ticket)
+        self.wake_writer();
+        Ok(wal_seq)
     }
 
     /// Removes all data of a group and returns a WAL sequence number. Submissions for the group are
     /// rejected until that number is durable. After that, the same id starts a new, empty group.
     /// Errors: the same as `enqueue`.
-    pub fn forget(&self, group: u32) -> Result<u64, WalError> {
-        let ticket = {
+    pub fn remove_group(&self, group_id: u32) -> Result<u64, WalError> {
+        let wal_seq = {
             let mut state = self.shared.state.lock();
             state.check_open()?;
-            forget::accept(&mut state, group)
+            remove_group::enqueue(&mut state, group_id)
         };
-        self.write();
-        Ok(ticket)
+        self.wake_writer();
+        Ok(wal_seq)
     }
 
     /// Durably clears `GroupState::damage` of a removed group. Blocks. An `Io` error is not fatal
     /// for the WAL.
-    pub fn forget_damage(&self, group: u32) -> Result<(), WalError> {
-        forget::forget_damage(&self.shared, group)
+    pub fn clear_damage(&self, group_id: u32) -> Result<(), WalError> {
+        remove_group::clear_damage(&self.shared, group_id)
     }
 
     /// Performs one unit of background work, such as writing and syncing one frame. Returns false
@@ -291,8 +291,9 @@ impl Wal {
             "step() requires a WAL without background threads"
         );
         let work = || -> Result<bool, WalError> {
-            let turn = self.shared.writer.lock().turn(&self.shared, true)?;
-            Ok(turn == Turn::Done || self.shared.spares.lock().turn(&self.shared)?)
+            let outcome = self.shared.writer.lock().step(&self.shared, true)?;
+            Ok(outcome == StepOutcome::Progress
+                || self.shared.preallocator.lock().step(&self.shared)?)
         };
         work().unwrap_or_else(|error| {
             self.shared.fail(error);
@@ -303,17 +304,17 @@ impl Wal {
     /// Reports whether the store has run out of disk space. While it has, the WAL deletes its spare
     /// files to free space for the store. It prepares no full-size segments, so new entries stall
     /// once the active segment is full.
-    pub fn yield_space(&self, yields: bool) {
-        self.shared.state.lock().yields = yields;
-        self.shared.wake_spares.notify_all();
+    pub fn set_store_disk_full(&self, is_full: bool) {
+        self.shared.state.lock().store_disk_full = is_full;
+        self.shared.wake_preallocator.notify_all();
     }
 
     /// Durably clears `GroupState::damage`. Call it once the group has received every entry that it
     /// may have acknowledged. Blocks.
     ///
     /// After an `Io` error the group remains marked as damaged. The error is not fatal for the WAL.
-    pub fn set_repaired(&self, group: u32) -> Result<(), WalError> {
-        repair::set_repaired(&self.shared, group)
+    pub fn set_repaired(&self, group_id: u32) -> Result<(), WalError> {
+        repair::set_repaired(&self.shared, group_id)
     }
 
     /// Returns the values that the engine polls in every turn. Does not allocate.
@@ -322,15 +323,21 @@ impl Wal {
     }
 
     /// Returns the durable state of a group, or `None` if the group does not exist.
-    pub fn durable_group(&self, group: u32) -> Option<DurableGroup> {
+    pub fn durable_group(&self, group_id: u32) -> Option<DurableGroup> {
         let state = self.shared.state.lock();
-        state.groups.get(&group).map(|group| group.durable())
+        state
+            .groups
+            .get(&group_id)
+            .map(|group_id| group_id.durable_summary())
     }
 
     /// Returns the range of a group's readable entries, or `None` if the group does not exist.
     pub fn group(&self, group: u32) -> Option<GroupStatus> {
         let state = self.shared.state.lock();
-        state.groups.get(&group).map(|known| known.status(group))
+        state
+            .groups
+            .get(&group)
+            .map(|group_log| group_log.status(group))
     }
 
     /// Returns sizes, index ranges and fsync statistics.
@@ -350,7 +357,7 @@ impl Wal {
             .closing
             .get_or_insert(Closing::Drain);
         if self.shared.options.threads {
-            self.join();
+            self.join_threads();
         } else {
             while self.step() {}
         }
@@ -364,7 +371,7 @@ impl Wal {
         }
     }
 
-    fn join(&self) {
+    fn join_threads(&self) {
         self.shared.wake_writer.notify_all();
         let mut threads = self
             .threads
@@ -377,7 +384,7 @@ impl Wal {
         // ignored.
         let _ = writer.join();
         self.shared.state.lock().writer_ended = true;
-        self.shared.wake_spares.notify_all();
+        self.shared.wake_preallocator.notify_all();
         for thread in threads {
             let _ = thread.join();
         }
@@ -387,6 +394,6 @@ impl Wal {
 impl Drop for Wal {
     fn drop(&mut self) {
         self.shared.state.lock().closing = Some(Closing::Abandon);
-        self.join();
+        self.join_threads();
     }
 }

@@ -8,14 +8,14 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
+use super::prealloc::{Preallocator, SPARES_MAX};
 use super::recovery::Recovered;
 use super::repair;
-use super::shared::{Shared, number_in, segment_numbers, spare_path};
-use super::spares::{SPARES_KEPT, Spares};
+use super::shared::{Shared, file_number, segment_numbers, spare_path};
 use super::state::{Spare, State};
 use super::types::{PAGE_BYTES, WalOptions};
-use super::writer::Turn;
-use crate::sys::{FileSystem, Open};
+use super::writer::StepOutcome;
+use crate::sys::{FileSystem, OpenMode};
 
 /// Recovers the WAL and starts a new segment with a full checkpoint. A file that may have been
 /// affected by a crash is never appended to.
@@ -28,19 +28,20 @@ pub fn open(
     options: WalOptions,
     notify: Arc<dyn Fn() + Send + Sync>,
 ) -> Result<Shared, WalError> {
-    options.check()?;
+    options.validate()?;
     fs.create_dir(dir).map_err(WalError::io("create", dir))?;
     let list = || fs.list(dir).map_err(WalError::io("list", dir));
-    let numbers = || Ok(segment_numbers(&list()?));
-    let repair = (&options.repair[..], options.salt);
-    let (Recovered { mut state, writer }, note) = repair::open(&*fs, dir, numbers, repair)?;
-    state.conf_items_bytes = state.count_conf_items();
+    let list_segments = || Ok(segment_numbers(&list()?));
+    let repair = (&options.repair_groups[..], options.salt);
+    let (Recovered { mut state, writer }, repair_state) =
+        repair::open(&*fs, dir, list_segments, repair)?;
+    state.conf_items_bytes = state.sum_conf_item_bytes();
     let names = list()?;
-    remove_leftovers(&*fs, dir, &names, &state)?;
+    remove_obsolete_files(&*fs, dir, &names, &state)?;
     // Do not reuse a spare that is much larger than the WAL currently needs.
-    let next = state.next_segment_bytes(&options);
-    let wanted = next..=(2 * next).min(options.segment_bytes);
-    let (spares, number) = adopt_spares(&*fs, dir, &names, &wanted)?;
+    let next_segment_bytes = state.next_segment_bytes(&options);
+    let accepted_sizes = next_segment_bytes..=(2 * next_segment_bytes).min(options.segment_bytes);
+    let (spares, last_spare_number) = adopt_spares(&*fs, dir, &names, &accepted_sizes)?;
     state.spares = spares;
     let shared = Shared {
         fs,
@@ -48,22 +49,22 @@ pub fn open(
         options,
         notify,
         state: Mutex::new(state),
-        write_asked: AtomicBool::new(false),
+        write_requested: AtomicBool::new(false),
         wake_writer: Condvar::new(),
         has_failed: AtomicBool::new(false),
-        wake_spares: Condvar::new(),
+        wake_preallocator: Condvar::new(),
         writer: Mutex::new(writer),
-        spares: Mutex::new(Spares::after(number)),
-        syncs: Default::default(),
-        note: Mutex::new(note),
+        preallocator: Mutex::new(Preallocator::new(last_spare_number)),
+        sync_stats: Default::default(),
+        repair_state: Mutex::new(repair_state),
     };
     begin_segment(&shared)?;
-    repair::forget_if_repaired(&shared)?;
+    repair::remove_state_if_repaired(&shared)?;
     Ok(shared)
 }
 
 /// Deletes half-prepared files, and segments that the last checkpoint no longer needs.
-fn remove_leftovers(
+fn remove_obsolete_files(
     fs: &dyn FileSystem,
     dir: &Path,
     names: &[String],
@@ -71,8 +72,8 @@ fn remove_leftovers(
 ) -> Result<(), WalError> {
     let oldest = state.segments.keys().next().copied().unwrap_or(0);
     for name in names {
-        let old = number_in(name, ".log").is_some_and(|number| number < oldest);
-        if old || number_in(name, ".tmp").is_some() {
+        let is_obsolete = file_number(name, ".log").is_some_and(|number| number < oldest);
+        if is_obsolete || file_number(name, ".tmp").is_some() {
             let path = dir.join(name);
             fs.remove(&path).map_err(WalError::io("remove", &path))?;
         }
@@ -86,19 +87,19 @@ fn adopt_spares(
     fs: &dyn FileSystem,
     dir: &Path,
     names: &[String],
-    wanted: &RangeInclusive<u64>,
+    accepted_sizes: &RangeInclusive<u64>,
 ) -> Result<(Vec<Spare>, u64), WalError> {
     let mut adopted = Vec::new();
     let mut highest = 0;
-    for number in names.iter().filter_map(|name| number_in(name, ".spare")) {
+    for number in names.iter().filter_map(|name| file_number(name, ".spare")) {
         highest = highest.max(number);
         let path = spare_path(dir, number);
         let file = fs
-            .open(&path, Open::Write)
+            .open(&path, OpenMode::Write)
             .map_err(WalError::io("open", &path))?;
         let bytes = file.len().map_err(WalError::io("measure", &path))?;
-        let fits = wanted.contains(&bytes) && bytes.is_multiple_of(PAGE_BYTES as u64);
-        if fits && adopted.len() < SPARES_KEPT {
+        let fits = accepted_sizes.contains(&bytes) && bytes.is_multiple_of(PAGE_BYTES as u64);
+        if fits && adopted.len() < SPARES_MAX {
             adopted.push(Spare { path, file, bytes });
         } else {
             fs.remove(&path).map_err(WalError::io("remove", &path))?;
@@ -109,8 +110,8 @@ fn adopt_spares(
 
 fn begin_segment(shared: &Shared) -> Result<(), WalError> {
     while shared.state.lock().spares.is_empty() {
-        if !shared.spares.lock().turn(shared)? {
-            shared.spares.lock().prepare_short(shared)?;
+        if !shared.preallocator.lock().step(shared)? {
+            shared.preallocator.lock().prepare_small(shared)?;
             break;
         }
     }
@@ -118,7 +119,7 @@ fn begin_segment(shared: &Shared) -> Result<(), WalError> {
         return Ok(());
     };
     match shared.writer.lock().rotate(shared, spare) {
-        Err(error) if error.is_full() => Ok(()), // the writer retries in its first step
-        turn => turn.map(|turn| debug_assert_eq!(turn, Turn::Done)),
+        Err(error) if error.is_resource_exhausted() => Ok(()), // the writer retries in its first step
+        outcome => outcome.map(|outcome| debug_assert_eq!(outcome, StepOutcome::Progress)),
     }
 }

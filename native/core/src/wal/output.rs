@@ -8,24 +8,24 @@ use super::WalError;
 use super::shared::Shared;
 use super::state::Spare;
 use super::types::PAGE_BYTES;
-use crate::sys::{self, DIRECT_ALIGN, File, Open};
+use crate::sys::{self, DIRECT_ALIGN, File, OpenMode};
 
 const _: () = assert!(PAGE_BYTES.is_multiple_of(DIRECT_ALIGN));
 
 static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
 
-pub struct Output {
+pub struct SegmentOutput {
     file: Arc<dyn File>,
     /// `None` for buffered I/O.
-    pages: Option<Pages>,
+    direct_buffer: Option<PageBuffer>,
 }
 
 /// A reusable aligned buffer that holds the pages of the last write. Each write overwrites all
 /// pages that it uses, so stale bytes never reach the disk.
 #[derive(Default)]
-struct Pages {
-    memory: Vec<Page>,
-    used: usize,
+struct PageBuffer {
+    pages: Vec<Page>,
+    used_pages: usize,
 }
 
 /// Direct I/O requires whole pages at page-aligned addresses.
@@ -35,28 +35,31 @@ struct Page([u8; PAGE_BYTES]);
 
 const _: () = assert!(size_of::<Page>() == PAGE_BYTES && align_of::<Page>() == PAGE_BYTES);
 
-impl Output {
+impl SegmentOutput {
     /// Creates a handle that writes through the page cache.
-    pub fn cached(file: Arc<dyn File>) -> Self {
-        Self { file, pages: None }
+    pub fn buffered(file: Arc<dyn File>) -> Self {
+        Self {
+            file,
+            direct_buffer: None,
+        }
     }
 
     /// Opens `spare` for a new segment. Uses direct I/O if it is enabled and the file system
     /// supports it.
     pub fn open(shared: &Shared, spare: &Spare) -> Result<Self, WalError> {
         if shared.options.direct_io {
-            match shared.fs.open(&spare.path, Open::Direct) {
+            match shared.fs.open(&spare.path, OpenMode::Direct) {
                 Ok(file) => {
                     return Ok(Self {
                         file,
-                        pages: Some(Pages::default()),
+                        direct_buffer: Some(PageBuffer::default()),
                     });
                 }
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {}
                 Err(error) => return Err(WalError::io("open", &spare.path)(error)),
             }
         }
-        Ok(Self::cached(spare.file.clone()))
+        Ok(Self::buffered(spare.file.clone()))
     }
 
     /// Writes `slices` at `offset`, padded with zeros to the end of the page. Without padding, the
@@ -65,40 +68,46 @@ impl Output {
     ///
     /// Each write must start where the previous one ended. A failed write may be retried at the
     /// same offset.
-    pub fn write(&mut self, offset: usize, mut parts: Vec<IoSlice<'_>>) -> io::Result<()> {
-        let end = offset + parts.iter().map(|part| part.len()).sum::<usize>();
-        parts.push(IoSlice::new(
+    pub fn write(&mut self, offset: usize, mut slices: Vec<IoSlice<'_>>) -> io::Result<()> {
+        let end = offset + slices.iter().map(|slice| slice.len()).sum::<usize>();
+        slices.push(IoSlice::new(
             &ZEROS[..end.next_multiple_of(PAGE_BYTES) - end],
         ));
-        let Some(pages) = &mut self.pages else {
-            return sys::write_all_at(&*self.file, offset as u64, &mut parts);
+        let Some(direct_buffer) = &mut self.direct_buffer else {
+            return sys::write_all_at(&*self.file, offset as u64, &mut slices);
         };
-        let kept = offset % PAGE_BYTES;
+        let prefix_bytes = offset % PAGE_BYTES;
         // The write starts inside the last page of the previous write. Move that page to the front,
         // so that its bytes before `offset` are written again unchanged.
-        if kept > 0 {
-            let last = pages.used.checked_sub(1).expect("writes must be contiguous");
-            pages.memory.swap(0, last);
+        if prefix_bytes > 0 {
+            let last = direct_buffer
+                .used_pages
+                .checked_sub(1)
+                .expect("writes must be contiguous");
+            direct_buffer.pages.swap(0, last);
         }
-        pages.used = end.div_ceil(PAGE_BYTES) - offset / PAGE_BYTES;
-        if pages.memory.len() < pages.used {
-            pages.memory.resize(pages.used, Page(ZEROS));
+        direct_buffer.used_pages = end.div_ceil(PAGE_BYTES) - offset / PAGE_BYTES;
+        if direct_buffer.pages.len() < direct_buffer.used_pages {
+            direct_buffer
+                .pages
+                .resize(direct_buffer.used_pages, Page(ZEROS));
         }
-        let bytes = &mut pages.memory.as_flattened_mut()[..pages.used * PAGE_BYTES];
-        let mut position = kept;
-        for part in &parts {
-            bytes[position..position + part.len()].copy_from_slice(part);
-            position += part.len();
+        let bytes =
+            &mut direct_buffer.pages.as_flattened_mut()[..direct_buffer.used_pages * PAGE_BYTES];
+        let mut position = prefix_bytes;
+        for slice in &slices {
+            bytes[position..position + slice.len()].copy_from_slice(slice);
+            position += slice.len();
         }
-        let written = sys::write_all_at(
+        let result = sys::write_all_at(
             &*self.file,
-            (offset - kept) as u64,
+            (offset - prefix_bytes) as u64,
             &mut [IoSlice::new(bytes)],
         );
-        if written.is_err() {
-            pages.used = 1; // a retry needs the page that contains `offset`
+        if result.is_err() {
+            direct_buffer.used_pages = 1; // a retry needs the page that contains `offset`
         }
-        written
+        result
     }
 
     /// Makes all previous writes durable.

@@ -10,7 +10,7 @@ use super::types::{Chunk, TailRead};
 use crate::{record, sys};
 
 /// Consecutive records of one group that are close enough in a segment to be fetched with one read.
-pub struct Run {
+pub struct ReadRun {
     segment: Arc<Segment>,
     first_index: u64,
     locations: Vec<Location>,
@@ -20,7 +20,7 @@ pub struct Run {
 /// header and some items.
 const GAP_BYTES_MAX: u32 = 4096;
 
-impl Run {
+impl ReadRun {
     fn end(&self) -> u32 {
         let last = self.locations[self.locations.len() - 1];
         last.offset + last.length
@@ -82,29 +82,29 @@ pub fn read(
 /// one lock, because a record can be evicted from memory as soon as it is durable.
 fn locate(
     shared: &Shared,
-    number: u32,
+    group_id: u32,
     (from, to): (u64, u64),
     bytes_max: usize,
-) -> Result<(Vec<Run>, Vec<Chunk>), WalError> {
+) -> Result<(Vec<ReadRun>, Vec<Chunk>), WalError> {
     let state = shared.state.lock();
-    let unknown = WalError::OutOfRange {
-        group: number,
+    let unknown_group = WalError::OutOfRange {
+        group: group_id,
         last_index: 0,
     };
-    let group = state.groups.get(&number).ok_or(unknown)?;
+    let group = state.groups.get(&group_id).ok_or(unknown_group)?;
     if from < group.first_index() {
         return Err(WalError::Compacted {
-            group: number,
+            group: group_id,
             first_index: group.first_index(),
         });
     }
     if from > to || from > group.last_index() {
         return Err(WalError::OutOfRange {
-            group: number,
+            group: group_id,
             last_index: group.last_index(),
         });
     }
-    let mut runs: Vec<Run> = Vec::new();
+    let mut runs: Vec<ReadRun> = Vec::new();
     let mut bytes = 0;
     for index in from..=to.min(group.last_index()) {
         let location = group.location(index).expect("the index is within the log");
@@ -124,7 +124,12 @@ fn locate(
 }
 
 /// Adds a record to the last run if it is close enough, or else starts a new run.
-pub fn add_to_runs(runs: &mut Vec<Run>, segment: &Arc<Segment>, index: u64, location: Location) {
+pub fn add_to_runs(
+    runs: &mut Vec<ReadRun>,
+    segment: &Arc<Segment>,
+    index: u64,
+    location: Location,
+) {
     match runs.last_mut() {
         Some(run)
             if run.segment.number == segment.number
@@ -134,7 +139,7 @@ pub fn add_to_runs(runs: &mut Vec<Run>, segment: &Arc<Segment>, index: u64, loca
         {
             run.locations.push(location);
         }
-        _ => runs.push(Run {
+        _ => runs.push(ReadRun {
             segment: segment.clone(),
             first_index: index,
             locations: vec![location],
@@ -143,21 +148,21 @@ pub fn add_to_runs(runs: &mut Vec<Run>, segment: &Arc<Segment>, index: u64, loca
 }
 
 /// Reads and verifies the records of `run`, and appends them to `out`.
-pub fn read_run(group: u32, run: &Run, out: &mut Vec<u8>) -> Result<(), WalError> {
+pub fn read_run(group: u32, run: &ReadRun, out: &mut Vec<u8>) -> Result<(), WalError> {
     let start = run.locations[0].offset;
     let mut bytes = vec![0; (run.end() - start) as usize];
     let path = &run.segment.path;
     sys::read_exact_at(&*run.segment.file, u64::from(start), &mut bytes)
         .map_err(WalError::io("read", path))?;
     for (index, location) in (run.first_index..).zip(&run.locations) {
-        let place = (location.offset - start) as usize;
-        let bytes = &bytes[place..place + location.length as usize];
-        let sound = record::parse(bytes).is_ok_and(|view| {
+        let position = (location.offset - start) as usize;
+        let bytes = &bytes[position..position + location.length as usize];
+        let is_valid = record::parse(bytes).is_ok_and(|view| {
             let header = view.header();
             view.bytes().len() == bytes.len() && (header.group, header.index) == (group, index)
         });
-        if !sound {
-            return Err(WalError::Damaged {
+        if !is_valid {
+            return Err(WalError::Corrupted {
                 file: path.clone(),
                 offset: u64::from(location.offset),
                 group: Some(group),

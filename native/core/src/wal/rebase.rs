@@ -18,89 +18,92 @@
 use std::sync::Arc;
 
 use super::WalError;
-use super::forget;
-use super::state::{Queued, QueuedBase, State};
-use super::submit::{Ends, check_checkpoint};
+use super::remove_group;
+use super::state::{QueuedBase, State, Submission};
+use super::submit::{LastEntries, check_checkpoint_size};
 use super::types::{Base, Batch};
 
 /// Validates and queues a base, and returns its WAL sequence number. `conf` is (index,
 /// `ConfState`), and is stored unless the kept entries have a newer configuration.
-pub fn accept(
+pub fn enqueue(
     state: &mut State,
-    number: u32,
+    group_id: u32,
     base: Base,
     conf: Option<(u64, Vec<u8>)>,
     segment_bytes: u64,
 ) -> Result<u64, WalError> {
-    forget::check(state, std::iter::once(number))?;
-    let keeps = check(state, number, &base)?;
-    let conf = conf.filter(|(index, _)| !keeps || known_conf(state, number) <= Some(*index));
+    remove_group::reject_if_removing(state, std::iter::once(group_id))?;
+    let keeps_entries = validate(state, group_id, &base)?;
+    let conf = conf
+        .filter(|(index, _)| !keeps_entries || latest_conf_index(state, group_id) <= Some(*index));
     let batch = Batch {
         confs: conf
             .into_iter()
-            .map(|(index, conf)| (number, index, conf))
+            .map(|(index, conf)| (group_id, index, conf))
             .collect(),
         ..Batch::default()
     };
-    let ends = Ends::from([(number, (base.index, base.term))]);
-    check_checkpoint(state, &batch, &ends, segment_bytes)?;
-    let group = state.groups.entry(number).or_default();
-    group.begin_behind(&base, keeps);
+    let last_entries = LastEntries::from([(group_id, (base.index, base.term))]);
+    check_checkpoint_size(state, &batch, &last_entries, segment_bytes)?;
+    let group = state.groups.entry(group_id).or_default();
+    group.apply_base(&base, keeps_entries);
     let mut confs = Vec::new();
-    for (number, index, conf) in batch.confs {
-        state.expect_conf(number, conf.len());
-        confs.push((number, index, Arc::from(conf)));
+    for (group_id, index, conf) in batch.confs {
+        state.reserve_conf_bytes(group_id, conf.len());
+        confs.push((group_id, index, Arc::from(conf)));
     }
-    state.ticket += 1;
-    state.queue.push_back(Queued {
-        ticket: state.ticket,
+    state.last_seq += 1;
+    state.queue.push_back(Submission {
+        wal_seq: state.last_seq,
         bytes: Arc::default(),
         base: Some(QueuedBase {
-            group: number,
+            group: group_id,
             base,
-            keeps,
+            keeps_entries,
         }),
-        gone: None,
+        removed_group: None,
         records: Vec::new(),
-        first_serial: state.serial + 1,
-        done: 0,
+        first_serial: state.last_serial + 1,
+        durable_records: 0,
         commits: Vec::new(),
         confs,
     });
-    Ok(state.ticket)
+    Ok(state.last_seq)
 }
 
 /// Validates the base. Returns true if the entries after it are kept.
-fn check(state: &State, number: u32, base: &Base) -> Result<bool, WalError> {
-    let refuse = |reason| {
-        Err(WalError::Invalid {
-            group: number,
+fn validate(state: &State, group_id: u32, base: &Base) -> Result<bool, WalError> {
+    let reject = |reason| {
+        Err(WalError::InvalidBatch {
+            group: group_id,
             index: base.index,
             reason,
         })
     };
     if base.index == 0 {
-        return refuse("the base index must be at least 1");
+        return reject("the base index must be at least 1");
     }
-    let Some(group) = state.groups.get(&number) else {
+    let Some(group) = state.groups.get(&group_id) else {
         return Ok(false);
     };
-    let truncated = group.compacted_index.max(group.wanted);
-    if base.index < truncated {
-        return refuse("the base is below the compacted index");
+    let compacted_index = group.compacted_index.max(group.released_index);
+    if base.index < compacted_index {
+        return reject("the base is below the compacted index");
     }
-    let keeps = group.term_at(base.index) == Some(base.term);
-    if !keeps && base.index <= truncated.max(group.submitted.commit) {
-        return refuse("the base conflicts with a committed entry");
+    let keeps_entries = group.term_at(base.index) == Some(base.term);
+    if !keeps_entries && base.index <= compacted_index.max(group.submitted.commit) {
+        return reject("the base conflicts with a committed entry");
     }
-    Ok(keeps)
+    Ok(keeps_entries)
 }
 
 /// Returns the index of the group's most recently submitted configuration.
-fn known_conf(state: &State, number: u32) -> Option<u64> {
+fn latest_conf_index(state: &State, group_id: u32) -> Option<u64> {
     let queued = state.queue.iter().rev();
     let mut queued = queued.flat_map(|queued| queued.confs.iter().rev());
-    let of_group = queued.find(|(group, ..)| *group == number);
-    let written = || Some(state.groups.get(&number)?.written.conf.as_ref()?.0);
-    of_group.map(|(_, index, _)| *index).or_else(written)
+    let latest_queued = queued.find(|(group, ..)| *group == group_id);
+    let persisted_index = || Some(state.groups.get(&group_id)?.persisted.conf.as_ref()?.0);
+    latest_queued
+        .map(|(_, index, _)| *index)
+        .or_else(persisted_index)
 }

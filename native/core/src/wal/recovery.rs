@@ -23,15 +23,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::WalError;
-use super::damage::Note;
-use super::layout::{FrameKind, SEGMENT_HEADER_BYTES, SegmentFault, SegmentHeader};
-use super::output::Output;
+use super::layout::{FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, SegmentHeaderError};
+use super::output::SegmentOutput;
 use super::rebuild::Rebuild;
-use super::scan::Scan;
+use super::repair_state::RepairState;
+use super::scan::FrameScanner;
 use super::shared::segment_path;
-use super::state::{Contents, Segment, SegmentEntry, State};
-use super::writer::{Active, Sweep, Writer};
-use crate::sys::{self, File, FileSystem, Open};
+use super::state::{Segment, SegmentContents, SegmentEntry, State};
+use super::writer::{ActiveSegment, RewriteState, Writer};
+use crate::sys::{self, File, FileSystem, OpenMode};
 
 /// The result of a successful recovery.
 pub struct Recovered {
@@ -40,7 +40,7 @@ pub struct Recovered {
 }
 
 /// An open segment file with a verified header.
-struct Candidate {
+struct SegmentFile {
     number: u64,
     path: PathBuf,
     file: Arc<dyn File>,
@@ -53,88 +53,95 @@ struct Candidate {
 pub fn recover(
     fs: &dyn FileSystem,
     dir: &Path,
-    numbers: &[u64],
-    note: Option<&Note>,
+    segment_numbers: &[u64],
+    repair_state: Option<&RepairState>,
 ) -> Result<Recovered, WalError> {
     let mut rebuild = Rebuild::default();
-    let Some(&last) = numbers.last() else {
-        let restated = note.map_or(Vec::new(), |note| rebuild.begin_behind(note));
+    let Some(&last_segment) = segment_numbers.last() else {
+        let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
+            rebuild.apply_salvaged_bases(repair_state)
+        });
         let writer = Writer {
             active: None,
             segment: 0,
             sequence: 1,
-            previous: 0,
-            uncovered: false,
-            refused: false,
-            sweep: Sweep::Done,
-            swept: 0,
+            previous_checksum: 0,
+            needs_mark: false,
+            is_exhausted: false,
+            rewrite: RewriteState::Inactive,
+            last_rewrite_marker: 0,
         };
         return Ok(Recovered {
             state: State {
                 groups: rebuild.finish()?,
-                restated,
+                repair_items,
                 ..State::default()
             },
             writer,
         });
     };
-    let newest = open_segment(fs, dir, last, &rebuild)?;
+    let newest = open_segment(fs, dir, last_segment, &rebuild)?;
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
-    let note = note.filter(|note| note.cut.last == last);
+    let repair_state =
+        repair_state.filter(|repair_state| repair_state.intact.last_segment == last_segment);
     let mut newest_content = read_segment(&newest)?;
-    let oldest = match note {
-        Some(note) => note.cut.first,
-        None => oldest_named(&newest, &newest_content, &rebuild)?,
+    let oldest = match repair_state {
+        Some(repair_state) => repair_state.intact.first_segment,
+        None => oldest_needed_segment(&newest, &newest_content, &rebuild)?,
     };
-    let mut candidates = Vec::new();
-    for number in oldest..last {
-        candidates.push(open_segment(fs, dir, number, &rebuild)?);
+    let mut segment_files = Vec::new();
+    for number in oldest..last_segment {
+        segment_files.push(open_segment(fs, dir, number, &rebuild)?);
     }
-    candidates.push(newest);
+    segment_files.push(newest);
     let mut segments = BTreeMap::new();
     let mut end = None;
-    for (position, candidate) in candidates.iter().enumerate() {
-        let next = candidates.get(position + 1).map(|next| &next.header);
+    for (position, segment_file) in segment_files.iter().enumerate() {
+        let next = segment_files.get(position + 1).map(|next| &next.header);
         let bytes = match next {
-            Some(_) => read_segment(candidate)?,
+            Some(_) => read_segment(segment_file)?,
             None => std::mem::take(&mut newest_content),
         };
-        rebuild.enter(candidate.number, &candidate.path);
-        let until = match (next, note) {
-            (Some(next), _) => Until::Sequence(next.first_sequence),
-            (None, Some(note)) => Until::Sequence(note.cut.sequence),
-            (None, None) => Until::LastFrame,
+        rebuild.begin_segment(segment_file.number, &segment_file.path);
+        let scan_end = match (next, repair_state) {
+            (Some(next), _) => ScanEnd::BeforeSequence(next.first_sequence),
+            (None, Some(repair_state)) => {
+                ScanEnd::BeforeSequence(repair_state.intact.next_sequence)
+            }
+            (None, None) => ScanEnd::LastFrame,
         };
-        let scan = read_frames(candidate, &bytes, until, &mut rebuild)?;
+        let scan = read_frames(segment_file, &bytes, scan_end, &mut rebuild)?;
         if next.is_none() {
-            end = Some((scan.offset, scan.sequence, scan.previous));
-            write_again(candidate, &bytes, scan.last_offset..scan.offset)?;
+            end = Some((scan.offset, scan.sequence, scan.previous_checksum));
+            resync_last_frame(segment_file, &bytes, scan.last_frame_offset..scan.offset)?;
         }
         let segment = Arc::new(Segment {
-            number: candidate.number,
-            path: candidate.path.clone(),
-            file: candidate.file.clone(),
-            bytes: AtomicU64::new(candidate.bytes),
+            number: segment_file.number,
+            path: segment_file.path.clone(),
+            file: segment_file.file.clone(),
+            bytes: AtomicU64::new(segment_file.bytes),
         });
         segments.insert(
-            candidate.number,
+            segment_file.number,
             SegmentEntry {
                 segment,
-                contents: Contents::default(),
+                contents: SegmentContents::default(),
             },
         );
     }
-    let restated = note.map_or(Vec::new(), |note| rebuild.begin_behind(note));
+    let repair_items = repair_state.map_or(Vec::new(), |repair_state| {
+        rebuild.apply_salvaged_bases(repair_state)
+    });
     for (number, entry) in &mut segments {
         entry.contents = rebuild.take_contents(*number);
     }
-    let (offset, sequence, previous) = end.expect("at least one segment was read");
+    let (offset, sequence, previous_checksum) = end.expect("at least one segment was read");
     let groups = rebuild.finish()?;
-    let newest = candidates.pop().expect("at least one segment was read");
+    let newest = segment_files.pop().expect("at least one segment was read");
     let newest_bytes = newest.bytes;
-    let active = Active {
-        segment: segments[&last].segment.clone(),
-        output: Output::cached(newest.file),
+    let active = ActiveSegment {
+        segment: segments[&last_segment].segment.clone(),
+        output: SegmentOutput::buffered(newest.file),
         salt: newest.header.salt,
         offset,
         bytes: newest.bytes as usize,
@@ -142,20 +149,20 @@ pub fn recover(
     };
     let writer = Writer {
         active: Some(active),
-        segment: last,
+        segment: last_segment,
         sequence,
-        previous,
-        uncovered: false,
-        refused: false,
-        sweep: Sweep::Done,
-        swept: 0,
+        previous_checksum,
+        needs_mark: false,
+        is_exhausted: false,
+        rewrite: RewriteState::Inactive,
+        last_rewrite_marker: 0,
     };
     Ok(Recovered {
         state: State {
             groups,
             segments,
-            unused: newest_bytes - offset as u64,
-            restated,
+            recovered_unused_bytes: newest_bytes - offset as u64,
+            repair_items,
             ..State::default()
         },
         writer,
@@ -172,16 +179,16 @@ pub fn recover(
 ///          succeed without writing them. Writing the frame again marks the pages dirty.
 /// Assumes: sector writes are atomic, and these sectors hold the same bytes before and after.
 /// Tested:  tests/wal/crash.rs (a_failed_sync_is_not_believed_after_a_restart).
-fn write_again(
-    candidate: &Candidate,
+fn resync_last_frame(
+    segment_file: &SegmentFile,
     bytes: &[u8],
     frame: std::ops::Range<usize>,
 ) -> Result<(), WalError> {
-    let path = &candidate.path;
-    let mut parts = [IoSlice::new(&bytes[frame.clone()])];
-    let written = sys::write_all_at(&*candidate.file, frame.start as u64, &mut parts);
-    written.map_err(WalError::io("write", path))?;
-    candidate.file.sync().map_err(WalError::io("sync", path))
+    let path = &segment_file.path;
+    let mut slices = [IoSlice::new(&bytes[frame.clone()])];
+    let result = sys::write_all_at(&*segment_file.file, frame.start as u64, &mut slices);
+    result.map_err(WalError::io("write", path))?;
+    segment_file.file.sync().map_err(WalError::io("sync", path))
 }
 
 fn open_segment(
@@ -189,106 +196,136 @@ fn open_segment(
     dir: &Path,
     number: u64,
     rebuild: &Rebuild,
-) -> Result<Candidate, WalError> {
+) -> Result<SegmentFile, WalError> {
     let path = segment_path(dir, number);
-    let file = match fs.open(&path, Open::Write) {
+    let file = match fs.open(&path, OpenMode::Write) {
         Ok(file) => file,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            return Err(rebuild.damaged(&path, 0, "the segment is missing"));
+            return Err(rebuild.corruption_error(&path, 0, "the segment is missing"));
         }
         Err(error) => return Err(WalError::io("open", &path)(error)),
     };
     let bytes = file.len().map_err(WalError::io("measure", &path))?;
     let mut header = [0; SEGMENT_HEADER_BYTES];
     if bytes < header.len() as u64 {
-        return Err(rebuild.damaged(&path, bytes, "the segment is truncated"));
+        return Err(rebuild.corruption_error(&path, bytes, "the segment is truncated"));
     }
     sys::read_exact_at(&*file, 0, &mut header).map_err(WalError::io("read", &path))?;
     match SegmentHeader::decode(&header) {
-        Ok(header) if header.segment == number => Ok(Candidate {
+        Ok(header) if header.segment == number => Ok(SegmentFile {
             number,
             path,
             file,
             bytes,
             header,
         }),
-        Ok(_) => Err(rebuild.damaged(&path, 0, "the segment's number does not match its file name")),
-        Err(SegmentFault::Damaged) => Err(rebuild.damaged(&path, 0, "the segment header is invalid")),
-        Err(SegmentFault::Version(found)) => Err(WalError::Version { file: path, found }),
+        Ok(_) => Err(rebuild.corruption_error(
+            &path,
+            0,
+            "the segment's number does not match its file name",
+        )),
+        Err(SegmentHeaderError::Corrupted) => {
+            Err(rebuild.corruption_error(&path, 0, "the segment header is invalid"))
+        }
+        Err(SegmentHeaderError::UnsupportedFormat(frame)) => Err(WalError::UnsupportedFormat {
+            file: path,
+            found: frame,
+        }),
     }
 }
 
-fn read_segment(candidate: &Candidate) -> Result<Vec<u8>, WalError> {
-    let mut bytes = vec![0; candidate.bytes as usize];
-    let read = sys::read_exact_at(&*candidate.file, 0, &mut bytes);
-    read.map_err(WalError::io("read", &candidate.path))?;
+fn read_segment(segment_file: &SegmentFile) -> Result<Vec<u8>, WalError> {
+    let mut bytes = vec![0; segment_file.bytes as usize];
+    let read = sys::read_exact_at(&*segment_file.file, 0, &mut bytes);
+    read.map_err(WalError::io("read", &segment_file.path))?;
     Ok(bytes)
 }
 
 /// Returns the number of the oldest needed segment, according to the last checkpoint in the newest
 /// segment.
-fn oldest_named(newest: &Candidate, bytes: &[u8], rebuild: &Rebuild) -> Result<u64, WalError> {
+fn oldest_needed_segment(
+    newest: &SegmentFile,
+    bytes: &[u8],
+    rebuild: &Rebuild,
+) -> Result<u64, WalError> {
     if newest.bytes != newest.header.segment_bytes {
-        return Err(rebuild.damaged(&newest.path, newest.bytes, "the segment is truncated"));
+        return Err(rebuild.corruption_error(
+            &newest.path,
+            newest.bytes,
+            "the segment is truncated",
+        ));
     }
-    let mut scan = Scan::new(bytes, newest.header);
+    let mut scan = FrameScanner::new(bytes, newest.header);
     let mut oldest = None;
-    while let Some(found) = scan.next_frame() {
-        if found.header.kind == FrameKind::Seal {
+    while let Some(frame) = scan.next_frame() {
+        if frame.header.kind == FrameKind::Seal {
             break;
         }
-        if found.header.kind == FrameKind::Checkpoint {
-            oldest = super::rebuild::oldest_in(found.items).or(oldest);
+        if frame.header.kind == FrameKind::Checkpoint {
+            oldest = super::rebuild::oldest_segment_in(frame.items).or(oldest);
         }
     }
     match oldest {
         Some(oldest) if oldest <= newest.number => Ok(oldest),
         _ => {
             let offset = SEGMENT_HEADER_BYTES as u64;
-            Err(rebuild.damaged(&newest.path, offset, "the segment's first checkpoint is invalid"))
+            Err(rebuild.corruption_error(
+                &newest.path,
+                offset,
+                "the segment's first checkpoint is invalid",
+            ))
         }
     }
 }
 
 /// Where to stop reading a segment.
 #[derive(Clone, Copy)]
-enum Until {
+enum ScanEnd {
     /// Before the frame with this sequence number, which is either the next segment's first frame
     /// or the first corrupted one.
-    Sequence(u64),
+    BeforeSequence(u64),
     /// After the last valid frame.
     LastFrame,
 }
 
 /// Replays the frames of one segment into `rebuild`.
 fn read_frames<'a>(
-    candidate: &Candidate,
+    segment_file: &SegmentFile,
     bytes: &'a [u8],
-    until: Until,
+    scan_end: ScanEnd,
     rebuild: &mut Rebuild,
-) -> Result<Scan<'a>, WalError> {
-    let path = &candidate.path;
-    rebuild.check_start(path, &candidate.header)?;
-    let mut scan = Scan::new(bytes, candidate.header);
+) -> Result<FrameScanner<'a>, WalError> {
+    let path = &segment_file.path;
+    rebuild.check_start(path, &segment_file.header)?;
+    let mut scan = FrameScanner::new(bytes, segment_file.header);
     loop {
-        if let Until::Sequence(end) = until
+        if let ScanEnd::BeforeSequence(end) = scan_end
             && scan.sequence >= end
         {
             break;
         }
         let offset = scan.offset;
-        let Some(found) = scan.next_frame() else {
-            let later = scan.covering();
-            if matches!(until, Until::Sequence(_)) || later.is_some() {
-                return Err(rebuild.lost(path, offset as u64, scan.header(), later));
+        let Some(frame) = scan.next_frame() else {
+            let later_header = scan.find_later_header();
+            if matches!(scan_end, ScanEnd::BeforeSequence(_)) || later_header.is_some() {
+                return Err(rebuild.lost_frame_error(
+                    path,
+                    offset as u64,
+                    scan.header(),
+                    later_header,
+                ));
             }
             break;
         };
-        if found.header.kind == FrameKind::Seal {
-            return Err(rebuild.damaged(path, offset as u64, "the next segment is missing"));
+        if frame.header.kind == FrameKind::Seal {
+            return Err(rebuild.corruption_error(
+                path,
+                offset as u64,
+                "the next segment is missing",
+            ));
         }
-        rebuild.apply(path, offset as u64, &found)?;
+        rebuild.apply(path, offset as u64, &frame)?;
     }
-    rebuild.leave(&scan);
+    rebuild.end_segment(&scan);
     Ok(scan)
 }

@@ -26,33 +26,33 @@ use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 
 use super::WalError;
-use super::damage::{Cut, GroupNote, Note, Stage, aside_path};
-use super::evidence::{Evidence, Latest};
 use super::items::{self, Item};
 use super::layout::{FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader};
 use super::recovery::{Recovered, recover};
-use super::scan::Scan;
+use super::repair_state::{GroupRepairState, IntactRange, RepairState, Stage, quarantine_path};
+use super::salvage::{Checkpoint, SalvageScan};
+use super::scan::FrameScanner;
 use super::shared::{Shared, segment_path};
 use super::types::{Base, Damage};
-use crate::sys::{self, FileSystem, Open};
+use crate::sys::{self, FileSystem, OpenMode};
 
 /// The headers of a segment file that may be corrupted.
-struct Found {
+struct SegmentProbe {
     number: u64,
     path: PathBuf,
     length: u64,
     /// `None` if the header is invalid or belongs to another segment.
     header: Option<SegmentHeader>,
     /// The header of the first frame, if it is a checkpoint of this segment.
-    first: Option<FrameHeader>,
+    first_frame: Option<FrameHeader>,
 }
 
-impl Found {
-    fn look(fs: &dyn FileSystem, dir: &Path, number: u64) -> Result<Self, WalError> {
+impl SegmentProbe {
+    fn read(fs: &dyn FileSystem, dir: &Path, number: u64) -> Result<Self, WalError> {
         let path = segment_path(dir, number);
         let bytes = sys::read_file(fs, &path).map_err(WalError::io("read", &path))?;
         let header = SegmentHeader::decode(&bytes).ok();
-        let first = bytes
+        let first_frame = bytes
             .get(SEGMENT_HEADER_BYTES..)
             .and_then(FrameHeader::decode);
         Ok(Self {
@@ -60,8 +60,9 @@ impl Found {
             path,
             length: bytes.len() as u64,
             header: header.filter(|header| header.segment == number),
-            first: first
-                .filter(|first| first.segment == number && first.kind == FrameKind::Checkpoint),
+            first_frame: first_frame.filter(|first_frame| {
+                first_frame.segment == number && first_frame.kind == FrameKind::Checkpoint
+            }),
         })
     }
 
@@ -73,12 +74,12 @@ impl Found {
     /// Returns the salt of the segment's frames. It distinguishes them from stale bytes in a
     /// recycled file.
     fn salt(&self) -> Option<u64> {
-        let of_header = self.header.map(|header| header.salt);
-        of_header.or(self.first.map(|first| first.salt))
+        let header_salt = self.header.map(|header| header.salt);
+        header_salt.or(self.first_frame.map(|first_frame| first_frame.salt))
     }
 
     /// Returns true if the header is valid and the file has the length that the header states.
-    fn is_whole(&self) -> bool {
+    fn has_full_length(&self) -> bool {
         self.header
             .is_some_and(|header| header.segment_bytes == self.length)
     }
@@ -92,126 +93,161 @@ impl Found {
 pub fn plan(
     fs: &dyn FileSystem,
     dir: &Path,
-    numbers: &[u64],
-    known: Option<&Note>,
+    segment_numbers: &[u64],
+    previous_state: Option<&RepairState>,
     error: &WalError,
-    (told, id): (&[u32], u64),
-) -> Result<Note, WalError> {
-    let found = numbers.iter().map(|number| Found::look(fs, dir, *number));
-    let segments = found.collect::<Result<Vec<Found>, WalError>>()?;
-    let salts: BTreeSet<u64> = segments.iter().filter_map(Found::salt).collect();
+    (required_groups, id): (&[u32], u64),
+) -> Result<RepairState, WalError> {
+    let probes = segment_numbers
+        .iter()
+        .map(|number| SegmentProbe::read(fs, dir, *number));
+    let segments = probes.collect::<Result<Vec<SegmentProbe>, WalError>>()?;
+    let salts: BTreeSet<u64> = segments.iter().filter_map(SegmentProbe::salt).collect();
     // Scan the whole WAL first. Its latest checkpoint names the first segment, from which the
     // intact range is measured.
-    let mut all = Evidence::new(0, salts.clone());
+    let mut full_scan = SalvageScan::new(0, salts.clone());
     for segment in &segments {
-        all.look(segment.number, &segment.bytes(fs)?, 0);
+        full_scan.scan_segment(segment.number, &segment.bytes(fs)?, 0);
     }
-    let latest = all.latest.take().unwrap_or_default();
-    let cut = cut(fs, &segments, latest.oldest)?;
-    let mut behind = Evidence::new(cut.sequence, salts);
-    for segment in segments.iter().filter(|found| found.number >= cut.last) {
-        let offset = match segment.number == cut.last {
-            true => cut.offset as usize,
+    let checkpoint = full_scan.latest_checkpoint.take().unwrap_or_default();
+    let intact = intact_range(fs, &segments, checkpoint.oldest_segment)?;
+    let mut tail_scan = SalvageScan::new(intact.next_sequence, salts);
+    for segment in segments
+        .iter()
+        .filter(|probes| probes.number >= intact.last_segment)
+    {
+        let offset = match segment.number == intact.last_segment {
+            true => intact.end_offset as usize,
             false => 0,
         };
-        behind.look(segment.number, &segment.bytes(fs)?, offset);
+        tail_scan.scan_segment(segment.number, &segment.bytes(fs)?, offset);
     }
     let newest = segments.last();
-    let whole = newest.is_some_and(Found::is_whole);
-    let cut_behind_all = newest.is_some_and(|newest| newest.number == cut.last);
-    if cut_behind_all && whole && !behind.is_behind(cut.sequence) {
+    let is_tail_complete = newest.is_some_and(SegmentProbe::has_full_length);
+    let reaches_newest_segment = newest.is_some_and(|newest| newest.number == intact.last_segment);
+    if reaches_newest_segment
+        && is_tail_complete
+        && !tail_scan.found_data_after(intact.next_sequence)
+    {
         // All frames have valid checksums but their contents are inconsistent. Repair cannot fix
         // that.
         return Err(error.clone());
     }
-    behind.close(cut.sequence, whole);
-    let aside = numbers.iter().copied().filter(|number| *number >= cut.last);
-    let old = known.map_or(&[][..], |known| &known.groups);
-    let named = old.iter().map(|group| &group.group).chain(told);
-    let groups: BTreeSet<u32> = all.groups.keys().chain(named).copied().collect();
-    let of_group = |group: u32| {
-        let old = old.iter().find(|old| old.group == group);
-        GroupNote::of(group, old, (&all, &behind), &latest, error)
+    tail_scan.finish(intact.next_sequence, is_tail_complete);
+    let quarantined = segment_numbers
+        .iter()
+        .copied()
+        .filter(|number| *number >= intact.last_segment);
+    let previous_groups = previous_state.map_or(&[][..], |previous_state| &previous_state.groups);
+    let listed_groups = previous_groups
+        .iter()
+        .map(|group| &group.group)
+        .chain(required_groups);
+    let groups: BTreeSet<u32> = full_scan
+        .groups
+        .keys()
+        .chain(listed_groups)
+        .copied()
+        .collect();
+    let group_repair_state = |group: u32| {
+        let previous_groups = previous_groups
+            .iter()
+            .find(|previous_groups| previous_groups.group == group);
+        GroupRepairState::from_salvage(
+            group,
+            previous_groups,
+            (&full_scan, &tail_scan),
+            &checkpoint,
+            error,
+        )
     };
-    Ok(Note {
+    Ok(RepairState {
         stage: Stage::Planned,
         id,
-        cut,
-        aside: aside.collect(),
-        groups: groups.into_iter().map(of_group).collect(),
+        intact,
+        quarantined: quarantined.collect(),
+        groups: groups.into_iter().map(group_repair_state).collect(),
     })
 }
 
 /// Returns the longest unbroken chain of valid frames that starts in `first_segment`.
-fn cut(fs: &dyn FileSystem, segments: &[Found], first: u64) -> Result<Cut, WalError> {
-    let mut cut = Cut::default();
-    let mut rest = segments.iter().filter(|segment| segment.number >= first);
-    let mut number = first;
+fn intact_range(
+    fs: &dyn FileSystem,
+    segments: &[SegmentProbe],
+    first_segment: u64,
+) -> Result<IntactRange, WalError> {
+    let mut intact_range = IntactRange::default();
+    let mut rest = segments
+        .iter()
+        .filter(|segment| segment.number >= first_segment);
+    let mut number = first_segment;
     while let Some(segment) = rest.next() {
         let Some(header) = segment.header else { break };
-        let follows = cut.last == 0
-            || (header.first_sequence, header.previous) == (cut.sequence, cut.previous);
+        let follows = intact_range.last_segment == 0
+            || (header.first_sequence, header.previous_checksum)
+                == (intact_range.next_sequence, intact_range.last_checksum);
         if segment.number != number || !follows {
             break;
         }
         let next = rest.clone().next().and_then(|next| next.header);
         let next = next.filter(|next| next.segment == number + 1);
         let bytes = segment.bytes(fs)?;
-        let mut scan = Scan::new(&bytes, header);
+        let mut scan = FrameScanner::new(&bytes, header);
         while next.is_none_or(|next| scan.sequence < next.first_sequence)
             && scan
                 .next_frame()
-                .is_some_and(|found| found.header.kind != FrameKind::Seal)
+                .is_some_and(|frame| frame.header.kind != FrameKind::Seal)
         {}
         if scan.offset == SEGMENT_HEADER_BYTES {
             break;
         }
-        cut = Cut {
-            first,
-            last: number,
-            offset: scan.offset as u64,
-            sequence: scan.sequence,
-            previous: scan.previous,
+        intact_range = IntactRange {
+            first_segment,
+            last_segment: number,
+            end_offset: scan.offset as u64,
+            next_sequence: scan.sequence,
+            last_checksum: scan.previous_checksum,
         };
         if next.is_none_or(|next| scan.sequence < next.first_sequence) {
             break;
         }
         number += 1;
     }
-    Ok(cut)
+    Ok(intact_range)
 }
 
-impl GroupNote {
+impl GroupRepairState {
     /// Builds a group's repair state from the salvage scans, merged with its `previous` state from
     /// an earlier corruption.
-    fn of(
+    fn from_salvage(
         group: u32,
-        old: Option<&GroupNote>,
-        (all, behind): (&Evidence, &Evidence),
-        latest: &Latest,
+        previous: Option<&GroupRepairState>,
+        (full_scan, tail_scan): (&SalvageScan, &SalvageScan),
+        checkpoint: &Checkpoint,
         error: &WalError,
     ) -> Self {
-        let seen = all.groups.get(&group).copied().unwrap_or_default();
-        let unrepaired = old.filter(|old| !old.repaired);
-        let before = unrepaired.map_or(Damage::default(), |old| old.damage.clone());
-        let description = match before.description.as_str() {
+        let salvaged = full_scan.groups.get(&group).copied().unwrap_or_default();
+        let unrepaired = previous.filter(|previous| !previous.repaired);
+        let previous_damage =
+            unrepaired.map_or(Damage::default(), |previous| previous.damage.clone());
+        let description = match previous_damage.description.as_str() {
             "" => error.to_string(),
-            before => format!("{error}; before: {before}"),
+            previous_damage => format!("{error}; before: {previous_damage}"),
         };
-        let votes = old.map_or((0, 0), |old| (old.term, old.vote));
-        let (term, vote) = votes.max((seen.term, seen.vote));
-        let base = latest
+        let previous_vote = previous.map_or((0, 0), |previous| (previous.term, previous.vote));
+        let (term, vote) = previous_vote.max((salvaged.term, salvaged.vote));
+        let base = checkpoint
             .groups
             .get(&group)
             .filter(|item| item.compacted_index > 0)
             .map_or(Base::default(), |item| Base {
                 index: item.compacted_index,
                 term: item.compacted_term,
-                time: seen.last_time,
-                next_revision: seen.next_revision,
+                time: salvaged.last_time,
+                next_revision: salvaged.next_revision,
             });
         // Use the latest configuration that is known to be committed, or else the oldest one.
-        let confs = all.confs.get(&group);
+        let confs = full_scan.confs.get(&group);
         let conf = confs.and_then(|confs| {
             let committed = confs.range(..=base.index).next_back();
             committed.or_else(|| confs.iter().next())
@@ -220,10 +256,11 @@ impl GroupNote {
             group,
             damage: Damage {
                 description,
-                maybe_index: before.maybe_index.max(seen.last_index),
-                maybe_term: term,
-                maybe_vote: vote,
-                known: behind.is_known(group) && unrepaired.is_none_or(|old| old.damage.known),
+                highest_index: previous_damage.highest_index.max(salvaged.last_index),
+                highest_term: term,
+                highest_term_vote: vote,
+                is_exact: tail_scan.is_exact(group)
+                    && unrepaired.is_none_or(|previous| previous.damage.is_exact),
             },
             term,
             vote,
@@ -236,27 +273,31 @@ impl GroupNote {
 
 /// Moves the segments after the intact range to their quarantine paths, and copies the segment in
 /// which the range ends. Idempotent.
-pub fn set_aside(fs: &dyn FileSystem, dir: &Path, note: &mut Note) -> Result<(), WalError> {
-    if note.stage == Stage::SetAside {
+pub fn quarantine(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    repair_state: &mut RepairState,
+) -> Result<(), WalError> {
+    if repair_state.stage == Stage::Quarantined {
         return Ok(());
     }
-    for &segment in &note.aside {
+    for &segment in &repair_state.quarantined {
         let from = segment_path(dir, segment);
-        let to = aside_path(dir, segment, note.id);
-        if segment == note.cut.last {
-            copy(fs, &from, &to)?;
+        let to = quarantine_path(dir, segment, repair_state.id);
+        if segment == repair_state.intact.last_segment {
+            copy_durably(fs, &from, &to)?;
         } else if exists(fs, &from)? {
             fs.rename(&from, &to)
                 .map_err(WalError::io("rename", &from))?;
         }
     }
     fs.sync_dir(dir).map_err(WalError::io("sync", dir))?;
-    note.stage = Stage::SetAside;
-    note.write(fs, dir)
+    repair_state.stage = Stage::Quarantined;
+    repair_state.write(fs, dir)
 }
 
 fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, WalError> {
-    match fs.open(path, Open::Read) {
+    match fs.open(path, OpenMode::Read) {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(false),
         Err(error) => Err(WalError::io("open", path)(error)),
@@ -264,16 +305,16 @@ fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, WalError> {
 }
 
 /// Copies a file and syncs the copy. Replaces any partial copy left by a crash.
-fn copy(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
+fn copy_durably(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
     let bytes = sys::read_file(fs, from).map_err(WalError::io("read", from))?;
     if exists(fs, to)? {
         fs.remove(to).map_err(WalError::io("remove", to))?;
     }
     let file = fs
-        .open(to, Open::Create)
+        .open(to, OpenMode::Create)
         .map_err(WalError::io("create", to))?;
-    let written = sys::write_all_at(&*file, 0, &mut [IoSlice::new(&bytes)]);
-    written.map_err(WalError::io("write", to))?;
+    let result = sys::write_all_at(&*file, 0, &mut [IoSlice::new(&bytes)]);
+    result.map_err(WalError::io("write", to))?;
     file.sync().map_err(WalError::io("sync", to))
 }
 
@@ -282,88 +323,108 @@ fn copy(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), WalError> {
 pub fn open(
     fs: &dyn FileSystem,
     dir: &Path,
-    numbers: impl Fn() -> Result<Vec<u64>, WalError>,
+    list_segments: impl Fn() -> Result<Vec<u64>, WalError>,
     (groups, id): (&[u32], u64),
-) -> Result<(Recovered, Option<Note>), WalError> {
-    let mut note = Note::read(fs, dir)?;
-    if let Some(note) = &mut note {
-        set_aside(fs, dir, note)?;
+) -> Result<(Recovered, Option<RepairState>), WalError> {
+    let mut repair_state = RepairState::read(fs, dir)?;
+    if let Some(repair_state) = &mut repair_state {
+        quarantine(fs, dir, repair_state)?;
     }
-    let found = match recover(fs, dir, &numbers()?, note.as_ref()) {
-        Err(error @ WalError::Damaged { .. }) if !groups.is_empty() => {
-            let known = note.as_ref();
-            let mut planned = plan(fs, dir, &numbers()?, known, &error, (groups, id))?;
+    let result = match recover(fs, dir, &list_segments()?, repair_state.as_ref()) {
+        Err(error @ WalError::Corrupted { .. }) if !groups.is_empty() => {
+            let previous_state = repair_state.as_ref();
+            let mut planned = plan(
+                fs,
+                dir,
+                &list_segments()?,
+                previous_state,
+                &error,
+                (groups, id),
+            )?;
             planned.write(fs, dir)?;
-            set_aside(fs, dir, &mut planned)?;
-            note = Some(planned);
-            recover(fs, dir, &numbers()?, note.as_ref())
+            quarantine(fs, dir, &mut planned)?;
+            repair_state = Some(planned);
+            recover(fs, dir, &list_segments()?, repair_state.as_ref())
         }
-        found => found,
+        result => result,
     };
-    let mut recovered = found?;
-    if let Some(note) = &note {
-        restate(&mut recovered, note);
+    let mut recovered = result?;
+    if let Some(repair_state) = &repair_state {
+        apply_repair_state(&mut recovered, repair_state);
     }
-    Ok((recovered, note))
+    Ok((recovered, repair_state))
 }
 
 /// Raises the recovered terms and votes to the salvaged ones, and schedules them to be written at
 /// the start of the next segment. Also restores missing configurations and marks unrepaired groups
 /// as damaged.
-fn restate(recovered: &mut Recovered, note: &Note) {
+fn apply_repair_state(recovered: &mut Recovered, repair_state: &RepairState) {
     let state = &mut recovered.state;
-    for told in &note.groups {
-        let group = state.groups.entry(told.group).or_default();
-        let mut raised = group.written.hard_state;
-        if (told.term, told.vote) > (raised.term, raised.vote) {
-            (raised.term, raised.vote) = (told.term, told.vote);
+    for group_state in &repair_state.groups {
+        let group = state.groups.entry(group_state.group).or_default();
+        let mut raised = group.persisted.hard_state;
+        if (group_state.term, group_state.vote) > (raised.term, raised.vote) {
+            (raised.term, raised.vote) = (group_state.term, group_state.vote);
         }
-        if raised != group.written.hard_state {
-            group.written.hard_state = raised;
+        if raised != group.persisted.hard_state {
+            group.persisted.hard_state = raised;
             Item::HardState {
-                group: told.group,
+                group: group_state.group,
                 state: raised,
             }
-            .encode(&mut state.restated);
+            .encode(&mut state.repair_items);
         }
-        group.submitted = group.written.hard_state;
-        if let Some((index, conf)) = told.conf.as_ref().filter(|_| group.written.conf.is_none()) {
+        group.submitted = group.persisted.hard_state;
+        if let Some((index, conf)) = group_state
+            .conf
+            .as_ref()
+            .filter(|_| group.persisted.conf.is_none())
+        {
             group.conf_item_bytes = items::conf_bytes(conf.len());
-            group.written.conf = Some((*index, conf.as_slice().into()));
+            group.persisted.conf = Some((*index, conf.as_slice().into()));
         }
-        group.damage = (!told.repaired).then(|| told.damage.clone());
+        group.damage = (!group_state.repaired).then(|| group_state.damage.clone());
     }
 }
 
 /// See `Wal::set_repaired`.
 pub fn set_repaired(shared: &Shared, group: u32) -> Result<(), WalError> {
     {
-        let mut held = shared.note.lock();
-        let Some(mut note) = held.clone() else {
+        let mut guard = shared.repair_state.lock();
+        let Some(mut repair_state) = guard.clone() else {
             return Ok(());
         };
-        for told in note.groups.iter_mut().filter(|told| told.group == group) {
-            told.repaired = true;
+        for group_state in repair_state
+            .groups
+            .iter_mut()
+            .filter(|group_state| group_state.group == group)
+        {
+            group_state.repaired = true;
         }
-        note.write(&*shared.fs, &shared.dir)?;
-        *held = Some(note);
+        repair_state.write(&*shared.fs, &shared.dir)?;
+        *guard = Some(repair_state);
     }
     if let Some(group) = shared.state.lock().groups.get_mut(&group) {
         group.damage = None;
     }
-    forget_if_repaired(shared)
+    remove_state_if_repaired(shared)
 }
 
 /// Deletes the repair state once all groups are repaired and a newer segment exists. Until that
 /// segment exists, recovery needs the intact range to know where to stop.
-pub fn forget_if_repaired(shared: &Shared) -> Result<(), WalError> {
-    let mut held = shared.note.lock();
+pub fn remove_state_if_repaired(shared: &Shared) -> Result<(), WalError> {
+    let mut guard = shared.repair_state.lock();
     let newest = shared.state.lock().segments.keys().next_back().copied();
-    let done =
-        |note: &Note| newest > Some(note.cut.last) && note.groups.iter().all(|told| told.repaired);
-    if held.as_ref().is_some_and(done) {
-        Note::remove(&*shared.fs, &shared.dir)?;
-        *held = None;
+    let is_finished = |repair_state: &RepairState| {
+        newest > Some(repair_state.intact.last_segment)
+            && repair_state
+                .groups
+                .iter()
+                .all(|group_state| group_state.repaired)
+    };
+    if guard.as_ref().is_some_and(is_finished) {
+        RepairState::remove(&*shared.fs, &shared.dir)?;
+        *guard = None;
     }
     Ok(())
 }

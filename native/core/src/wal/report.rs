@@ -1,20 +1,20 @@
 //! Converts a group's in-memory state into checkpoint items and public status types.
 
-use super::group::Group;
+use super::group::GroupLog;
 use super::items::GroupItem;
 use super::types::{DurableGroup, GroupState, GroupStatus};
 
-impl Group {
+impl GroupLog {
     /// Returns the group's item for a checkpoint with the given compaction point.
-    pub fn item(&self, (compacted_index, compacted_term): (u64, u64)) -> GroupItem {
+    pub fn checkpoint_item(&self, (compacted_index, compacted_term): (u64, u64)) -> GroupItem {
         GroupItem {
-            hard_state: self.written.hard_state,
+            hard_state: self.persisted.hard_state,
             compacted_index,
             compacted_term,
-            last_index: self.written.last_index,
-            last_term: self.written.last_term,
-            last_time: self.written.last_time,
-            next_revision: self.written.next_revision,
+            last_index: self.persisted.last_index,
+            last_term: self.persisted.last_term,
+            last_time: self.persisted.last_time,
+            next_revision: self.persisted.next_revision,
         }
     }
 
@@ -27,29 +27,29 @@ impl Group {
     }
 
     /// See `Wal::durable_group`.
-    pub fn durable(&self) -> DurableGroup {
+    pub fn durable_summary(&self) -> DurableGroup {
         DurableGroup {
-            hard_state: self.written.hard_state,
-            first_index: self.written.compacted.0 + 1,
-            last_index: self.written.last_index,
-            last_term: self.written.last_term,
+            hard_state: self.persisted.hard_state,
+            first_index: self.persisted.compacted.0 + 1,
+            last_index: self.persisted.last_index,
+            last_term: self.persisted.last_term,
         }
     }
 
     /// Returns the state that `Wal::open` reports for the group.
-    pub fn state(&self, group: u32) -> GroupState {
+    pub fn recovered_state(&self, group: u32) -> GroupState {
         GroupState {
             group,
-            hard_state: self.written.hard_state,
+            hard_state: self.persisted.hard_state,
             compacted_index: self.compacted_index,
             compacted_term: self.compacted_term,
             last_index: self.last_index(),
-            term_runs: self.terms.iter().copied().collect(),
+            term_runs: self.term_runs.iter().copied().collect(),
             sizes: self.entries.iter().map(|entry| entry.length).collect(),
-            last_time: self.written.last_time,
-            next_revision: self.written.next_revision,
+            last_time: self.persisted.last_time,
+            next_revision: self.persisted.next_revision,
             conf: self
-                .written
+                .persisted
                 .conf
                 .as_ref()
                 .map(|(index, conf)| (*index, conf.to_vec())),

@@ -10,11 +10,11 @@ use super::layout::{
     FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader,
     commit_checksum, encode_trailer,
 };
-use super::output::Output;
+use super::output::SegmentOutput;
 use super::shared::{Shared, segment_path};
-use super::state::{Compaction, Contents, Segment, SegmentEntry, Spare};
+use super::state::{CompactionPoints, Segment, SegmentContents, SegmentEntry, Spare};
 use super::types::PAGE_BYTES;
-use super::writer::{Active, Sweep, Turn, Writer};
+use super::writer::{ActiveSegment, RewriteState, StepOutcome, Writer};
 
 impl Writer {
     /// Starts a new segment in `spare`. Its header, first checkpoint and directory entry are
@@ -30,50 +30,60 @@ impl Writer {
     ///          happens after the new segment is durable. Resource exhaustion during rotation
     ///          changes nothing, because the file does not have a segment's name yet and recovery
     ///          ignores it.
-    /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/full.rs.
-    pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<Turn, WalError> {
+    /// Tested:  tests/wal/crash.rs (crashes during recovery); tests/wal/disk_full.rs.
+    pub fn rotate(&mut self, shared: &Shared, spare: Spare) -> Result<StepOutcome, WalError> {
         let number = self.segment + 1;
         assert!(
             number <= u64::from(u32::MAX),
             "segment numbers must fit in the 32 bits of Location::segment"
         );
-        let (oldest, compaction, items) = {
+        let (oldest_segment, compaction, items) = {
             let state = shared.state.lock();
-            let oldest = state.oldest_needed(number);
-            let compaction = state.compaction(oldest);
-            let items = state.checkpoint(oldest, &compaction);
-            (oldest, compaction, items)
+            let oldest_segment = state.oldest_needed(number);
+            let compaction = state.compaction_points(oldest_segment);
+            let items = state.checkpoint(oldest_segment, &compaction);
+            (oldest_segment, compaction, items)
         };
-        let before = (self.segment, self.sequence, self.previous, self.uncovered);
-        let old = self.active.take();
-        let path = match self.begin(shared, &spare, number, &items) {
+        let saved_position = (
+            self.segment,
+            self.sequence,
+            self.previous_checksum,
+            self.needs_mark,
+        );
+        let old_segment = self.active.take();
+        let path = match self.create_segment(shared, &spare, number, &items) {
             Ok(path) => path,
             Err(error) => {
-                (self.segment, self.sequence, self.previous, self.uncovered) = before;
-                self.active = old;
+                (
+                    self.segment,
+                    self.sequence,
+                    self.previous_checksum,
+                    self.needs_mark,
+                ) = saved_position;
+                self.active = old_segment;
                 shared.state.lock().spares.push(spare);
                 return Err(error);
             }
         };
-        self.enter(shared, path, &spare, (oldest, &compaction));
-        self.sweep = Sweep::Due;
+        self.publish_segment(shared, path, &spare, (oldest_segment, &compaction));
+        self.rewrite = RewriteState::Due;
         // The first checkpoint needs no mark frame: recovery always treats an invalid one as
         // corruption.
-        self.uncovered = false;
-        if let Some(old) = old {
-            let (segment, sequence, previous, _) = before;
-            match seal(old, (segment, sequence, previous)) {
-                Err(error) if error.is_full() => {} // the seal only helps to detect a lost segment
-                sealed => sealed?,
+        self.needs_mark = false;
+        if let Some(old_segment) = old_segment {
+            let (segment, sequence, previous_checksum, _) = saved_position;
+            match seal(old_segment, (segment, sequence, previous_checksum)) {
+                Err(error) if error.is_resource_exhausted() => {} // the seal only helps to detect a lost segment
+                result => result?,
             }
-            shared.state.lock().unused = 0;
+            shared.state.lock().recovered_unused_bytes = 0;
         }
-        Ok(Turn::Done)
+        Ok(StepOutcome::Progress)
     }
 
     /// Writes the header and first checkpoint to `spare`, then durably renames it to segment
     /// `number`.
-    fn begin(
+    fn create_segment(
         &mut self,
         shared: &Shared,
         spare: &Spare,
@@ -85,15 +95,15 @@ impl Writer {
             salt: shared.options.salt,
             segment_bytes: spare.bytes,
             first_sequence: self.sequence,
-            previous: self.previous,
+            previous_checksum: self.previous_checksum,
         };
         let header = segment_header.encode();
         let path = segment_path(&shared.dir, number);
-        let mut output = Output::open(shared, spare)?;
-        let written = output.write(0, vec![IoSlice::new(&header)]);
-        written.map_err(WalError::io("write", &spare.path))?;
+        let mut output = SegmentOutput::open(shared, spare)?;
+        let result = output.write(0, vec![IoSlice::new(&header)]);
+        result.map_err(WalError::io("write", &spare.path))?;
         self.segment = number;
-        self.active = Some(Active {
+        self.active = Some(ActiveSegment {
             segment: Arc::new(Segment {
                 number,
                 path: spare.path.clone(),
@@ -119,12 +129,12 @@ impl Writer {
     }
 
     /// Registers the new, durable segment and releases the segments before `oldest_segment`.
-    fn enter(
+    fn publish_segment(
         &mut self,
         shared: &Shared,
         path: PathBuf,
         spare: &Spare,
-        (oldest, compaction): (u64, &Compaction),
+        (oldest_segment, compaction): (u64, &CompactionPoints),
     ) {
         let segment = Arc::new(Segment {
             number: self.segment,
@@ -132,57 +142,65 @@ impl Writer {
             file: spare.file.clone(),
             bytes: AtomicU64::new(spare.bytes),
         });
-        self.active.as_mut().expect("create_segment has set the active segment").segment = segment.clone();
+        self.active
+            .as_mut()
+            .expect("create_segment has set the active segment")
+            .segment = segment.clone();
         {
             let mut state = shared.state.lock();
             state.segments.insert(
                 self.segment,
                 SegmentEntry {
                     segment,
-                    contents: Contents::default(),
+                    contents: SegmentContents::default(),
                 },
             );
-            state.release(oldest, compaction);
-            state.restated.clear();
+            state.release(oldest_segment, compaction);
+            state.repair_items.clear();
         }
-        shared.wake_spares.notify_all();
+        shared.wake_preallocator.notify_all();
         (shared.notify)();
     }
 }
 
 /// Appends a seal frame to the previous segment, so that recovery can detect the loss of its
 /// successor. A segment from before the restart is also truncated after the seal.
-fn seal(mut old: Active, (segment, sequence, previous): (u64, u64, u32)) -> Result<(), WalError> {
+fn seal(
+    mut old_segment: ActiveSegment,
+    (segment, sequence, previous_checksum): (u64, u64, u32),
+) -> Result<(), WalError> {
     let header = FrameHeader {
-        salt: old.salt,
+        salt: old_segment.salt,
         segment,
         sequence,
-        synced: sequence - 1,
+        synced_sequence: sequence - 1,
         first_index: 0,
         last_index: 0,
         group: 0,
-        length: 0,
-        items: 0,
-        previous,
+        body_bytes: 0,
+        items_bytes: 0,
+        previous_checksum,
         kind: FrameKind::Seal,
     };
     let header = header.encode();
     let commit = commit_checksum(&header, &[], std::iter::empty());
     let trailer = encode_trailer(commit);
-    let path = old.segment.path.clone();
-    let end = old.offset + FRAME_OVERHEAD_BYTES;
-    let parts = vec![IoSlice::new(&header), IoSlice::new(&trailer)];
-    old.output
-        .write(old.offset, parts)
+    let path = old_segment.segment.path.clone();
+    let end = old_segment.offset + FRAME_OVERHEAD_BYTES;
+    let slices = vec![IoSlice::new(&header), IoSlice::new(&trailer)];
+    old_segment
+        .output
+        .write(old_segment.offset, slices)
         .map_err(WalError::io("write", &path))?;
-    if old.recovered {
+    if old_segment.recovered {
         let bytes = end.next_multiple_of(PAGE_BYTES) as u64;
-        old.segment
+        old_segment
+            .segment
             .file
             .set_len(bytes)
             .map_err(WalError::io("shorten", &path))?;
-        old.segment.bytes.store(bytes, Ordering::Relaxed);
-        old.output.sync().map_err(WalError::sync(&path))?;
+        old_segment.segment.bytes.store(bytes, Ordering::Relaxed);
+        old_segment.output.sync().map_err(WalError::sync(&path))?;
     }
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! Iterates over the frames of one segment and verifies each of them.
 
 use super::layout::{
-    FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, Verified, verify_frame,
+    FrameHeader, FrameKind, SEGMENT_HEADER_BYTES, SegmentHeader, VerifiedFrame, verify_frame,
 };
 
 /// A frame with valid checksums that continues the chain of frames.
-pub struct Found<'a> {
+pub struct ScannedFrame<'a> {
     pub header: FrameHeader,
     pub items: &'a [u8],
     pub records: &'a [u8],
@@ -13,67 +13,67 @@ pub struct Found<'a> {
     pub records_offset: usize,
 }
 
-pub struct Scan<'a> {
+pub struct FrameScanner<'a> {
     bytes: &'a [u8],
-    segment: SegmentHeader,
+    segment_header: SegmentHeader,
     /// End of the last scanned frame.
     pub offset: usize,
     /// Start of the last scanned frame.
-    pub last_offset: usize,
+    pub last_frame_offset: usize,
     /// Sequence number of the next expected frame.
     pub sequence: u64,
     /// Commit checksum of the last scanned frame.
-    pub previous: u32,
+    pub previous_checksum: u32,
 }
 
-impl<'a> Scan<'a> {
-    pub fn new(bytes: &'a [u8], segment: SegmentHeader) -> Self {
+impl<'a> FrameScanner<'a> {
+    pub fn new(bytes: &'a [u8], segment_header: SegmentHeader) -> Self {
         let SegmentHeader {
             first_sequence,
-            previous,
+            previous_checksum,
             ..
-        } = segment;
+        } = segment_header;
         Self {
             bytes,
-            segment,
+            segment_header,
             offset: SEGMENT_HEADER_BYTES,
-            last_offset: SEGMENT_HEADER_BYTES,
+            last_frame_offset: SEGMENT_HEADER_BYTES,
             sequence: first_sequence,
-            previous,
+            previous_checksum,
         }
     }
 
-    fn is_ours(&self, header: &FrameHeader) -> bool {
-        header.salt == self.segment.salt && header.segment == self.segment.segment
+    fn belongs_to_segment(&self, header: &FrameHeader) -> bool {
+        header.salt == self.segment_header.salt && header.segment == self.segment_header.segment
     }
 
     /// Returns the header at `offset` if it continues the chain of frames. It may be a seal.
     pub fn header(&self) -> Option<FrameHeader> {
         let header = FrameHeader::decode(self.bytes.get(self.offset..)?)?;
-        let follows = self.is_ours(&header)
+        let is_next = self.belongs_to_segment(&header)
             && header.sequence == self.sequence
-            && header.synced + 1 == header.sequence
-            && header.previous == self.previous;
-        follows.then_some(header)
+            && header.synced_sequence + 1 == header.sequence
+            && header.previous_checksum == self.previous_checksum;
+        is_next.then_some(header)
     }
 
     /// Returns the next frame, or `None` if it is absent, torn or corrupted. The scanner does not
     /// advance past a seal.
-    pub fn next_frame(&mut self) -> Option<Found<'a>> {
+    pub fn next_frame(&mut self) -> Option<ScannedFrame<'a>> {
         let header = self.header()?;
-        let Verified {
-            commit,
+        let VerifiedFrame {
+            checksum: commit,
             items,
             records,
         } = verify_frame(&self.bytes[self.offset..], &header)?;
         let records_offset = self.offset + super::layout::FRAME_HEADER_BYTES + items.len();
         if header.kind != FrameKind::Seal {
-            self.last_offset = self.offset;
+            self.last_frame_offset = self.offset;
             self.offset += header.frame_bytes();
             self.sequence += 1;
-            self.previous = commit;
+            self.previous_checksum = commit;
         }
-        Some(Found {
+        Some(ScannedFrame {
             header,
             items,
             records,
@@ -83,12 +83,14 @@ impl<'a> Scan<'a> {
 
     /// Searches the rest of the segment for a frame header which proves that the frame at `offset`
     /// was durable.
-    pub fn covering(&self) -> Option<FrameHeader> {
-        let covers = |header: &FrameHeader| self.is_ours(header) && header.synced >= self.sequence;
+    pub fn find_later_header(&self) -> Option<FrameHeader> {
+        let proves_durable = |header: &FrameHeader| {
+            self.belongs_to_segment(header) && header.synced_sequence >= self.sequence
+        };
         let rest = self.bytes.get(self.offset..).unwrap_or_default();
-        let places = (0..rest.len()).step_by(8);
-        places
-            .filter_map(|place| FrameHeader::decode(&rest[place..]))
-            .find(covers)
+        let positions = (0..rest.len()).step_by(8);
+        positions
+            .filter_map(|position| FrameHeader::decode(&rest[position..]))
+            .find(proves_durable)
     }
 }

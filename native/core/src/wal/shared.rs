@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::{Condvar, Mutex};
 
 use super::WalError;
-use super::damage::Note;
-use super::spares::Spares;
+use super::prealloc::Preallocator;
+use super::repair_state::RepairState;
 use super::state::{Segment, Spare, State};
 use super::types::{SYNC_BUCKET_MICROS, WalOptions, WalProgress, WalStatus};
 use super::writer::Writer;
@@ -27,14 +27,14 @@ pub struct Shared {
     pub has_failed: AtomicBool,
     /// Wakes a busy-polling writer, as `wake_writer` wakes a sleeping one. It is only a hint; the
     /// writer checks the queue itself.
-    pub write_asked: AtomicBool,
+    pub write_requested: AtomicBool,
     pub wake_writer: Condvar,
-    pub wake_spares: Condvar,
+    pub wake_preallocator: Condvar,
     pub writer: Mutex<Writer>,
-    pub spares: Mutex<Spares>,
-    pub syncs: Syncs,
+    pub preallocator: Mutex<Preallocator>,
+    pub sync_stats: SyncStats,
     /// `None` unless the WAL was corrupted and the repair is not finished.
-    pub note: Mutex<Option<Note>>,
+    pub repair_state: Mutex<Option<RepairState>>,
 }
 
 impl Shared {
@@ -42,9 +42,9 @@ impl Shared {
     /// the way are retired.
     pub fn take_spare(&self) -> Option<Spare> {
         let mut state = self.state.lock();
-        let needed = state.needed_bytes().min(self.options.segment_bytes);
+        let min_bytes = state.min_segment_bytes().min(self.options.segment_bytes);
         while let Some(spare) = state.spares.pop() {
-            if spare.bytes >= needed {
+            if spare.bytes >= min_bytes {
                 return Some(spare);
             }
             state.retired.push_back(Arc::new(Segment {
@@ -58,8 +58,8 @@ impl Shared {
     }
 
     /// Records whether writes are failing from resource exhaustion, and calls `notify`.
-    pub fn note_refusal(&self, refused: bool) {
-        self.state.lock().write_refused = refused;
+    pub fn set_write_blocked(&self, is_blocked: bool) {
+        self.state.lock().write_blocked = is_blocked;
         (self.notify)();
     }
 
@@ -72,20 +72,20 @@ impl Shared {
             state.failure.get_or_insert(error);
             self.has_failed.store(true, Ordering::Release);
             self.wake_writer.notify_all();
-            self.wake_spares.notify_all();
+            self.wake_preallocator.notify_all();
         }
         (self.notify)();
     }
 
     /// Runs `sync` and records its duration.
-    pub fn timed<T>(&self, sync: impl FnOnce() -> T) -> T {
+    pub fn measure_sync<T>(&self, sync: impl FnOnce() -> T) -> T {
         let start = (self.options.clock_micros)();
-        self.syncs
+        self.sync_stats
             .pending_since
             .store(start.max(1), Ordering::Relaxed);
         let result = sync();
-        self.syncs.pending_since.store(0, Ordering::Relaxed);
-        self.syncs
+        self.sync_stats.pending_since.store(0, Ordering::Relaxed);
+        self.sync_stats
             .record((self.options.clock_micros)().saturating_sub(start));
         result
     }
@@ -94,17 +94,17 @@ impl Shared {
         let sync_pending_micros = self.sync_pending_micros();
         let state = self.state.lock();
         WalProgress {
-            durable: state.durable,
-            durable_votes: state.durable_votes.max(state.durable),
+            durable_seq: state.durable_seq,
+            durable_votes_seq: state.durable_votes_seq.max(state.durable_seq),
             bytes: state.bytes(),
             queued_bytes: state.queued_bytes,
             sync_pending_micros,
-            disk_full: state.disk_full || state.write_refused,
+            disk_full: state.disk_full || state.write_blocked,
         }
     }
 
     fn sync_pending_micros(&self) -> u64 {
-        match self.syncs.pending_since.load(Ordering::Relaxed) {
+        match self.sync_stats.pending_since.load(Ordering::Relaxed) {
             0 => 0,
             since => (self.options.clock_micros)().saturating_sub(since).max(1),
         }
@@ -122,16 +122,16 @@ impl Shared {
                 .map(|(group, state)| state.status(*group))
                 .collect(),
             queued_bytes: state.queued_bytes,
-            tail_bytes: state.resident_bytes,
-            sync_count: self.syncs.count.load(Ordering::Relaxed),
-            sync_micros: self.syncs.micros.load(Ordering::Relaxed),
+            tail_bytes: state.cached_bytes,
+            sync_count: self.sync_stats.count.load(Ordering::Relaxed),
+            sync_micros: self.sync_stats.micros.load(Ordering::Relaxed),
             sync_buckets: self
-                .syncs
+                .sync_stats
                 .buckets
                 .each_ref()
                 .map(|bucket| bucket.load(Ordering::Relaxed)),
             sync_pending_micros,
-            disk_full: state.disk_full || state.write_refused,
+            disk_full: state.disk_full || state.write_blocked,
         }
     }
 }
@@ -139,14 +139,14 @@ impl Shared {
 /// Fsync latency statistics. One thread writes them at a time. Readers may see fields from
 /// different updates.
 #[derive(Default)]
-pub struct Syncs {
+pub struct SyncStats {
     pending_since: AtomicU64,
     count: AtomicU64,
     micros: AtomicU64,
     buckets: [AtomicU64; SYNC_BUCKET_MICROS.len() + 1],
 }
 
-impl Syncs {
+impl SyncStats {
     fn record(&self, micros: u64) {
         let bucket = SYNC_BUCKET_MICROS.partition_point(|bound| *bound < micros);
         self.buckets[bucket].fetch_add(1, Ordering::Relaxed);
@@ -162,7 +162,7 @@ pub fn segment_path(dir: &Path, number: u64) -> PathBuf {
 
 /// Returns the numbers of the segment files in `names`, in ascending order.
 pub fn segment_numbers(names: &[String]) -> Vec<u64> {
-    let segments = names.iter().filter_map(|name| number_in(name, ".log"));
+    let segments = names.iter().filter_map(|name| file_number(name, ".log"));
     let mut numbers: Vec<u64> = segments.collect();
     numbers.sort_unstable();
     numbers
@@ -179,7 +179,7 @@ pub fn temporary_path(dir: &Path, number: u64) -> PathBuf {
 }
 
 /// Returns the number in a WAL file name with the given suffix, or `None` for any other name.
-pub fn number_in(name: &str, suffix: &str) -> Option<u64> {
+pub fn file_number(name: &str, suffix: &str) -> Option<u64> {
     let digits = name.strip_suffix(suffix)?;
     (digits.len() == 16)
         .then(|| u64::from_str_radix(digits, 16).ok())

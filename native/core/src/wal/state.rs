@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::WalError;
-use super::group::Group;
+use super::group::GroupLog;
 use super::items::{self, Item};
 use super::layout::{FRAME_OVERHEAD_BYTES, SEGMENT_HEADER_BYTES};
 use super::types::{Base, PAGE_BYTES, WalOptions};
@@ -28,21 +28,21 @@ pub struct Segment {
 /// A segment with a summary of its records.
 pub struct SegmentEntry {
     pub segment: Arc<Segment>,
-    pub contents: Contents,
+    pub contents: SegmentContents,
 }
 
 /// A summary of all records that were written to a segment, including overwritten ones.
 #[derive(Default)]
-pub struct Contents {
+pub struct SegmentContents {
     /// Highest index of each group.
-    pub last: BTreeMap<u32, u64>,
+    pub last_indexes: BTreeMap<u32, u64>,
     pub bytes: u64,
 }
 
-impl Contents {
+impl SegmentContents {
     pub fn add(&mut self, group: u32, index: u64, length: u32) {
-        let last = self.last.entry(group).or_default();
-        *last = (*last).max(index);
+        let last_indexes = self.last_indexes.entry(group).or_default();
+        *last_indexes = (*last_indexes).max(index);
         self.bytes += u64::from(length);
     }
 }
@@ -70,38 +70,38 @@ pub struct QueuedBase {
     pub group: u32,
     pub base: Base,
     /// True if the entries after the base are kept.
-    pub keeps: bool,
+    pub keeps_entries: bool,
 }
 
 /// A queued batch, base or group removal that is not fully durable yet.
-pub struct Queued {
-    pub ticket: u64,
+pub struct Submission {
+    pub wal_seq: u64,
     pub bytes: Arc<Vec<u8>>,
     /// Applied before the records.
     pub base: Option<QueuedBase>,
     /// Set if this submission removes a group. See `Wal::remove_group`.
-    pub gone: Option<u32>,
+    pub removed_group: Option<u32>,
     pub records: Vec<QueuedRecord>,
     /// Serial number of the first record. Serial numbers count all records submitted since the WAL
     /// was opened.
     pub first_serial: u64,
     /// Number of records that are already durable. A large submission spans several frames.
-    pub done: usize,
+    pub durable_records: usize,
     /// (group, commit index) pairs. They are written in the same frame as the last record.
     pub commits: Vec<(u32, u64)>,
     pub confs: Vec<(u32, u64, Arc<[u8]>)>,
 }
 
 /// The records of one submission, cached in memory.
-pub struct Resident {
-    pub ticket: u64,
+pub struct CachedBatch {
+    pub wal_seq: u64,
     pub bytes: Arc<Vec<u8>>,
     pub last_serial: u64,
     pub groups: Vec<u32>,
 }
 
 /// The (index, term) of each group's last compacted entry.
-pub type Compaction = BTreeMap<u32, (u64, u64)>;
+pub type CompactionPoints = BTreeMap<u32, (u64, u64)>;
 
 /// The shutdown mode.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -114,44 +114,44 @@ pub enum Closing {
 
 #[derive(Default)]
 pub struct State {
-    pub groups: BTreeMap<u32, Group>,
+    pub groups: BTreeMap<u32, GroupLog>,
     /// The sum of all groups' `conf_item_bytes`. It is cached because the writer needs it in every
     /// step.
     pub conf_items_bytes: usize,
-    pub queue: VecDeque<Queued>,
+    pub queue: VecDeque<Submission>,
     /// Groups with a new term or vote, which is written in the next frame, ahead of queued records.
-    pub urgent: Vec<u32>,
+    pub pending_votes: Vec<u32>,
     pub queued_bytes: usize,
     /// The last assigned WAL sequence number.
-    pub ticket: u64,
-    pub durable: u64,
-    pub durable_votes: u64,
+    pub last_seq: u64,
+    pub durable_seq: u64,
+    pub durable_votes_seq: u64,
     /// Serial number of the last submitted record.
-    pub serial: u64,
+    pub last_serial: u64,
     pub segments: BTreeMap<u64, SegmentEntry>,
     /// Bytes after the last recovered frame. They are truncated at the next rotation.
-    pub unused: u64,
+    pub recovered_unused_bytes: u64,
     pub retired: VecDeque<Arc<Segment>>,
     pub spares: Vec<Spare>,
     /// True while the writer thread waits for a spare.
-    pub spare_wanted: bool,
-    pub resident: VecDeque<Resident>,
-    pub resident_bytes: usize,
+    pub writer_needs_spare: bool,
+    pub cached_batches: VecDeque<CachedBatch>,
+    pub cached_bytes: usize,
     /// True while the store is out of disk space. Normal spares are then deleted, and no new ones
     /// are prepared.
-    pub yields: bool,
+    pub store_disk_full: bool,
     /// True if no spare can be prepared because the disk is full.
     pub disk_full: bool,
     /// True if the last write to a segment failed from resource exhaustion.
-    pub write_refused: bool,
+    pub write_blocked: bool,
     pub failure: Option<WalError>,
     pub closing: Option<Closing>,
     /// Encoded items that are written at the start of the next checkpoint after a repair. They
     /// bring the replayed state up to the salvaged state, so that the checkpoint does not
     /// contradict the preceding frames.
-    pub restated: Vec<u8>,
+    pub repair_items: Vec<u8>,
     /// True if `Wal::compact` was called since the writer last checked for segments to release.
-    pub release_asked: bool,
+    pub release_requested: bool,
     /// True once the writer thread has exited. The preallocator thread then exits too.
     pub writer_ended: bool,
 }
@@ -169,68 +169,68 @@ impl State {
     /// Returns the number of the oldest segment that must be kept, at most `active_segment`. A
     /// segment must be kept if it has unreleased entries, or entries of a group with a queued base.
     /// Recovery needs that group's old log until the base is durable.
-    pub fn oldest_needed(&self, newest: u64) -> u64 {
-        let wanted = |entry: &SegmentEntry| {
-            entry.contents.last.iter().any(|(group, last)| {
+    pub fn oldest_needed(&self, active_segment: u64) -> u64 {
+        let is_needed = |entry: &SegmentEntry| {
+            entry.contents.last_indexes.iter().any(|(group, last)| {
                 let group = &self.groups[group];
-                group.pending_bases > 0 || *last > group.wanted
+                group.pending_bases > 0 || *last > group.released_index
             })
         };
-        let mut older = self.segments.range(..newest);
+        let mut older = self.segments.range(..active_segment);
         older
-            .find(|(_, entry)| wanted(entry))
-            .map_or(newest, |(number, _)| *number)
+            .find(|(_, entry)| is_needed(entry))
+            .map_or(active_segment, |(number, _)| *number)
     }
 
     /// Returns a value that changes whenever entries are released or a submission becomes durable.
-    pub fn needs(&self) -> u64 {
-        let wanted = self.groups.values().map(|group| group.wanted);
-        self.durable + wanted.sum::<u64>()
+    pub fn progress_marker(&self) -> u64 {
+        let released_indexes = self.groups.values().map(|group| group.released_index);
+        self.durable_seq + released_indexes.sum::<u64>()
     }
 
     /// Returns true if any group has an overwrite or a base that is queued but not durable.
-    pub fn is_replacing(&self) -> bool {
+    pub fn has_pending_overwrite(&self) -> bool {
         let mut groups = self.groups.values();
-        groups.any(|group| group.is_replacing(self.durable))
+        groups.any(|group| group.has_pending_overwrite(self.durable_seq))
     }
 
     /// Returns true if writing a checkpoint would release at least one segment.
-    pub fn can_release(&self, newest: u64) -> bool {
+    pub fn can_release(&self, active_segment: u64) -> bool {
         self.segments
             .keys()
             .next()
-            .is_some_and(|first| *first < self.oldest_needed(newest))
+            .is_some_and(|first| *first < self.oldest_needed(active_segment))
     }
 
     /// Returns each group's compaction point after the segments before `oldest` are deleted.
-    pub fn compaction(&self, oldest: u64) -> Compaction {
-        let gone: Vec<_> = self.segments.range(..oldest).collect();
-        let compacted = self.groups.iter().map(|(number, group)| {
-            let last = gone
+    pub fn compaction_points(&self, oldest: u64) -> CompactionPoints {
+        let obsolete: Vec<_> = self.segments.range(..oldest).collect();
+        let compacted = self.groups.iter().map(|(group_id, group)| {
+            let last = obsolete
                 .iter()
-                .filter_map(|(_, entry)| entry.contents.last.get(number));
-            (*number, group.compaction(last.max().copied()))
+                .filter_map(|(_, entry)| entry.contents.last_indexes.get(group_id));
+            (*group_id, group.compaction_point(last.max().copied()))
         });
         compacted.collect()
     }
 
     /// Encodes the items of a checkpoint, which hold the durable state of every group.
-    pub fn checkpoint(&self, oldest: u64, compaction: &Compaction) -> Vec<u8> {
+    pub fn checkpoint(&self, oldest: u64, compaction_points: &CompactionPoints) -> Vec<u8> {
         assert_eq!(
             self.conf_items_bytes,
-            self.count_conf_items(),
+            self.sum_conf_item_bytes(),
             "conf_items_bytes must equal the sum over all groups"
         );
         let mut bytes = Vec::with_capacity(self.checkpoint_bytes());
-        bytes.extend_from_slice(&self.restated);
-        Item::Oldest { segment: oldest }.encode(&mut bytes);
+        bytes.extend_from_slice(&self.repair_items);
+        Item::OldestSegment { segment: oldest }.encode(&mut bytes);
         for (&group, state) in &self.groups {
             Item::Group {
                 group,
-                item: state.item(compaction[&group]),
+                item: state.checkpoint_item(compaction_points[&group]),
             }
             .encode(&mut bytes);
-            if let Some((index, conf)) = &state.written.conf {
+            if let Some((index, conf)) = &state.persisted.conf {
                 Item::Conf {
                     group,
                     index: *index,
@@ -245,10 +245,10 @@ impl State {
     /// Returns an upper bound for the size of a checkpoint frame.
     pub fn checkpoint_bytes(&self) -> usize {
         let groups = self.groups.len() * items::GROUP_BYTES + self.conf_items_bytes;
-        FRAME_OVERHEAD_BYTES + self.restated.len() + items::OLDEST_BYTES + groups
+        FRAME_OVERHEAD_BYTES + self.repair_items.len() + items::OLDEST_SEGMENT_BYTES + groups
     }
 
-    pub fn count_conf_items(&self) -> usize {
+    pub fn sum_conf_item_bytes(&self) -> usize {
         self.groups
             .values()
             .map(|group| group.conf_item_bytes)
@@ -256,44 +256,47 @@ impl State {
     }
 
     /// Reserves space in future checkpoints for a configuration of `conf_bytes`.
-    pub fn expect_conf(&mut self, number: u32, conf_bytes: usize) {
-        let group = self.groups.entry(number).or_default();
-        let more = items::conf_bytes(conf_bytes).saturating_sub(group.conf_item_bytes);
-        group.conf_item_bytes += more;
-        self.conf_items_bytes += more;
+    pub fn reserve_conf_bytes(&mut self, group_id: u32, conf_bytes: usize) {
+        let group = self.groups.entry(group_id).or_default();
+        let extra_bytes = items::conf_bytes(conf_bytes).saturating_sub(group.conf_item_bytes);
+        group.conf_item_bytes += extra_bytes;
+        self.conf_items_bytes += extra_bytes;
     }
 
     /// Compacts the groups and retires the segments before `oldest`. Called once the corresponding
     /// checkpoint is durable.
-    pub fn release(&mut self, oldest: u64, compaction: &Compaction) {
-        for (number, compacted) in compaction {
-            let group = self.groups.get_mut(number);
+    pub fn release(&mut self, oldest: u64, compaction_points: &CompactionPoints) {
+        for (group_id, compacted) in compaction_points {
+            let group = self.groups.get_mut(group_id);
             let group = group.expect("only the writer removes groups, so the group must exist");
             group.compact(compacted.0);
-            group.written.compacted = *compacted;
+            group.persisted.compacted = *compacted;
         }
         let kept = self.segments.split_off(&oldest);
-        let gone = std::mem::replace(&mut self.segments, kept);
+        let obsolete = std::mem::replace(&mut self.segments, kept);
         self.retired
-            .extend(gone.into_values().map(|entry| entry.segment));
+            .extend(obsolete.into_values().map(|entry| entry.segment));
     }
 
     /// Evicts the oldest durable batches until the cache fits in `tail_bytes`. The caller should
     /// drop the result after releasing the lock, because freeing large buffers is slow.
-    pub fn evict(&mut self, tail_bytes: usize) -> Vec<Resident> {
+    pub fn evict(&mut self, tail_bytes: usize) -> Vec<CachedBatch> {
         let mut evicted = Vec::new();
-        while self.resident_bytes > tail_bytes {
-            match self.resident.front() {
-                Some(oldest) if oldest.ticket <= self.durable => {}
+        while self.cached_bytes > tail_bytes {
+            match self.cached_batches.front() {
+                Some(oldest) if oldest.wal_seq <= self.durable_seq => {}
                 _ => break,
             }
-            let oldest = self.resident.pop_front().expect("the front element was just checked");
+            let oldest = self
+                .cached_batches
+                .pop_front()
+                .expect("the front element was just checked");
             for group in &oldest.groups {
                 if let Some(group) = self.groups.get_mut(group) {
                     group.evict(oldest.last_serial);
                 }
             }
-            self.resident_bytes -= oldest.bytes.capacity();
+            self.cached_bytes -= oldest.bytes.capacity();
             evicted.push(oldest);
         }
         evicted
@@ -301,25 +304,27 @@ impl State {
 
     /// Returns the preferred size of the next segment. See `WalOptions::segment_bytes_first`.
     pub fn next_segment_bytes(&self, options: &WalOptions) -> u64 {
-        let Some(first) = options.segment_bytes_first else {
+        let Some(first_segment_bytes) = options.segment_bytes_first else {
             return options.segment_bytes;
         };
         let segments = self.segments.values().map(|entry| &entry.segment);
-        let log: u64 = segments
+        let wal_bytes: u64 = segments
             .map(|segment| segment.bytes.load(Ordering::Relaxed))
             .sum();
-        let wanted = log
-            .saturating_sub(self.unused + options.short_log_bytes)
-            .max(first)
-            .max(self.needed_bytes());
-        wanted.next_power_of_two().min(options.segment_bytes)
+        let preferred_bytes = wal_bytes
+            .saturating_sub(self.recovered_unused_bytes + options.growth_threshold_bytes)
+            .max(first_segment_bytes)
+            .max(self.min_segment_bytes());
+        preferred_bytes
+            .next_power_of_two()
+            .min(options.segment_bytes)
     }
 
     /// Returns the minimum size of a new segment that can hold the next queued write, rounded up to
     /// whole pages.
-    pub fn needed_bytes(&self) -> u64 {
-        let first = self.queue.front().map_or(0, |queued| {
-            let record = queued.records.get(queued.done);
+    pub fn min_segment_bytes(&self) -> u64 {
+        let next_write_bytes = self.queue.front().map_or(0, |queued| {
+            let record = queued.records.get(queued.durable_records);
             let confs = queued.confs.iter();
             record.map_or(0, |record| record.length as usize)
                 + confs
@@ -327,15 +332,15 @@ impl State {
                     .sum::<usize>()
                 + queued.commits.len() * items::HARD_STATE_BYTES
                 + items::BASE_BYTES
-                + items::GONE_BYTES
+                + items::REMOVE_GROUP_BYTES
         });
         // Space for the first checkpoint, the reserved checkpoint, a mark frame, the seal and the
         // next frame.
         let bytes = SEGMENT_HEADER_BYTES
             + 2 * self.checkpoint_bytes()
             + 5 * FRAME_OVERHEAD_BYTES
-            + self.urgent.len() * items::HARD_STATE_BYTES
-            + first;
+            + self.pending_votes.len() * items::HARD_STATE_BYTES
+            + next_write_bytes;
         bytes.next_multiple_of(PAGE_BYTES) as u64
     }
 

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::WalError;
-use super::state::{Queued, QueuedRecord, Resident, State};
+use super::state::{CachedBatch, QueuedRecord, State, Submission};
 use super::types::{Batch, HardState};
-use super::{forget, items};
+use super::{items, remove_group};
 use crate::record;
 
 /// The (index, term) of the last entry of each group in a batch, assuming that the batch is
 /// accepted.
-pub type Ends = BTreeMap<u32, (u64, u64)>;
+pub type LastEntries = BTreeMap<u32, (u64, u64)>;
 
 /// A batch with its record boundaries. Parsing is done before the state lock is taken.
-pub struct Parsed {
+pub struct ParsedBatch {
     records: Vec<QueuedRecord>,
     terms: Vec<u64>,
     batch: Batch,
@@ -22,12 +22,12 @@ pub struct Parsed {
 
 /// Splits a batch into records. Checksums are not verified, because the caller has already sealed
 /// or verified the records.
-pub fn parse(batch: Batch) -> Result<Parsed, WalError> {
+pub fn parse(batch: Batch) -> Result<ParsedBatch, WalError> {
     let mut records = Vec::new();
     let mut terms = Vec::new();
     let mut offset = 0;
     for parsed in record::records_trusted(&batch.records) {
-        let view = parsed.map_err(|_| WalError::Invalid {
+        let view = parsed.map_err(|_| WalError::InvalidBatch {
             group: 0,
             index: 0,
             reason: "the records are malformed",
@@ -43,15 +43,15 @@ pub fn parse(batch: Batch) -> Result<Parsed, WalError> {
         terms.push(header.term);
         offset += length;
     }
-    Ok(Parsed {
+    Ok(ParsedBatch {
         records,
         terms,
-        batch: latest_only(batch),
+        batch: keep_last_per_group(batch),
     })
 }
 
 /// Keeps only the last hard state and the last configuration of each group.
-fn latest_only(batch: Batch) -> Batch {
+fn keep_last_per_group(batch: Batch) -> Batch {
     let hard_states: BTreeMap<u32, HardState> = batch.hard_states.into_iter().collect();
     let confs = batch
         .confs
@@ -70,79 +70,83 @@ fn latest_only(batch: Batch) -> Batch {
 
 /// Validates and queues a batch, and returns its WAL sequence number. For an empty batch, returns
 /// the last assigned number.
-pub fn accept(state: &mut State, parsed: Parsed, segment_bytes: u64) -> Result<u64, WalError> {
-    let Parsed {
+pub fn enqueue(
+    state: &mut State,
+    parsed: ParsedBatch,
+    segment_bytes: u64,
+) -> Result<u64, WalError> {
+    let ParsedBatch {
         records,
         terms,
         batch,
     } = parsed;
-    let named = records.iter().map(|record| record.group);
-    let named = named.chain(batch.hard_states.iter().map(|(group, _)| *group));
-    forget::check(
+    let group_ids = records.iter().map(|record| record.group);
+    let group_ids = group_ids.chain(batch.hard_states.iter().map(|(group, _)| *group));
+    remove_group::reject_if_removing(
         state,
-        named.chain(batch.confs.iter().map(|(group, ..)| *group)),
+        group_ids.chain(batch.confs.iter().map(|(group, ..)| *group)),
     )?;
-    let ends = check_records(state, &records, &terms, segment_bytes)?;
-    check_hard_states(state, &batch.hard_states, &ends)?;
-    check_checkpoint(state, &batch, &ends, segment_bytes)?;
+    let last_entries = check_records(state, &records, &terms, segment_bytes)?;
+    check_hard_states(state, &batch.hard_states, &last_entries)?;
+    check_checkpoint_size(state, &batch, &last_entries, segment_bytes)?;
     if records.is_empty() && batch.hard_states.is_empty() && batch.confs.is_empty() {
-        return Ok(state.ticket);
+        return Ok(state.last_seq);
     }
-    state.ticket += 1;
+    state.last_seq += 1;
     let bytes = Arc::new(batch.records);
-    let first_serial = state.serial + 1;
+    let first_serial = state.last_serial + 1;
     for (record, &term) in records.iter().zip(&terms) {
-        state.serial += 1;
+        state.last_serial += 1;
         let group = state.groups.entry(record.group).or_default();
         if record.index <= group.last_index() {
-            group.replacing = state.ticket;
+            group.last_overwrite_seq = state.last_seq;
         }
-        let place = (record.offset, record.length);
-        group.push_pending((record.index, term), &bytes, place, state.serial);
+        let byte_range = (record.offset, record.length);
+        group.push_pending((record.index, term), &bytes, byte_range, state.last_serial);
     }
     let mut commits = Vec::with_capacity(batch.hard_states.len());
     for (group, mut hard_state) in batch.hard_states {
-        let known = state.groups.entry(group).or_default();
+        let existing = state.groups.entry(group).or_default();
         // The caller may have built this hard state before it learned of a new base.
-        hard_state.commit = hard_state.commit.max(known.base_index);
-        let submitted = &mut known.submitted;
+        hard_state.commit = hard_state.commit.max(existing.base_index);
+        let submitted = &mut existing.submitted;
         if (submitted.term, submitted.vote) != (hard_state.term, hard_state.vote)
-            && !state.urgent.contains(&group)
+            && !state.pending_votes.contains(&group)
         {
-            state.urgent.push(group);
+            state.pending_votes.push(group);
         }
         *submitted = hard_state;
         commits.push((group, hard_state.commit));
     }
     let mut confs = Vec::with_capacity(batch.confs.len());
     for (group, index, conf) in batch.confs {
-        state.expect_conf(group, conf.len());
+        state.reserve_conf_bytes(group, conf.len());
         confs.push((group, index, conf.into()));
     }
     if !records.is_empty() {
-        let groups = ends.into_keys().collect();
-        state.resident_bytes += bytes.capacity();
-        state.resident.push_back(Resident {
-            ticket: state.ticket,
+        let groups = last_entries.into_keys().collect();
+        state.cached_bytes += bytes.capacity();
+        state.cached_batches.push_back(CachedBatch {
+            wal_seq: state.last_seq,
             bytes: bytes.clone(),
-            last_serial: state.serial,
+            last_serial: state.last_serial,
             groups,
         });
     }
     state.queued_bytes += bytes.len();
-    let ticket = state.ticket;
-    state.queue.push_back(Queued {
-        ticket,
+    let wal_seq = state.last_seq;
+    state.queue.push_back(Submission {
+        wal_seq,
         bytes,
         base: None,
-        gone: None,
+        removed_group: None,
         records,
         first_serial,
-        done: 0,
+        durable_records: 0,
         commits,
         confs,
     });
-    Ok(ticket)
+    Ok(wal_seq)
 }
 
 fn check_records(
@@ -150,8 +154,8 @@ fn check_records(
     records: &[QueuedRecord],
     terms: &[u64],
     segment_bytes: u64,
-) -> Result<Ends, WalError> {
-    let mut ends = Ends::new();
+) -> Result<LastEntries, WalError> {
+    let mut last_entries = LastEntries::new();
     for (
         &QueuedRecord {
             group,
@@ -162,60 +166,60 @@ fn check_records(
         &term,
     ) in records.iter().zip(terms)
     {
-        let refuse = |reason| {
-            Err(WalError::Invalid {
+        let reject = |reason| {
+            Err(WalError::InvalidBatch {
                 group,
                 index,
                 reason,
             })
         };
         if u64::from(length) > segment_bytes / 2 {
-            return refuse("a record is larger than half a segment");
+            return reject("a record is larger than half a segment");
         }
         if index == 0 {
-            return refuse("the entry index must be at least 1");
+            return reject("the entry index must be at least 1");
         }
-        let before = match (ends.get(&group), state.groups.get(&group)) {
-            (Some(&(last, term)), _) if index == last + 1 => Some(term),
-            (Some(_), _) => return refuse("the record indexes are not consecutive"),
-            (None, Some(group)) if index <= group.wanted => None,
+        let previous_term = match (last_entries.get(&group), state.groups.get(&group)) {
+            (Some(&(last_index, term)), _) if index == last_index + 1 => Some(term),
+            (Some(_), _) => return reject("the record indexes are not consecutive"),
+            (None, Some(group)) if index <= group.released_index => None,
             (None, Some(group)) => group.term_at(index - 1),
             (None, None) => (index == 1).then_some(0),
         };
-        match before {
-            None => return refuse("the first record leaves a gap or overwrites compacted entries"),
-            Some(before) if before > term => {
-                return refuse("the entry's term is lower than that of the previous entry");
+        match previous_term {
+            None => return reject("the first record leaves a gap or overwrites compacted entries"),
+            Some(previous_term) if previous_term > term => {
+                return reject("the entry's term is lower than that of the previous entry");
             }
-            Some(_) => ends.insert(group, (index, term)),
+            Some(_) => last_entries.insert(group, (index, term)),
         };
     }
-    Ok(ends)
+    Ok(last_entries)
 }
 
 fn check_hard_states(
     state: &State,
     hard_states: &[(u32, HardState)],
-    ends: &Ends,
+    last_entries: &LastEntries,
 ) -> Result<(), WalError> {
     for &(group, next) in hard_states {
-        let known = state.groups.get(&group);
-        let before = known.map(|group| group.submitted).unwrap_or_default();
-        let last = ends
+        let existing = state.groups.get(&group);
+        let current = existing.map(|group| group.submitted).unwrap_or_default();
+        let last_index = last_entries
             .get(&group)
             .map(|end| end.0)
-            .or(known.map(|group| group.last_index()))
+            .or(existing.map(|group| group.last_index()))
             .unwrap_or(0);
-        let reason = if next.term < before.term {
+        let reason = if next.term < current.term {
             "the term decreases"
-        } else if next.term == before.term && before.vote != 0 && next.vote != before.vote {
+        } else if next.term == current.term && current.vote != 0 && next.vote != current.vote {
             "the vote changes within a term"
-        } else if next.commit > last {
+        } else if next.commit > last_index {
             "the commit index is beyond the last entry"
         } else {
             continue;
         };
-        return Err(WalError::Invalid {
+        return Err(WalError::InvalidBatch {
             group,
             index: next.commit,
             reason,
@@ -226,17 +230,17 @@ fn check_hard_states(
 
 /// Rejects a batch that would make a checkpoint larger than an eighth of a segment. Every segment
 /// must fit its first checkpoint, a second one that releases old segments, and a record.
-pub fn check_checkpoint(
+pub fn check_checkpoint_size(
     state: &State,
     batch: &Batch,
-    ends: &Ends,
+    last_entries: &LastEntries,
     segment_bytes: u64,
 ) -> Result<(), WalError> {
-    let named = batch.hard_states.iter().map(|(group, _)| *group);
-    let named = named
+    let group_ids = batch.hard_states.iter().map(|(group, _)| *group);
+    let group_ids = group_ids
         .chain(batch.confs.iter().map(|(group, ..)| *group))
-        .chain(ends.keys().copied());
-    let mut new_groups: Vec<u32> = named
+        .chain(last_entries.keys().copied());
+    let mut new_groups: Vec<u32> = group_ids
         .filter(|group| !state.groups.contains_key(group))
         .collect();
     if new_groups.is_empty() && batch.confs.is_empty() {
@@ -246,19 +250,19 @@ pub fn check_checkpoint(
     new_groups.dedup();
     let mut bytes = state.checkpoint_bytes() + new_groups.len() * items::GROUP_BYTES;
     for (group, _, conf) in &batch.confs {
-        let known = state
+        let existing = state
             .groups
             .get(group)
             .map_or(0, |group| group.conf_item_bytes);
-        bytes += items::conf_bytes(conf.len()).saturating_sub(known);
+        bytes += items::conf_bytes(conf.len()).saturating_sub(existing);
     }
     if bytes as u64 > segment_bytes / 8 {
         let group = new_groups
             .first()
             .copied()
-            .or(batch.confs.first().map(|(g, ..)| *g));
+            .or(batch.confs.first().map(|(group_id, ..)| *group_id));
         let reason = "a checkpoint of all groups would be larger than an eighth of a segment";
-        return Err(WalError::Invalid {
+        return Err(WalError::InvalidBatch {
             group: group.unwrap_or(0),
             index: 0,
             reason,

@@ -8,18 +8,18 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use super::WalError;
+use super::busy_poll::BusyPoller;
 use super::shared::Shared;
 use super::state::Closing;
-use super::vigil::Vigil;
-use super::writer::Turn;
+use super::writer::StepOutcome;
 
 /// After this much idle time, the writer appends a mark frame.
-const IDLE: Duration = Duration::from_millis(50);
+const IDLE_TIMEOUT: Duration = Duration::from_millis(50);
 /// The pause between two chunks when a file is zeroed or shrunk, unless the writer is waiting for a
 /// spare.
-const REST: Duration = Duration::from_millis(6);
+const THROTTLE_DELAY: Duration = Duration::from_millis(6);
 /// The retry interval while the disk is full.
-const FULL_RETRY: Duration = Duration::from_millis(250);
+const DISK_FULL_RETRY: Duration = Duration::from_millis(250);
 
 pub fn spawn(shared: &Arc<Shared>) -> Result<Vec<JoinHandle<()>>, WalError> {
     let dir = shared.dir.clone();
@@ -39,8 +39,8 @@ pub fn spawn(shared: &Arc<Shared>) -> Result<Vec<JoinHandle<()>>, WalError> {
         spawned.map_err(WalError::io("start a thread for", &dir))
     };
     Ok(vec![
-        start("eraft-log", write)?,
-        start("eraft-segments", prepare)?,
+        start("eraft-log", run_writer)?,
+        start("eraft-segments", run_preallocator)?,
     ])
 }
 
@@ -52,53 +52,59 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
 
 /// The writer's main loop. Submissions accumulate in the queue during each fsync, so group commit
 /// needs no timer.
-fn write(shared: &Shared) -> Result<(), WalError> {
+fn run_writer(shared: &Shared) -> Result<(), WalError> {
     let mut idle = false;
-    let mut vigil = Vigil::new(shared.options.poll);
+    let mut poller = BusyPoller::new(shared.options.busy_poll);
     loop {
-        if shared.write_asked.swap(false, Ordering::Relaxed) {
-            vigil.end();
+        if shared.write_requested.swap(false, Ordering::Relaxed) {
+            poller.on_work();
         }
-        let turn = shared.writer.lock().turn(shared, idle)?;
-        if turn == Turn::Idle {
-            vigil.keep(|| shared.write_asked.load(Ordering::Relaxed));
+        let outcome = shared.writer.lock().step(shared, idle)?;
+        if outcome == StepOutcome::Idle {
+            poller.poll(|| shared.write_requested.load(Ordering::Relaxed));
         }
         let mut state = shared.state.lock();
         if state.failure.is_some() || state.closing == Some(Closing::Abandon) {
             return Ok(());
         }
         let draining = state.closing.is_some();
-        idle = match turn {
-            Turn::Done => false,
-            Turn::Blocked if draining && (state.disk_full || state.write_refused) => return Ok(()),
-            Turn::Idle if draining && idle => return Ok(()),
-            Turn::Idle if draining => true,
-            Turn::Blocked if state.write_refused => {
-                shared.wake_writer.wait_for(&mut state, FULL_RETRY);
+        idle = match outcome {
+            StepOutcome::Progress => false,
+            StepOutcome::Blocked if draining && (state.disk_full || state.write_blocked) => {
+                return Ok(());
+            }
+            StepOutcome::Idle if draining && idle => return Ok(()),
+            StepOutcome::Idle if draining => true,
+            StepOutcome::Blocked if state.write_blocked => {
+                shared.wake_writer.wait_for(&mut state, DISK_FULL_RETRY);
                 false
             }
-            Turn::Blocked => {
+            StepOutcome::Blocked => {
                 if state.spares.is_empty() {
-                    state.spare_wanted = true;
-                    shared.wake_spares.notify_all();
-                    shared.wake_writer.wait_for(&mut state, IDLE);
+                    state.writer_needs_spare = true;
+                    shared.wake_preallocator.notify_all();
+                    shared.wake_writer.wait_for(&mut state, IDLE_TIMEOUT);
                 }
                 false
             }
-            Turn::Idle if state.queue.is_empty() && !state.release_asked => {
-                shared.wake_writer.wait_for(&mut state, IDLE).timed_out()
-            }
-            Turn::Idle => false,
+            StepOutcome::Idle if state.queue.is_empty() && !state.release_requested => shared
+                .wake_writer
+                .wait_for(&mut state, IDLE_TIMEOUT)
+                .timed_out(),
+            StepOutcome::Idle => false,
         };
-        state.release_asked = false;
+        state.release_requested = false;
     }
 }
 
-fn prepare(shared: &Shared) -> Result<(), WalError> {
+fn run_preallocator(shared: &Shared) -> Result<(), WalError> {
     loop {
-        let (done, amid) = {
-            let mut spares = shared.spares.lock();
-            (spares.turn(shared)?, spares.is_amid())
+        let (made_progress, has_incremental_work) = {
+            let mut preallocator = shared.preallocator.lock();
+            (
+                preallocator.step(shared)?,
+                preallocator.has_incremental_work(),
+            )
         };
         let mut state = shared.state.lock();
         if state.failure.is_some() {
@@ -106,18 +112,26 @@ fn prepare(shared: &Shared) -> Result<(), WalError> {
         }
         if state.writer_ended {
             drop(state);
-            return shared.spares.lock().abandon(shared);
+            return shared.preallocator.lock().abandon(shared);
         }
-        if done && amid && state.retired.is_empty() && !state.spare_wanted {
-            shared.wake_spares.wait_for(&mut state, REST);
+        if made_progress
+            && has_incremental_work
+            && state.retired.is_empty()
+            && !state.writer_needs_spare
+        {
+            shared
+                .wake_preallocator
+                .wait_for(&mut state, THROTTLE_DELAY);
         }
-        if done {
+        if made_progress {
             continue;
         }
         if state.disk_full {
-            shared.wake_spares.wait_for(&mut state, FULL_RETRY);
+            shared
+                .wake_preallocator
+                .wait_for(&mut state, DISK_FULL_RETRY);
         } else if state.retired.is_empty() && !state.spares.is_empty() {
-            shared.wake_spares.wait(&mut state);
+            shared.wake_preallocator.wait(&mut state);
         }
     }
 }

@@ -23,7 +23,7 @@ pub struct WalOptions {
     pub segment_bytes_first: Option<u64>,
     /// Only the WAL's size above this threshold makes new segments grow. A WAL that is compacted
     /// often keeps small segments, and opens quickly.
-    pub short_log_bytes: u64,
+    pub growth_threshold_bytes: u64,
     /// Size of the cache of recent records, which serves replication and apply. Records that are
     /// not durable yet are kept even above this limit.
     pub tail_bytes: usize,
@@ -38,20 +38,20 @@ pub struct WalOptions {
     pub direct_io: bool,
     /// How long the writer busy-polls before it sleeps, provided that most recent waits were
     /// shorter than this.
-    pub poll: Duration,
+    pub busy_poll: Duration,
     /// A random value that must differ for each `open`. Frames carry it, so stale bytes in a
     /// recycled file are never taken for valid frames.
     pub salt: u64,
     /// If empty, a corrupted WAL fails to open. Otherwise it opens with the frames before the
     /// corruption. The listed groups, and all other groups found in the WAL, are then reported as
     /// damaged. See `repair.rs`.
-    pub repair: Vec<u32>,
+    pub repair_groups: Vec<u32>,
     /// A monotonic clock in microseconds. Used only for fsync statistics.
     pub clock_micros: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl WalOptions {
-    pub(super) fn check(&self) -> Result<(), WalError> {
+    pub(super) fn validate(&self) -> Result<(), WalError> {
         let reason = if !self.segment_bytes.is_multiple_of(PAGE_BYTES as u64) {
             "segment_bytes must be a multiple of 4096"
         } else if self.segment_bytes < PAGE_BYTES as u64 || self.segment_bytes > 1 << 30 {
@@ -66,7 +66,7 @@ impl WalOptions {
         } else {
             return Ok(());
         };
-        Err(WalError::Options { reason })
+        Err(WalError::InvalidOptions { reason })
     }
 }
 
@@ -110,14 +110,14 @@ pub struct Damage {
     /// A human-readable description of the location and kind of the corruption.
     pub description: String,
     /// The highest index found, before or after the corruption.
-    pub maybe_index: u64,
+    pub highest_index: u64,
     /// The highest term found. The recovered hard state has at least this term and its vote.
-    pub maybe_term: u64,
-    pub maybe_vote: u64,
+    pub highest_term: u64,
+    pub highest_term_vote: u64,
     /// True if the group cannot have acknowledged an entry or cast a vote beyond these values,
     /// because intact frames after the corruption confirm them. If false, the values are only lower
     /// bounds.
-    pub known: bool,
+    pub is_exact: bool,
 }
 
 /// The recovered state of one group.
@@ -200,9 +200,9 @@ pub const SYNC_BUCKET_MICROS: [u64; 16] = [
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalProgress {
     /// See `Wal::durable_seq`.
-    pub durable: u64,
+    pub durable_seq: u64,
     /// See `Wal::durable_votes_seq`.
-    pub durable_votes: u64,
+    pub durable_votes_seq: u64,
     pub bytes: u64,
     pub queued_bytes: usize,
     pub sync_pending_micros: u64,

@@ -9,17 +9,17 @@
 //!          seal is the only frame without its own fsync, and no frame follows it in its file. A
 //!          write that fails from resource exhaustion is retried at the same offset, which is safe
 //!          because it was never reported as durable.
-//! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/damage.rs (flips every bit
+//! Tested:  tests/wal/crash.rs (a crash at every operation), tests/wal/corruption.rs (flips every bit
 //!          of a small log).
 
 use std::io::IoSlice;
 use std::sync::Arc;
 
 use super::WalError;
-use super::frame::{self, Frame, Gathered};
+use super::frame_builder::{self, Frame, NextFrame};
 use super::layout::{self, FRAME_HEADER_BYTES, FRAME_OVERHEAD_BYTES, FrameHeader, FrameKind};
-use super::moved;
-use super::output::Output;
+use super::output::SegmentOutput;
+use super::rewrite;
 use super::shared::Shared;
 use super::state::{Segment, State};
 use crate::record;
@@ -27,13 +27,13 @@ use crate::record;
 /// Space in the active segment that is reserved for votes while the disk is full, because a replica
 /// that cannot persist a vote cannot take part in elections. It is capped at an eighth of the
 /// segment. Rewrites never use it, because the disk may be full before that is detected.
-const KEPT_FOR_VOTES: usize = 32 * 1024;
+const VOTE_RESERVE_BYTES: usize = 32 * 1024;
 
 /// The result of one `Writer::step`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Turn {
+pub enum StepOutcome {
     /// The step wrote a frame or made other progress.
-    Done,
+    Progress,
     /// There is no work.
     Idle,
     /// A queued write is waiting for a spare segment or for disk space.
@@ -41,9 +41,9 @@ pub enum Turn {
 }
 
 /// The segment to which frames are appended.
-pub struct Active {
+pub struct ActiveSegment {
     pub segment: Arc<Segment>,
-    pub output: Output,
+    pub output: SegmentOutput,
     pub salt: u64,
     /// Offset of the next frame.
     pub offset: usize,
@@ -56,31 +56,31 @@ pub struct Active {
 
 /// Controls when the writer rewrites live records from old segments. See `rewrite.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Sweep {
+pub enum RewriteState {
     /// No rewrite is attempted until the next rotation, or until a full disk requires one.
-    Done,
+    Inactive,
     /// The next step attempts a rewrite.
     Due,
     /// The last step was a rewrite, so queued submissions have priority in the next step.
-    Paused,
+    Yielding,
 }
 
 pub struct Writer {
-    pub active: Option<Active>,
+    pub active: Option<ActiveSegment>,
     /// Number of the newest segment. Zero if there is none yet.
     pub segment: u64,
     /// Sequence number of the next frame.
     pub sequence: u64,
     /// Commit checksum of the last frame.
-    pub previous: u32,
+    pub previous_checksum: u32,
     /// True if no later frame proves that the last frame is durable. A mark frame is then written
     /// when the WAL is idle.
-    pub uncovered: bool,
+    pub needs_mark: bool,
     /// True if the last step failed from resource exhaustion.
-    pub refused: bool,
-    pub sweep: Sweep,
+    pub is_exhausted: bool,
+    pub rewrite: RewriteState,
     /// The value of `State::progress_marker` when a rewrite was last triggered by a full disk.
-    pub swept: u64,
+    pub last_rewrite_marker: u64,
 }
 
 impl Writer {
@@ -89,91 +89,101 @@ impl Writer {
     ///
     /// Does nothing after a fatal error. Resource exhaustion is not fatal: the step returns
     /// `Blocked`, and the next step retries.
-    pub fn turn(&mut self, shared: &Shared, idle: bool) -> Result<Turn, WalError> {
-        let turn = self.try_turn(shared, idle);
-        let refused = turn.as_ref().is_err_and(WalError::is_full);
-        if refused != std::mem::replace(&mut self.refused, refused) {
-            shared.note_refusal(refused);
+    pub fn step(&mut self, shared: &Shared, idle: bool) -> Result<StepOutcome, WalError> {
+        let step = self.try_step(shared, idle);
+        let is_exhausted = step.as_ref().is_err_and(WalError::is_resource_exhausted);
+        if is_exhausted != std::mem::replace(&mut self.is_exhausted, is_exhausted) {
+            shared.set_write_blocked(is_exhausted);
         }
-        match turn {
-            Err(_) if refused => Ok(Turn::Blocked),
-            turn => turn,
+        match step {
+            Err(_) if is_exhausted => Ok(StepOutcome::Blocked),
+            step => step,
         }
     }
 
-    fn try_turn(&mut self, shared: &Shared, idle: bool) -> Result<Turn, WalError> {
-        let (gathered, reserve, may_sweep) = {
+    fn try_step(&mut self, shared: &Shared, idle: bool) -> Result<StepOutcome, WalError> {
+        let (next_frame, checkpoint_reserve, may_rewrite) = {
             let state = shared.state.lock();
             if state.failure.is_some() {
-                return Ok(Turn::Idle);
+                return Ok(StepOutcome::Idle);
             }
             // Always leave space for a checkpoint, so that obsolete segments can be released even
             // on a full disk.
-            let reserve = state.checkpoint_bytes() + FRAME_OVERHEAD_BYTES;
-            let room = self.room().saturating_sub(reserve);
-            let kept = match state.disk_full && state.spares.is_empty() {
-                true => self.kept_for_votes() + self.kept_for_moving(&state),
+            let checkpoint_reserve = state.checkpoint_bytes() + FRAME_OVERHEAD_BYTES;
+            let available_bytes = self.remaining_bytes().saturating_sub(checkpoint_reserve);
+            let reserved_bytes = match state.disk_full && state.spares.is_empty() {
+                true => self.vote_reserve_bytes() + self.rewrite_reserve_bytes(&state),
                 false => 0,
             };
-            let frame = frame::gather(&state, room, kept, shared.options.frame_bytes_max);
-            let may_sweep = self.may_sweep(&state, &frame);
-            (frame, reserve, may_sweep)
+            let frame = frame_builder::build(
+                &state,
+                available_bytes,
+                reserved_bytes,
+                shared.options.frame_bytes_max,
+            );
+            let may_rewrite = self.may_rewrite(&state, &frame);
+            (frame, checkpoint_reserve, may_rewrite)
         };
-        if self.sweep == Sweep::Due || may_sweep && self.sweep == Sweep::Paused {
-            self.sweep = Sweep::Done;
-            if self.move_some(shared, reserve)? {
-                self.sweep = Sweep::Paused;
-                return Ok(Turn::Done);
+        if self.rewrite == RewriteState::Due
+            || may_rewrite && self.rewrite == RewriteState::Yielding
+        {
+            self.rewrite = RewriteState::Inactive;
+            if self.rewrite_batch(shared, checkpoint_reserve)? {
+                self.rewrite = RewriteState::Yielding;
+                return Ok(StepOutcome::Progress);
             }
-        } else if self.sweep == Sweep::Paused {
-            self.sweep = Sweep::Due;
+        } else if self.rewrite == RewriteState::Yielding {
+            self.rewrite = RewriteState::Due;
         }
-        match gathered {
-            Gathered::Frame(frame) => self.write_batch(shared, *frame),
-            Gathered::NoRoom => match shared.take_spare() {
+        match next_frame {
+            NextFrame::Frame(frame) => self.write_batch(shared, *frame),
+            NextFrame::DoesNotFit => match shared.take_spare() {
                 Some(spare) => self.rotate(shared, spare),
-                None if self.release(shared)? => Ok(Turn::Done),
-                None => Ok(Turn::Blocked),
+                None if self.release_segments(shared)? => Ok(StepOutcome::Progress),
+                None => Ok(StepOutcome::Blocked),
             },
-            Gathered::Idle if self.release(shared)? => Ok(Turn::Done),
-            Gathered::Idle
-                if idle && self.uncovered && self.room() >= reserve + FRAME_OVERHEAD_BYTES =>
+            NextFrame::Idle if self.release_segments(shared)? => Ok(StepOutcome::Progress),
+            NextFrame::Idle
+                if idle
+                    && self.needs_mark
+                    && self.remaining_bytes() >= checkpoint_reserve + FRAME_OVERHEAD_BYTES =>
             {
                 self.write_frame(shared, FrameKind::Mark, &[], &[], None)?;
-                self.uncovered = false;
-                Ok(Turn::Done)
+                self.needs_mark = false;
+                Ok(StepOutcome::Progress)
             }
-            Gathered::Idle => Ok(Turn::Idle),
+            NextFrame::Idle => Ok(StepOutcome::Idle),
         }
     }
 
     /// Returns true if the writer has nothing more urgent to do than a rewrite. On a full disk,
     /// that is the case when no frame fits and no segment can be released. No rotation can trigger
     /// a rewrite then, so this method makes one due whenever `State::progress_marker` changes.
-    fn may_sweep(&mut self, state: &State, gathered: &Gathered) -> bool {
+    fn may_rewrite(&mut self, state: &State, next_frame: &NextFrame) -> bool {
         if !state.disk_full {
-            return matches!(gathered, Gathered::Idle);
+            return matches!(next_frame, NextFrame::Idle);
         }
-        if matches!(gathered, Gathered::Frame(_)) || state.can_release(self.segment) {
+        if matches!(next_frame, NextFrame::Frame(_)) || state.can_release(self.segment) {
             return false;
         }
-        let before = std::mem::replace(&mut self.swept, state.needs());
-        if before != self.swept {
-            self.sweep = Sweep::Due;
+        let previous_marker =
+            std::mem::replace(&mut self.last_rewrite_marker, state.progress_marker());
+        if previous_marker != self.last_rewrite_marker {
+            self.rewrite = RewriteState::Due;
         }
         true
     }
 
-    fn kept_for_votes(&self) -> usize {
-        KEPT_FOR_VOTES.min(self.segment_bytes() / 8)
+    fn vote_reserve_bytes(&self) -> usize {
+        VOTE_RESERVE_BYTES.min(self.segment_bytes() / 8)
     }
 
     /// Returns the space reserved for rewrites while the disk is full: an eighth of the active
     /// segment. Nothing is reserved while at least half of the segment is free, because one record
     /// may need half a segment. Nothing is reserved while an overwrite is queued either, because
     /// rewriting cannot proceed until the overwrite is durable.
-    fn kept_for_moving(&self, state: &State) -> usize {
-        match self.room() < self.segment_bytes() / 2 && !state.is_replacing() {
+    fn rewrite_reserve_bytes(&self, state: &State) -> usize {
+        match self.remaining_bytes() < self.segment_bytes() / 2 && !state.has_pending_overwrite() {
             true => self.segment_bytes() / 8,
             false => 0,
         }
@@ -184,7 +194,7 @@ impl Writer {
     }
 
     /// Returns the free space in the active segment, excluding the space for the seal.
-    fn room(&self) -> usize {
+    fn remaining_bytes(&self) -> usize {
         match &self.active {
             Some(active) if !active.recovered => active
                 .bytes
@@ -193,49 +203,62 @@ impl Writer {
         }
     }
 
-    fn write_batch(&mut self, shared: &Shared, frame: Frame) -> Result<Turn, WalError> {
-        let start = self.active.as_ref().expect("a frame was built, so a segment must be active").offset;
-        let parts: Vec<&[u8]> = frame
-            .parts
+    fn write_batch(&mut self, shared: &Shared, frame: Frame) -> Result<StepOutcome, WalError> {
+        let start = self
+            .active
+            .as_ref()
+            .expect("a frame was built, so a segment must be active")
+            .offset;
+        let slices: Vec<&[u8]> = frame
+            .record_slices
             .iter()
             .map(|(bytes, range)| &bytes[range.clone()])
             .collect();
-        self.write_frame(shared, FrameKind::Batch, &frame.items, &parts, frame.range)?;
+        self.write_frame(shared, FrameKind::Batch, &frame.items, &slices, frame.range)?;
         let records_offset = start + FRAME_HEADER_BYTES + frame.items.len();
         let evicted = {
             let mut state = shared.state.lock();
-            frame::publish(&mut state, frame, self.segment, records_offset as u32);
+            frame_builder::publish(&mut state, frame, self.segment, records_offset as u32);
             state.evict(shared.options.tail_bytes)
         };
         (shared.notify)();
         drop(evicted);
-        Ok(Turn::Done)
+        Ok(StepOutcome::Progress)
     }
 
     /// Rewrites one batch of live records from the oldest needed segment. Returns false if there
     /// are none, or if rewriting is not worthwhile.
-    fn move_some(&mut self, shared: &Shared, reserve: usize) -> Result<bool, WalError> {
-        let room = self.room().saturating_sub(reserve + self.kept_for_votes());
+    fn rewrite_batch(
+        &mut self,
+        shared: &Shared,
+        checkpoint_reserve: usize,
+    ) -> Result<bool, WalError> {
+        let available_bytes = self
+            .remaining_bytes()
+            .saturating_sub(checkpoint_reserve + self.vote_reserve_bytes());
         let bytes_max = shared.options.frame_bytes_max;
-        let moving = moved::gather(&shared.state.lock(), self.segment, room, bytes_max);
-        let Some(moving) = moving else {
+        let batch = rewrite::plan(
+            &shared.state.lock(),
+            self.segment,
+            available_bytes,
+            bytes_max,
+        );
+        let Some(batch) = batch else {
             return Ok(false);
         };
         let mut offset = 0;
-        if !moving.is_empty() {
-            let Ok(records) = moving.read() else {
+        if !batch.is_empty() {
+            let Ok(records) = batch.read() else {
                 return Ok(false); // a later read of these entries reports the error
             };
-            let active = self.active.as_ref().expect("a rewrite was planned, so a segment must be active");
+            let active = self
+                .active
+                .as_ref()
+                .expect("a rewrite was planned, so a segment must be active");
             offset = active.offset + FRAME_HEADER_BYTES;
-            self.write_frame(shared, FrameKind::Moved, &[], &[&records], None)?;
+            self.write_frame(shared, FrameKind::Rewrite, &[], &[&records], None)?;
         }
-        moved::publish(
-            &mut shared.state.lock(),
-            moving,
-            self.segment,
-            offset as u32,
-        );
+        rewrite::publish(&mut shared.state.lock(), batch, self.segment, offset as u32);
         Ok(true)
     }
 
@@ -252,26 +275,26 @@ impl Writer {
         let active = self.active.as_mut().expect("a segment must be active");
         let views = records
             .iter()
-            .flat_map(|part| record::records_trusted(part));
+            .flat_map(|slice| record::records_trusted(slice));
         let checksums = views.map(|view| view.expect("submit has validated the record").checksum());
         let commit = layout::commit_checksum(&header, items, checksums);
         let trailer = layout::encode_trailer(commit);
-        let mut parts = Vec::with_capacity(records.len() + 4);
-        parts.extend([IoSlice::new(&header), IoSlice::new(items)]);
-        parts.extend(records.iter().map(|part| IoSlice::new(part)));
-        parts.push(IoSlice::new(&trailer));
-        let end = active.offset + parts.iter().map(|part| part.len()).sum::<usize>();
+        let mut slices = Vec::with_capacity(records.len() + 4);
+        slices.extend([IoSlice::new(&header), IoSlice::new(items)]);
+        slices.extend(records.iter().map(|slice| IoSlice::new(slice)));
+        slices.push(IoSlice::new(&trailer));
+        let end = active.offset + slices.iter().map(|slice| slice.len()).sum::<usize>();
         let path = &active.segment.path;
         active
             .output
-            .write(active.offset, parts)
+            .write(active.offset, slices)
             .map_err(WalError::io("write", path))?;
-        let synced = shared.timed(|| active.output.sync());
+        let synced = shared.measure_sync(|| active.output.sync());
         synced.map_err(WalError::sync(path))?;
         active.offset = end;
         self.sequence += 1;
-        self.previous = commit;
-        self.uncovered = true;
+        self.previous_checksum = commit;
+        self.needs_mark = true;
         Ok(())
     }
 
@@ -283,18 +306,18 @@ impl Writer {
         range: Option<(u32, u64, u64)>,
     ) -> [u8; FRAME_HEADER_BYTES] {
         let (group, first_index, last_index) = range.unwrap_or_default();
-        let records: usize = records.iter().map(|part| part.len()).sum();
+        let records: usize = records.iter().map(|slice| slice.len()).sum();
         let header = FrameHeader {
             salt: shared.options.salt,
             segment: self.segment,
             sequence: self.sequence,
-            synced: self.sequence - 1,
+            synced_sequence: self.sequence - 1,
             first_index,
             last_index,
             group,
-            length: (items.len() + records) as u32,
-            items: items.len() as u32,
-            previous: self.previous,
+            body_bytes: (items.len() + records) as u32,
+            items_bytes: items.len() as u32,
+            previous_checksum: self.previous_checksum,
             kind,
         };
         header.encode()
@@ -302,20 +325,21 @@ impl Writer {
 
     /// Releases obsolete segments by writing a checkpoint to the active segment. Returns false if
     /// there are none, or if the checkpoint does not fit.
-    fn release(&mut self, shared: &Shared) -> Result<bool, WalError> {
-        let (oldest, compaction, items) = {
+    fn release_segments(&mut self, shared: &Shared) -> Result<bool, WalError> {
+        let (oldest_segment, compaction, items) = {
             let state = shared.state.lock();
-            if !state.can_release(self.segment) || self.room() < state.checkpoint_bytes() {
+            if !state.can_release(self.segment) || self.remaining_bytes() < state.checkpoint_bytes()
+            {
                 return Ok(false);
             }
-            let oldest = state.oldest_needed(self.segment);
-            let compaction = state.compaction(oldest);
-            let items = state.checkpoint(oldest, &compaction);
-            (oldest, compaction, items)
+            let oldest_segment = state.oldest_needed(self.segment);
+            let compaction = state.compaction_points(oldest_segment);
+            let items = state.checkpoint(oldest_segment, &compaction);
+            (oldest_segment, compaction, items)
         };
         self.write_frame(shared, FrameKind::Checkpoint, &items, &[], None)?;
-        shared.state.lock().release(oldest, &compaction);
-        shared.wake_spares.notify_all();
+        shared.state.lock().release(oldest_segment, &compaction);
+        shared.wake_preallocator.notify_all();
         (shared.notify)();
         Ok(true)
     }

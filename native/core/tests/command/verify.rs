@@ -6,17 +6,17 @@ use eraft_core::command::{
 };
 use proptest::prelude::*;
 
-use crate::support::batches::{Batch, Scan, read_batch};
+use crate::support::batches::{Batch, ScanRequest, encode_read_batch};
 use crate::support::seeds;
 
-fn wire(batch: &Batch) -> u16 {
-    verify_batch(&batch.encode()).map_or_else(BatchError::wire, |_| 0)
+fn error_code(batch: &Batch) -> u16 {
+    verify_batch(&batch.encode()).map_or_else(BatchError::error_code, |_| 0)
 }
 
 #[test]
-fn good_batches_pass_and_are_counted() {
+fn valid_batches_pass_and_report_their_command_count() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX];
-    let good = [
+    let valid = [
         (Batch::new().put(b"k", b""), 1),
         (
             Batch::new()
@@ -24,8 +24,13 @@ fn good_batches_pass_and_are_counted() {
                 .delete(&long),
             2,
         ),
-        (Batch::of(7, 1, 0).increment(b"k", -5).append(b"k", b"x"), 2),
-        (Batch::of(7, 256, 0).delete_previous(b"k"), 1),
+        (
+            Batch::in_session(7, 1, 0)
+                .increment(b"k", -5)
+                .append(b"k", b"x"),
+            2,
+        ),
+        (Batch::in_session(7, 256, 0).delete_previous(b"k"), 1),
         (
             Batch::new()
                 .delete_range(b"", b"", -1, false)
@@ -47,7 +52,7 @@ fn good_batches_pass_and_are_counted() {
         ),
         (Batch::new().transact(1).absent(b"k"), 1),
     ];
-    for (batch, commands) in good {
+    for (batch, commands) in valid {
         assert_eq!(
             verify_batch(&batch.encode()),
             Ok(BatchSummary {
@@ -65,17 +70,17 @@ fn good_batches_pass_and_are_counted() {
         })
     );
     let many = (0..limits::BATCH_COMMANDS_MAX).fold(Batch::new(), |batch, _| batch.put(b"k", b"v"));
-    assert_eq!(wire(&many), 0);
-    assert_eq!(wire(&many.put(b"k", b"v")), 23);
+    assert_eq!(error_code(&many), 0);
+    assert_eq!(error_code(&many.put(b"k", b"v")), 23);
     let ranges = (0..limits::BATCH_RANGES_MAX).fold(Batch::new(), |batch, _| {
         batch.delete_range(b"a", b"b", -1, false)
     });
-    assert_eq!(wire(&ranges), 0);
-    assert_eq!(wire(&ranges.delete_range(b"a", b"b", -1, false)), 23);
+    assert_eq!(error_code(&ranges), 0);
+    assert_eq!(error_code(&ranges.delete_range(b"a", b"b", -1, false)), 23);
 }
 
 #[test]
-fn each_rule_has_its_error() {
+fn each_invalid_batch_is_rejected_with_its_error_code() {
     let long = vec![b'k'; limits::KEY_BYTES_MAX + 1];
     let longer = vec![b'k'; limits::KEY_BYTES_MAX + 2];
     let put = |batch: Batch| batch.put(b"k", b"v");
@@ -119,59 +124,63 @@ fn each_rule_has_its_error() {
         ("register with a session", Batch { session: 1, sequence: 1, ..Batch::register() }, 25),
         ("register with a key", Batch::register().command(kind::REGISTER, 0, 0, b"k", b"", 0), 25),
         ("register without a secret", Batch::register().with_secret(0), 25),
-        ("session without a secret", put(Batch::of(1, 1, 0).with_secret(0)), 25),
+        ("session without a secret", put(Batch::in_session(1, 1, 0).with_secret(0)), 25),
         ("secret without a session", put(Batch::new().with_secret(1)), 25),
-        ("sequence without a session", put(Batch::of(0, 1, 0)), 25),
-        ("acknowledged without a session", put(Batch::of(0, 0, 1)), 25),
-        ("session without a sequence", put(Batch::of(1, 0, 0)), 25),
-        ("batch acknowledges its own sequence number", put(Batch::of(1, 5, 5)), 25),
-        ("sequence beyond the session window", put(Batch::of(1, 257, 0)), 25),
-        ("session too large", put(Batch::of(1 << 53, 1, 0)), 25),
-        ("sequence too large", put(Batch::of(1, 1 << 53, (1 << 53) - 1)), 25),
+        ("sequence without a session", put(Batch::in_session(0, 1, 0)), 25),
+        ("acknowledged without a session", put(Batch::in_session(0, 0, 1)), 25),
+        ("session without a sequence", put(Batch::in_session(1, 0, 0)), 25),
+        ("batch acknowledges its own sequence number", put(Batch::in_session(1, 5, 5)), 25),
+        ("sequence beyond the session window", put(Batch::in_session(1, 257, 0)), 25),
+        ("session too large", put(Batch::in_session(1 << 53, 1, 0)), 25),
+        ("sequence too large", put(Batch::in_session(1, 1 << 53, (1 << 53) - 1)), 25),
         ("more data than the headers describe", Batch { data: b"kvx".to_vec(), ..put(Batch::new()) }, 25),
         ("less data than the headers describe", Batch { data: b"k".to_vec(), ..put(Batch::new()) }, 25),
     ];
     for (name, batch, error) in cases {
-        assert_eq!(wire(&batch), error, "{name}");
+        assert_eq!(error_code(&batch), error, "{name}");
     }
 }
 
 #[test]
-fn reserved_bytes_and_hidden_bytes_are_refused() {
+fn reserved_fields_trailing_bytes_and_bad_sizes_are_rejected() {
     let mut batch = Batch::new().put(b"k", b"v");
     batch.headers[0].set_reserved(1);
-    assert_eq!(wire(&batch), 25);
+    assert_eq!(error_code(&batch), 25);
     let mut bytes = Batch::new().put(b"k", b"v").encode();
     assert!(verify_batch(&bytes).is_ok());
     bytes.extend_from_slice(&[0; 128]);
-    assert_eq!(verify_batch(&bytes).map_err(BatchError::wire), Err(25));
     assert_eq!(
-        verify_batch(&vec![0; limits::BATCH_BYTES_MAX + 1]).map_err(BatchError::wire),
+        verify_batch(&bytes).map_err(BatchError::error_code),
+        Err(25)
+    );
+    assert_eq!(
+        verify_batch(&vec![0; limits::BATCH_BYTES_MAX + 1]).map_err(BatchError::error_code),
         Err(23)
     );
     for length in 0..8 {
         assert_eq!(
-            verify_batch(&vec![0; length]).map_err(BatchError::wire),
+            verify_batch(&vec![0; length]).map_err(BatchError::error_code),
             Err(25)
         );
     }
 }
 
 #[test]
-fn reads_are_verified() {
-    let wire =
-        |keys: &[&[u8]]| parse_read(&read_batch(keys, false)).map_or_else(BatchError::wire, |_| 0);
-    assert_eq!(wire(&[b"a", b"bc"]), 0);
-    assert_eq!(wire(&[]), 0);
-    assert_eq!(wire(&[b"a", b""]), 20);
-    assert_eq!(wire(&[&vec![b'k'; limits::KEY_BYTES_MAX + 1]]), 21);
-    assert_eq!(wire(&vec![&b"k"[..]; limits::READ_KEYS_MAX + 1]), 23);
+fn invalid_reads_and_scans_are_rejected() {
+    let error_code = |keys: &[&[u8]]| {
+        parse_read(&encode_read_batch(keys, false)).map_or_else(BatchError::error_code, |_| 0)
+    };
+    assert_eq!(error_code(&[b"a", b"bc"]), 0);
+    assert_eq!(error_code(&[]), 0);
+    assert_eq!(error_code(&[b"a", b""]), 20);
+    assert_eq!(error_code(&[&vec![b'k'; limits::KEY_BYTES_MAX + 1]]), 21);
+    assert_eq!(error_code(&vec![&b"k"[..]; limits::READ_KEYS_MAX + 1]), 23);
     assert!(parse_read(b"garbage").is_err());
 
-    let request = |change: fn(&mut Scan)| {
-        let mut scan = Scan::default();
+    let request = |change: fn(&mut ScanRequest)| {
+        let mut scan = ScanRequest::default();
         change(&mut scan);
-        parse_scan(&scan.encode()).map_or_else(BatchError::wire, |_| 0)
+        parse_scan(&scan.encode()).map_or_else(BatchError::error_code, |_| 0)
     };
     assert_eq!(request(|_| {}), 0);
     assert_eq!(
@@ -184,7 +193,7 @@ fn reads_are_verified() {
     );
     assert_eq!(request(|scan| scan.limit = 0), 25);
     assert_eq!(request(|scan| scan.limit = 16_385), 25);
-    assert!(parse_scan(&read_batch(&[b"x"], false)[..16]).is_err());
+    assert!(parse_scan(&encode_read_batch(&[b"x"], false)[..16]).is_err());
 }
 
 fn any_batch() -> impl Strategy<Value = Batch> {
@@ -199,7 +208,7 @@ fn any_batch() -> impl Strategy<Value = Batch> {
     )
         .prop_map(|(commands, session, sequence, acknowledged)| {
             commands.into_iter().fold(
-                Batch::of(session, sequence, acknowledged),
+                Batch::in_session(session, sequence, acknowledged),
                 |batch, (kind, flags, parts, key, value, number)| {
                     batch.command(kind, flags, parts, &key, &value, number)
                 },
@@ -209,7 +218,7 @@ fn any_batch() -> impl Strategy<Value = Batch> {
 
 /// If `bytes` passes validation, iterates over its commands as apply does and checks the invariants
 /// that apply relies on.
-fn walk(bytes: &[u8]) -> Result<(), TestCaseError> {
+fn check_invariants(bytes: &[u8]) -> Result<(), TestCaseError> {
     let Ok(batch) = parse_batch(bytes) else {
         return Ok(());
     };
@@ -217,14 +226,14 @@ fn walk(bytes: &[u8]) -> Result<(), TestCaseError> {
     let mut count = 0;
     while let Some(command) = commands.next() {
         count += 1;
-        let mut operations = false;
+        let mut seen_operation = false;
         for _ in 0..command.parts {
             let part = commands.next().expect("a part");
-            prop_assert!(!(operations && part.is_condition()));
+            prop_assert!(!(seen_operation && part.is_condition()));
             prop_assert!(
                 !part.key.is_empty() && (part.is_condition() || (1..=4).contains(&part.kind))
             );
-            operations |= !part.is_condition();
+            seen_operation |= !part.is_condition();
         }
         prop_assert!(matches!(command.kind, 1..=kind::USERS | kind::JOURNAL..=kind::FORGET));
         prop_assert!(
@@ -246,38 +255,38 @@ proptest! {
     #![proptest_config(seeds::config(3000))]
 
     #[test]
-    fn random_commands_never_pass_wrongly(batch in any_batch()) {
-        walk(&batch.encode())?;
+    fn random_batches_that_pass_satisfy_the_invariants(batch in any_batch()) {
+        check_invariants(&batch.encode())?;
     }
 
     #[test]
-    fn changed_bytes_never_pass_wrongly(
+    fn mutated_batches_that_pass_satisfy_the_invariants(
         changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..5),
-        cut in any::<prop::sample::Index>(),
-        end in any::<bool>(),
+        truncate_at in any::<prop::sample::Index>(),
+        truncate in any::<bool>(),
     ) {
-        let mut bytes = Batch::of(9, 4, 2)
+        let mut bytes = Batch::in_session(9, 4, 2)
             .put(b"key", b"value").transact(3).revision_is(b"k", 3).value_is(b"v", b"w").append(b"x", b"yz")
             .delete_range(b"a", b"b", 5, true).increment(b"n", 7)
             .encode();
-        for (at, byte) in changes {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+        for (position, byte) in changes {
+            let position = position.index(bytes.len());
+            bytes[position] = byte;
         }
-        if end {
-            bytes.truncate(cut.index(bytes.len()));
+        if truncate {
+            bytes.truncate(truncate_at.index(bytes.len()));
         }
-        walk(&bytes)?;
+        check_invariants(&bytes)?;
         let _ = parse_read(&bytes).map(|read| read.keys().map(<[u8]>::len).sum::<usize>());
         let _ = parse_scan(&bytes);
     }
 
     #[test]
-    fn changed_reads_never_pass_wrongly(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4)) {
-        let mut bytes = read_batch(&[b"a", b"bcd", b"ef"], false);
-        for (at, byte) in changes {
-            let at = at.index(bytes.len());
-            bytes[at] = byte;
+    fn mutated_reads_that_pass_satisfy_the_invariants(changes in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..4)) {
+        let mut bytes = encode_read_batch(&[b"a", b"bcd", b"ef"], false);
+        for (position, byte) in changes {
+            let position = position.index(bytes.len());
+            bytes[position] = byte;
         }
         if let Ok(read) = parse_read(&bytes) {
             prop_assert_eq!(read.keys().count(), read.count());

@@ -4,19 +4,19 @@
 use std::collections::BTreeMap;
 
 use eraft_core::engine::{
-    Attachment, EngineError, Options, crash_memory, forget_memory, memory_files,
+    EngineError, EngineHandle, Options, crash_memory_disk, delete_memory_disk, memory_files,
 };
 use eraft_core::sys::Fault;
 
-use crate::support::batches::{self, Batch, GROUP, Log};
+use crate::support::batches::{self, Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 /// The submissions that the script made, and the progress that the engine reported.
 #[derive(Default)]
-struct Told {
+struct Observed {
     uid: Option<u64>,
     /// True once `set_member_known` has returned.
-    known: bool,
+    member_known: bool,
     term: u64,
     /// The last log index reported as durable. The next two fields hold the last submitted and the
     /// last applied index.
@@ -24,7 +24,7 @@ struct Told {
     submitted: u64,
     applied: u64,
     /// The WAL sequence number, term and last log index of each submission.
-    tickets: Vec<(u64, u64, u64)>,
+    submissions: Vec<(u64, u64, u64)>,
 }
 
 /// Returns the batches of record `n`. They write a unique key, overwrite two keys and append to
@@ -55,40 +55,40 @@ fn expected(n: u64) -> BTreeMap<Vec<u8>, Vec<u8>> {
     map
 }
 
-fn small(name: &str) -> Options {
+fn small_options(name: &str) -> Options {
     Options {
         segment_bytes: 8 * 1024,
         tail_bytes: 4 * 1024,
         frame_bytes_max: 4 * 1024,
         inline_bytes_max: 2_000,
-        ..memory(name)
+        ..memory_options(name)
     }
 }
 
 /// Submits the next record of the script, and returns its WAL sequence number and log index.
-fn next(held: &Attachment, log: &mut Log) -> Result<(u64, u64), EngineError> {
+fn submit_next(handle: &EngineHandle, log: &mut LogBuilder) -> Result<(u64, u64), EngineError> {
     let n = log.index + 1;
-    submit(held, log, &commands(n))
+    submit(handle, log, &commands(n))
 }
 
-fn note(held: &Attachment, told: &mut Told) {
-    let durable = held.poll().durable;
-    for &(ticket, term, index) in &told.tickets {
-        if ticket <= durable {
-            told.term = told.term.max(term);
-            told.durable = told.durable.max(index);
+fn observe(handle: &EngineHandle, observed: &mut Observed) {
+    let durable = handle.poll().durable;
+    for &(seq, term, index) in &observed.submissions {
+        if seq <= durable {
+            observed.term = observed.term.max(term);
+            observed.durable = observed.durable.max(index);
         }
     }
-    told.applied = told.applied.max(held.applied(GROUP).unwrap_or(0));
+    observed.applied = observed.applied.max(handle.applied(GROUP).unwrap_or(0));
 }
 
 /// Steps the engine until it is idle, recording its progress after each step. Returns the engine's
 /// failure, if any.
-fn run(held: &Attachment, told: &mut Told) -> Result<(), EngineError> {
+fn step_until_idle(handle: &EngineHandle, observed: &mut Observed) -> Result<(), EngineError> {
     loop {
-        let more = held.step()?;
-        note(held, told);
-        if let Some(failure) = held.failure() {
+        let more = handle.step()?;
+        observe(handle, observed);
+        if let Some(failure) = handle.failure() {
             return Err(failure);
         }
         if !more {
@@ -98,102 +98,102 @@ fn run(held: &Attachment, told: &mut Told) -> Result<(), EngineError> {
 }
 
 /// Runs the script on an empty disk. Returns early with an error if the disk fails.
-fn script(name: &str, told: &mut Told) -> Result<(), EngineError> {
-    let held = open(small(name))?;
-    told.uid = Some(held.identity()?.uid);
-    let mut log = Log::default();
-    held.set_member_known()?;
-    told.known = true;
+fn run_script(name: &str, observed: &mut Observed) -> Result<(), EngineError> {
+    let handle = open(small_options(name))?;
+    observed.uid = Some(handle.identity()?.uid);
+    let mut log = LogBuilder::default();
+    handle.mark_initialized()?;
+    observed.member_known = true;
     for term in 1..=4 {
-        let ticket = held.submit(&[], hard_state(term, 1, log.index))?;
-        told.tickets.push((ticket, term, 0));
+        let seq = handle.submit(&[], hard_state(term, 1, log.index))?;
+        observed.submissions.push((seq, term, 0));
         log.term = term;
         for _ in 0..10 {
-            let (ticket, index) = next(&held, &mut log)?;
-            told.submitted = index;
-            told.tickets.push((ticket, term, index));
+            let (seq, index) = submit_next(&handle, &mut log)?;
+            observed.submitted = index;
+            observed.submissions.push((seq, term, index));
             if index % 3 == 0 {
-                run(&held, told)?;
-                held.apply(GROUP, told.durable, index % 2 == 0)?;
-                take_results(&held);
+                step_until_idle(&handle, observed)?;
+                handle.apply(GROUP, observed.durable, index % 2 == 0)?;
+                take_results(&handle);
             }
         }
-        run(&held, told)?;
-        held.apply(GROUP, told.durable, true)?;
-        run(&held, told)?;
-        take_results(&held);
+        step_until_idle(&handle, observed)?;
+        handle.apply(GROUP, observed.durable, true)?;
+        step_until_idle(&handle, observed)?;
+        take_results(&handle);
         // Requests truncation beyond the flushed index: the store is flushed only in every second
         // term.
-        held.truncate(GROUP, told.applied)?;
-        run(&held, told)?;
+        handle.truncate(GROUP, observed.applied)?;
+        step_until_idle(&handle, observed)?;
         if term % 2 == 0 {
-            held.flush()?;
-            run(&held, told)?;
+            handle.flush()?;
+            step_until_idle(&handle, observed)?;
         }
     }
-    held.engine().close(true);
+    handle.engine().close(true);
     Ok(())
 }
 
 /// Reopens the engine after a crash, and checks its state against `observed`.
-fn check(name: &str, told: &Told, seed: u64) {
-    let held = open(small(name)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
-    let identity = held.identity().unwrap();
-    if let Some(uid) = told.uid {
+fn check_recovery(name: &str, observed: &Observed, seed: u64) {
+    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("seed {seed}: {e}"));
+    let identity = handle.identity().unwrap();
+    if let Some(uid) = observed.uid {
         assert_eq!(identity.uid, uid, "the directory id changed, seed {seed}");
     }
     assert!(
-        !told.known || !identity.blank,
+        !observed.member_known || !identity.uninitialized,
         "the node is uninitialized again, seed {seed}"
     );
-    let Some(group) = held.recovered().first().cloned() else {
+    let Some(group) = handle.recovered().first().cloned() else {
         assert_eq!(
-            (told.term, told.durable),
+            (observed.term, observed.durable),
             (0, 0),
             "acknowledged state was lost entirely, seed {seed}"
         );
         return;
     };
     assert!(
-        group.log.hard_state.term >= told.term,
+        group.log.hard_state.term >= observed.term,
         "an acknowledged vote was lost, seed {seed}"
     );
     let last = group.log.last_index;
     assert!(
-        (told.durable..=told.submitted).contains(&last),
+        (observed.durable..=observed.submitted).contains(&last),
         "{last}, told {}, seed {seed}",
-        told.durable
+        observed.durable
     );
     assert!(group.flushed >= group.log.compacted_index && group.flushed <= last);
     assert_eq!(
         group.applied.index, group.flushed,
         "the store recovers only flushed state"
     );
-    matches(&held, group.applied.index, seed);
-    held.apply(GROUP, last, false).unwrap();
-    settle(&held);
+    assert_state_at(&handle, group.applied.index, seed);
+    handle.apply(GROUP, last, false).unwrap();
+    run_until_idle(&handle);
     assert!(
-        held.failure().is_none(),
+        handle.failure().is_none(),
         "seed {seed}: {:?}",
-        held.failure()
+        handle.failure()
     );
-    matches(&held, last, seed);
+    assert_state_at(&handle, last, seed);
     // The recovered engine accepts new writes.
-    let mut log = Log {
+    let mut log = LogBuilder {
         index: last,
         term: group.log.hard_state.term.max(1),
         next_revision: group.log.next_revision.max(1),
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    submit(&held, &mut log, &commands(last + 1)).unwrap();
-    settle(&held);
-    held.apply(GROUP, last + 1, true).unwrap();
-    settle(&held);
-    matches(&held, last + 1, seed);
-    held.engine().close(true);
+    submit(&handle, &mut log, &commands(last + 1)).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, last + 1, true).unwrap();
+    run_until_idle(&handle);
+    assert_state_at(&handle, last + 1, seed);
+    handle.engine().close(true);
 }
 
-fn matches(held: &Attachment, index: u64, seed: u64) {
+fn assert_state_at(handle: &EngineHandle, index: u64, seed: u64) {
     let expected = expected(index);
     let keys: Vec<Vec<u8>> = expected
         .keys()
@@ -205,17 +205,17 @@ fn matches(held: &Attachment, index: u64, seed: u64) {
     }
     let frames = frame(
         1,
-        &batches::read_batch(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), false),
+        &batches::encode_read_batch(&keys.iter().map(Vec::as_slice).collect::<Vec<_>>(), false),
     );
-    let mut room = vec![0; MIB];
-    held.read(GROUP, &frames, &mut room).unwrap();
-    settle(held); // A read that needs the disk completes through the response queue.
-    let (_, entries) = match take_answers(held).pop() {
-        Some((1, 0, bytes)) => batches::read_result(&bytes),
+    let mut buffer = vec![0; MIB];
+    handle.read(GROUP, &frames, &mut buffer).unwrap();
+    run_until_idle(handle); // A read that needs the disk completes through the response queue.
+    let (_, entries) = match take_responses(handle).pop() {
+        Some((1, 0, bytes)) => batches::decode_read_result(&bytes),
         Some(other) => panic!("seed {seed}: {other:?}"),
         None => {
-            let length = u32::from_le_bytes(room[..4].try_into().unwrap()) as usize;
-            batches::read_result(&room[8..8 + length])
+            let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
+            batches::decode_read_result(&buffer[8..8 + length])
         }
     };
     for (key, entry) in keys.iter().zip(entries) {
@@ -230,92 +230,99 @@ fn matches(held: &Attachment, index: u64, seed: u64) {
 }
 
 #[test]
-fn the_script_itself_runs_to_its_end() {
+fn the_script_completes_without_faults() {
     let name = disk_name("script");
-    let mut told = Told::default();
-    script(&name, &mut told).unwrap();
-    assert_eq!((told.durable, told.applied, told.term), (40, 40, 4));
-    let held = open(small(&name)).unwrap();
-    let group = &held.recovered()[0];
+    let mut observed = Observed::default();
+    run_script(&name, &mut observed).unwrap();
+    assert_eq!(
+        (observed.durable, observed.applied, observed.term),
+        (40, 40, 4)
+    );
+    let handle = open(small_options(&name)).unwrap();
+    let group = &handle.recovered()[0];
     assert!(group.log.compacted_index > 0, "the script must truncate");
     assert_eq!((group.applied.index, group.flushed), (40, 40));
 }
 
 #[test]
-fn power_fails_at_every_file_operation() {
-    let counted = disk_name("count");
-    script(&counted, &mut Told::default()).unwrap();
-    let operations = memory_files(&counted).unwrap().operations();
-    forget_memory(&counted);
+fn a_power_loss_at_any_file_operation_loses_nothing_acknowledged() {
+    let counting_disk = disk_name("count");
+    run_script(&counting_disk, &mut Observed::default()).unwrap();
+    let operations = memory_files(&counting_disk).unwrap().operation_count();
+    delete_memory_disk(&counting_disk);
     eprintln!("{operations} operations");
     for operation in 1..=operations {
         let name = disk_name("power");
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
-        let mut told = Told::default();
+        let mut observed = Observed::default();
         // The script may succeed if the power fails during one of its last operations.
-        let _ = script(&name, &mut told);
-        crash_memory(&name, operation).unwrap();
-        check(&name, &told, operation);
-        forget_memory(&name);
+        let _ = run_script(&name, &mut observed);
+        crash_memory_disk(&name, operation).unwrap();
+        check_recovery(&name, &observed, operation);
+        delete_memory_disk(&name);
     }
 }
 
 #[test]
-fn the_engine_itself_can_be_crashed_between_any_two_steps() {
+fn a_crash_between_any_two_steps_loses_nothing_acknowledged() {
     for steps in 0..60 {
         let name = disk_name("between");
-        let held = open(small(&name)).unwrap();
-        let mut told = Told {
-            uid: Some(held.identity().unwrap().uid),
-            ..Told::default()
+        let handle = open(small_options(&name)).unwrap();
+        let mut observed = Observed {
+            uid: Some(handle.identity().unwrap().uid),
+            ..Observed::default()
         };
-        let mut log = Log::default();
-        let ticket = held.submit(&[], hard_state(1, 1, 0)).unwrap();
-        told.tickets.push((ticket, 1, 0));
+        let mut log = LogBuilder::default();
+        let seq = handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+        observed.submissions.push((seq, 1, 0));
         for n in 0..steps {
-            let (ticket, index) = next(&held, &mut log).unwrap();
-            told.submitted = index;
-            told.tickets.push((ticket, 1, index));
-            held.step().unwrap();
-            note(&held, &mut told);
+            let (seq, index) = submit_next(&handle, &mut log).unwrap();
+            observed.submitted = index;
+            observed.submissions.push((seq, 1, index));
+            handle.step().unwrap();
+            observe(&handle, &mut observed);
             if n % 4 == 3 {
-                held.apply(GROUP, told.durable, false).unwrap();
+                handle.apply(GROUP, observed.durable, false).unwrap();
             }
             if n % 10 == 9 {
-                held.flush().unwrap();
+                handle.flush().unwrap();
             }
         }
-        held.engine().crash(steps).unwrap();
+        handle.engine().crash(steps).unwrap();
         assert_eq!(
-            held.poll().failed,
+            handle.poll().failed,
             eraft_core::engine::ErrorCode::Closed.wire()
         );
-        check(&name, &told, steps);
-        forget_memory(&name);
+        check_recovery(&name, &observed, steps);
+        delete_memory_disk(&name);
     }
 }
 
 #[test]
-fn a_full_disk_refuses_nothing_that_was_taken() {
+fn submissions_accepted_on_a_full_disk_become_durable_once_space_is_free() {
     let name = disk_name("full");
-    let held = open(small(&name)).unwrap();
+    let handle = open(small_options(&name)).unwrap();
     let files = memory_files(&name).unwrap();
-    let mut log = Log::default();
-    files.set_capacity(Some(files.used() + 8 * 1024));
-    let mut tickets = Vec::new();
-    while !held.poll().disk_full {
+    let mut log = LogBuilder::default();
+    files.set_capacity(Some(files.used_bytes() + 8 * 1024));
+    let mut submissions = Vec::new();
+    while !handle.poll().disk_full {
         assert!(log.index < 500, "the disk never became full");
-        tickets.push(next(&held, &mut log).unwrap().0);
-        settle(&held);
+        submissions.push(submit_next(&handle, &mut log).unwrap().0);
+        run_until_idle(&handle);
     }
-    assert_eq!(held.poll().failed, 0, "a full disk must not fail the engine");
-    held.apply(GROUP, 1, false).unwrap(); // Apply and reads still work.
-    settle(&held);
-    assert_eq!(value(&held, 1), Some(b"value-1".to_vec()));
+    assert_eq!(
+        handle.poll().failed,
+        0,
+        "a full disk must not fail the engine"
+    );
+    handle.apply(GROUP, 1, false).unwrap(); // Apply and reads still work.
+    run_until_idle(&handle);
+    assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
     files.set_capacity(None);
-    settle(&held);
-    assert!(!held.poll().disk_full);
-    assert_eq!(held.poll().durable, *tickets.last().unwrap());
+    run_until_idle(&handle);
+    assert!(!handle.poll().disk_full);
+    assert_eq!(handle.poll().durable, *submissions.last().unwrap());
 }

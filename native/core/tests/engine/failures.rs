@@ -4,59 +4,64 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Receiver;
 
-use eraft_core::engine::{Attachment, Cause, Engine, ErrorCode, Notify, Options};
-use eraft_core::record::KIND_BLANK;
+use eraft_core::engine::{Cause, Engine, EngineHandle, ErrorCode, Notify, Options};
+use eraft_core::record::KIND_NOOP;
 
-use crate::support::batches::{Batch, GROUP, Log};
+use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 #[test]
-fn an_unknown_record_kind_stops_the_replica_before_it() {
+fn an_unknown_record_kind_stops_apply_before_that_record() {
     let name = disk_name("kind");
-    let held = open(memory(&name)).unwrap();
-    let mut log = Log::default();
-    submit(&held, &mut log, &[put(1, 1)]).unwrap();
-    held.submit(&log.seal(99, b"", 0), Vec::new()).unwrap();
-    submit(&held, &mut log, &[put(1, 2)]).unwrap();
-    settle(&held);
-    held.apply(GROUP, 3, true).unwrap();
-    settle(&held);
-    let failure = held.failure().expect("failed");
+    let handle = open(memory_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    handle
+        .submit(&log.raw_record(99, b"", 0), Vec::new())
+        .unwrap();
+    submit(&handle, &mut log, &[put(1, 2)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, 3, true).unwrap();
+    run_until_idle(&handle);
+    let failure = handle.failure().expect("failed");
     let cause = Cause::ApplyFailed {
         group: GROUP,
         index: 1,
     };
     assert_error(&failure, ErrorCode::CannotApply, cause);
-    assert_eq!(held.poll().failed, ErrorCode::CannotApply.wire());
+    assert_eq!(handle.poll().failed, ErrorCode::CannotApply.wire());
     assert_eq!(
-        refusal(held.submit(&[], hard_state(2, 1, 0))),
+        error_code(handle.submit(&[], hard_state(2, 1, 0))),
         ErrorCode::Failed
     );
-    assert_eq!(refusal(held.apply(GROUP, 3, true)), ErrorCode::Failed);
-    let mut room = [0; 64];
-    assert_eq!(refusal(held.read(GROUP, &[], &mut room)), ErrorCode::Failed);
-    close(held);
+    assert_eq!(error_code(handle.apply(GROUP, 3, true)), ErrorCode::Failed);
+    let mut buffer = [0; 64];
+    assert_eq!(
+        error_code(handle.read(GROUP, &[], &mut buffer)),
+        ErrorCode::Failed
+    );
+    close(handle);
     // After a restart, all acknowledged entries are still in the log, including the one that cannot
     // be applied.
-    let held = open(memory(&name)).unwrap();
-    assert_eq!(held.recovered()[0].log.last_index, 3);
-    assert!(held.failure().is_none());
+    let handle = open(memory_options(&name)).unwrap();
+    assert_eq!(handle.recovered()[0].log.last_index, 3);
+    assert!(handle.failure().is_none());
 }
 
 #[test]
-fn a_failed_log_fails_the_engine() {
+fn a_failed_wal_write_fails_the_engine() {
     use eraft_core::sys::Fault;
-    let held = open(memory(&disk_name("failed"))).unwrap();
-    let mut log = Log::default();
-    submit(&held, &mut log, &[put(1, 1)]).unwrap();
-    held.engine().fail_operation(1, Fault::Error).unwrap();
-    while held.step().unwrap() {}
-    assert_eq!(held.poll().durable, 0);
-    assert_eq!(held.poll().failed, ErrorCode::Failed.wire());
-    let failure = held.failure().unwrap();
+    let handle = open(memory_options(&disk_name("failed"))).unwrap();
+    let mut log = LogBuilder::default();
+    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    handle.engine().fail_operation(1, Fault::Error).unwrap();
+    while handle.step().unwrap() {}
+    assert_eq!(handle.poll().durable, 0);
+    assert_eq!(handle.poll().failed, ErrorCode::Failed.wire());
+    let failure = handle.failure().unwrap();
     assert_error(&failure, ErrorCode::Failed, Cause::LogWriteFailed);
     assert_eq!(
-        refusal(held.submit(&[], hard_state(2, 1, 0))),
+        error_code(handle.submit(&[], hard_state(2, 1, 0))),
         ErrorCode::Failed
     );
 }
@@ -64,89 +69,91 @@ fn a_failed_log_fails_the_engine() {
 const PANIC_PAYLOAD: &str = "injected panic";
 
 /// Returns a notification callback that panics the first time the named thread calls it.
-fn panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
-    let (inner, calls) = signal();
+fn notify_that_panics_in(thread: &'static str) -> (Notify, Receiver<()>) {
+    let (inner, notifications) = notify_channel();
     let done = AtomicBool::new(false);
     let notify = move || {
         inner(); // Notify before panicking, or the test would wait forever.
-        let here = std::thread::current();
-        if here.name() == Some(thread) && !done.swap(true, Ordering::SeqCst) {
+        let current = std::thread::current();
+        if current.name() == Some(thread) && !done.swap(true, Ordering::SeqCst) {
             panic!("{PANIC_PAYLOAD}");
         }
     };
-    (Box::new(notify), calls)
+    (Box::new(notify), notifications)
 }
 
 #[test]
-fn a_panic_in_a_thread_ends_the_engine_and_not_the_process() {
+fn a_panic_in_a_thread_fails_the_engine_but_not_the_process() {
     for thread in ["eraft-apply", "eraft-read-0"] {
-        let (notify, calls) = panics_in(thread);
+        let (notify, notifications) = notify_that_panics_in(thread);
         let options = Options {
             inline_bytes_max: 0,
-            ..threaded(&disk_name("panic"))
+            ..threaded_options(&disk_name("panic"))
         };
-        let held = Attachment::new(Engine::open(options).unwrap(), Some(notify)).unwrap();
-        let mut log = Log::default();
-        let (ticket, index) = submit(&held, &mut log, &[put(1, 1)]).unwrap();
-        wait(&held, &calls, || held.poll().durable >= ticket);
-        held.apply(GROUP, index, true).unwrap();
+        let handle = EngineHandle::new(Engine::open(options).unwrap(), Some(notify)).unwrap();
+        let mut log = LogBuilder::default();
+        let (seq, index) = submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+        wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+        handle.apply(GROUP, index, true).unwrap();
         if thread == "eraft-read-0" {
-            wait(&held, &calls, || held.applied(GROUP).unwrap() == index);
-            held.poll();
-            held.fetch(GROUP, 1, 1, 1000, 5).unwrap();
+            wait_notified(&handle, &notifications, || {
+                handle.applied(GROUP).unwrap() == index
+            });
+            handle.poll();
+            handle.fetch(GROUP, 1, 1, 1000, 5).unwrap();
         }
-        wait(&held, &calls, || held.poll().failed != 0);
-        let failure = held.failure().unwrap();
+        wait_notified(&handle, &notifications, || handle.poll().failed != 0);
+        let failure = handle.failure().unwrap();
         assert_eq!(failure.code, ErrorCode::Failed);
         assert!(failure.message.contains(thread), "{failure}");
         assert!(failure.message.contains(PANIC_PAYLOAD), "{failure}");
         assert_eq!(
-            refusal(held.submit(&[], hard_state(2, 1, 0))),
+            error_code(handle.submit(&[], hard_state(2, 1, 0))),
             ErrorCode::Failed
         );
-        close(held);
+        close(handle);
     }
 }
 
 #[test]
-fn too_much_in_the_queue_is_refused_but_votes_are_not() {
+fn a_full_wal_queue_rejects_records_but_accepts_votes() {
     let options = Options {
         queue_bytes_max: 1000,
-        ..memory(&disk_name("queue"))
+        ..memory_options(&disk_name("queue"))
     };
-    let held = open(options).unwrap();
-    let mut log = Log::default();
-    submit(&held, &mut log, &[Batch::new().put(b"k", &[0; 2000])]).unwrap();
+    let handle = open(options).unwrap();
+    let mut log = LogBuilder::default();
+    submit(&handle, &mut log, &[Batch::new().put(b"k", &[0; 2000])]).unwrap();
     let before = log;
     assert_eq!(
-        refusal(submit(&held, &mut log, &[put(1, 1)])),
+        error_code(submit(&handle, &mut log, &[put(1, 1)])),
         ErrorCode::Overloaded
     );
-    held.submit(&[], hard_state(1, 1, 0)).unwrap();
-    settle(&held);
+    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+    run_until_idle(&handle);
     log = before;
-    submit(&held, &mut log, &[put(1, 1)]).unwrap();
-    settle(&held);
-    held.apply(GROUP, 2, false).unwrap();
-    assert_eq!(value(&held, 1), Some(b"value-1".to_vec()));
+    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, 2, false).unwrap();
+    assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()));
 }
 
 #[test]
-fn garbage_is_refused_and_nothing_is_queued() {
-    let held = open(memory(&disk_name("garbage"))).unwrap();
+fn invalid_records_are_rejected_and_not_queued() {
+    let handle = open(memory_options(&disk_name("garbage"))).unwrap();
     assert_eq!(
-        refusal(held.submit(&[1; 100], Vec::new())),
+        error_code(handle.submit(&[1; 100], Vec::new())),
         ErrorCode::BadRequest
     );
-    let mut gap = Log {
+    let mut gap = LogBuilder {
         index: 5,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    let record = gap.seal(KIND_BLANK, b"", 0);
+    let record = gap.raw_record(KIND_NOOP, b"", 0);
     assert_eq!(
-        refusal(held.submit(&record, Vec::new())),
+        error_code(handle.submit(&record, Vec::new())),
         ErrorCode::BadRequest
     );
-    assert_eq!(held.poll().queued_bytes, 0);
-    assert!(held.failure().is_none());
+    assert_eq!(handle.poll().queued_bytes, 0);
+    assert!(handle.failure().is_none());
 }

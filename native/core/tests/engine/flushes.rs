@@ -4,47 +4,49 @@ use std::collections::BTreeSet;
 
 use eraft_core::engine::Options;
 
-use crate::support::batches::{Batch, GROUP, Log};
+use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 /// Returns the log index at which an engine with this entropy flushes for the first time.
-fn first_flush(entropy: u8, sizes: impl Fn(&mut Options)) -> u64 {
+fn first_flush_index(entropy: u8, configure: impl Fn(&mut Options)) -> u64 {
     let dir = tempfile::tempdir().unwrap();
     let mut options = options(dir.path(), None);
     options.entropy = [entropy; 32];
-    sizes(&mut options);
-    let held = open(options).unwrap();
-    let mut log = Log::default();
-    held.submit(&[], hard_state(1, 1, 0)).unwrap();
-    let before = held.poll().flush_runs;
-    while held.poll().flush_runs == before {
+    configure(&mut options);
+    let handle = open(options).unwrap();
+    let mut log = LogBuilder::default();
+    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
+    let before = handle.poll().flush_runs;
+    while handle.poll().flush_runs == before {
         let put = Batch::new().put(&log.index.to_be_bytes(), &[7; 24 * 1024]);
-        let (_, index) = submit(&held, &mut log, &[put]).unwrap();
-        settle(&held);
-        held.apply(GROUP, index, false).unwrap();
-        settle(&held);
+        let (_, index) = submit(&handle, &mut log, &[put]).unwrap();
+        run_until_idle(&handle);
+        handle.apply(GROUP, index, false).unwrap();
+        run_until_idle(&handle);
     }
-    close(held);
+    close(handle);
     log.index
 }
 
 #[test]
-fn a_long_log_has_them_flush_apart() {
-    let records = (1..=3).map(|entropy| first_flush(entropy, |_| ()));
-    let records: BTreeSet<u64> = records.collect();
-    assert!(records.len() > 1, "{records:?}");
+fn flushes_triggered_by_log_size_are_staggered_across_nodes() {
+    let indexes = (1..=3).map(|entropy| first_flush_index(entropy, |_| ()));
+    let indexes: BTreeSet<u64> = indexes.collect();
+    assert!(indexes.len() > 1, "{indexes:?}");
     assert!(
-        records.iter().all(|count| (21..=43).contains(count)),
-        "{records:?}"
+        indexes.iter().all(|index| (21..=43).contains(index)),
+        "{indexes:?}"
     );
 }
 
 #[test]
-fn a_full_memtable_has_them_flush_apart() {
-    let sizes = |options: &mut Options| {
+fn flushes_triggered_by_memtable_size_are_staggered_across_nodes() {
+    let configure = |options: &mut Options| {
         options.memtable_bytes = 6 * MIB;
         options.flush_log_bytes = 64 * MIB as u64;
     };
-    let records: BTreeSet<u64> = (1..=3).map(|entropy| first_flush(entropy, sizes)).collect();
-    assert!(records.len() > 1, "{records:?}");
+    let indexes: BTreeSet<u64> = (1..=3)
+        .map(|entropy| first_flush_index(entropy, configure))
+        .collect();
+    assert!(indexes.len() > 1, "{indexes:?}");
 }

@@ -1,55 +1,61 @@
 //! Installing a received snapshot on a running replica: the resulting state, and reads during the
 //! installation.
 
-use eraft_core::engine::{Attachment, ErrorCode, Options, rot_memory};
+use eraft_core::engine::{EngineHandle, ErrorCode, Options, inject_bit_rot};
 
-use crate::support::batches::{self, Batch, GROUP, Scan};
+use crate::support::batches::{self, Batch, GROUP, ScanRequest};
 use crate::support::engines::*;
-use crate::support::installs::*;
+use crate::support::install_fixtures::*;
 use crate::support::snapshots::*;
 
 #[test]
-fn it_replaces_state_sessions_and_log() {
+fn an_install_replaces_keys_sessions_and_log() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, log) = leader(&from);
-    let (held, _) = follower(&to, 6, 2);
+    let (handle, _) = follower(&to, 6, 2);
     // Reading the key first puts it into the row cache, which the installation must invalidate.
-    assert_eq!(value(&held, 101), Some(b"value-1".to_vec()));
-    let info = transfer(&leader, &held);
-    install(&held, &info);
-    assert_eq!(digest(&held), digest(&leader));
+    assert_eq!(value(&handle, 101), Some(b"value-1".to_vec()));
+    let info = transfer_snapshot(&leader, &handle);
+    install_snapshot(&handle, &info);
+    assert_eq!(digest(&handle), digest(&leader));
     assert_eq!(
-        value(&held, 101),
+        value(&handle, 101),
         None,
         "keys that are not in the snapshot are gone"
     );
-    assert_eq!(value(&held, 16), Some(b"value-16".to_vec()));
+    assert_eq!(value(&handle, 16), Some(b"value-16".to_vec()));
     assert_eq!(
-        (held.applied(GROUP).unwrap(), held.flushed(GROUP).unwrap()),
+        (
+            handle.applied(GROUP).unwrap(),
+            handle.flushed(GROUP).unwrap()
+        ),
         (20, 20)
     );
-    assert_eq!(held.revision(GROUP).unwrap(), 20);
-    assert_eq!(held.compacted(GROUP).unwrap(), 20);
+    assert_eq!(handle.revision(GROUP).unwrap(), 20);
+    assert_eq!(handle.compacted(GROUP).unwrap(), 20);
     assert_eq!(
-        held.latest_snapshot(GROUP).unwrap(),
+        handle.latest_snapshot(GROUP).unwrap(),
         Some(info),
         "the installed snapshot can be sent to other replicas"
     );
 
     // The log continues after the snapshot, and the session is known: a duplicate has no effect,
     // and the next batch is applied.
-    let duplicate = Batch::of(18, 2, 0).increment(b"counter", 1);
-    let next = Batch::of(18, 3, 2).increment(b"counter", 1);
-    for held in [&leader, &held] {
+    let duplicate = Batch::in_session(18, 2, 0).increment(b"counter", 1);
+    let next = Batch::in_session(18, 3, 2).increment(b"counter", 1);
+    for handle in [&leader, &handle] {
         let mut log = log;
-        let replies = write(held, &mut log, &[duplicate.clone(), next.clone()]);
-        let numbers: Vec<i64> = replies.iter().map(|reply| reply.rows[0].number).collect();
+        let replies = submit_and_apply(handle, &mut log, &[duplicate.clone(), next.clone()]);
+        let numbers: Vec<i64> = replies
+            .iter()
+            .map(|reply| reply.results[0].number)
+            .collect();
         assert_eq!(numbers, [2, 3]);
     }
-    assert_eq!(digest(&held), digest(&leader));
-    close(held);
-    let again = open(second(&to)).unwrap();
-    let group = &again.recovered()[0];
+    assert_eq!(digest(&handle), digest(&leader));
+    close(handle);
+    let reopened = open(follower_options(&to)).unwrap();
+    let group = &reopened.recovered()[0];
     assert_eq!(
         (
             group.log.compacted_index,
@@ -64,84 +70,88 @@ fn it_replaces_state_sessions_and_log() {
         "the term is unchanged"
     );
     assert_eq!(group.log.conf, Some((5, b"members".to_vec())));
-    assert_eq!(digest(&again), digest(&leader));
+    assert_eq!(digest(&reopened), digest(&leader));
 }
 
 /// When entries after the snapshot are lost, the log's revision and time must go back too, because
 /// the leader sends the same entries again. This must also hold if the node is repaired and
 /// restarted before it receives any entry.
 #[test]
-fn a_damaged_log_begins_behind_the_snapshot_with_its_revisions_and_times() {
-    let mut anew = 0;
+fn a_corrupted_log_restarts_at_the_revision_and_time_of_the_snapshot() {
+    let mut empty_log_cases = 0;
     for seed in 0..40 {
         let (from, to) = (disk_name("from"), disk_name("to"));
         let (leader, mut log) = leader(&from);
-        let held = open(second(&to)).unwrap();
-        let info = transfer(&leader, &held);
-        install(&held, &info);
-        let mut held = held;
+        let handle = open(follower_options(&to)).unwrap();
+        let info = transfer_snapshot(&leader, &handle);
+        install_snapshot(&handle, &info);
+        let mut handle = handle;
         for n in 0..6 {
-            submit(&held, &mut log, &[put(n, n)]).unwrap();
-            settle(&held);
+            submit(&handle, &mut log, &[put(n, n)]).unwrap();
+            run_until_idle(&handle);
             if n % 2 == 1 {
-                held.engine().crash(seed).unwrap();
-                held = open(second(&to)).unwrap();
+                handle.engine().crash(seed).unwrap();
+                handle = open(follower_options(&to)).unwrap();
             }
         }
-        held.engine().crash(seed).unwrap();
-        rot_memory(&to, seed).unwrap();
+        handle.engine().crash(seed).unwrap();
+        inject_bit_rot(&to, seed).unwrap();
         let repairing = Options {
-            note_openings: true,
+            track_incarnations: true,
             repair: true,
-            ..second(&to)
+            ..follower_options(&to)
         };
-        let held = open(repairing).unwrap();
-        let group = &held.recovered()[0];
+        let handle = open(repairing).unwrap();
+        let group = &handle.recovered()[0];
         assert!(group.log.damage.is_some());
         assert_eq!((group.applied.index, group.applied.revision), (20, 20));
-        let behind = group.log.last_index - 20;
+        let entries_after_snapshot = group.log.last_index - 20;
         assert_eq!(
             group.log.next_revision,
-            21 + behind,
+            21 + entries_after_snapshot,
             "seed {seed}: {group:?}"
         );
-        if behind > 0 || group.store_ahead {
+        if entries_after_snapshot > 0 || group.store_ahead {
             continue;
         }
-        anew += 1;
+        empty_log_cases += 1;
         assert_eq!(group.log.last_time, info.time, "seed {seed}");
-        held.set_repaired(GROUP).unwrap();
-        close(held);
-        let held = open(second(&to)).unwrap();
-        let log = &held.recovered()[0].log;
+        handle.set_repaired(GROUP).unwrap();
+        close(handle);
+        let handle = open(follower_options(&to)).unwrap();
+        let log = &handle.recovered()[0].log;
         assert_eq!((&log.damage, log.last_index), (&None, 20), "seed {seed}");
-        let facts = (log.last_time, log.next_revision);
-        assert_eq!(facts, (info.time, 21), "seed {seed}: after the repair");
+        let position = (log.last_time, log.next_revision);
+        assert_eq!(position, (info.time, 21), "seed {seed}: after the repair");
     }
-    assert!(anew > 0);
+    assert!(empty_log_cases > 0);
 }
 
 #[test]
-fn an_empty_replica_gets_everything() {
+fn an_install_on_an_empty_replica_copies_the_whole_state() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, log) = leader(&from);
-    let held = open(second(&to)).unwrap();
-    let info = transfer(&leader, &held);
+    let handle = open(follower_options(&to)).unwrap();
+    let info = transfer_snapshot(&leader, &handle);
     // The caller supplies a configuration that overrides the snapshot's.
-    held.install_snapshot(
-        GROUP,
-        info.index,
-        info.term,
-        Some((7, b"merged".to_vec())),
-        8,
-    )
-    .unwrap();
-    good(&held, 8);
-    assert_eq!(digest(&held), digest(&leader));
-    assert_eq!(write(&held, &mut log.clone(), &[put(1, 1)]).len(), 1);
-    close(held);
-    let again = open(second(&to)).unwrap();
-    let group = &again.recovered()[0];
+    handle
+        .install_snapshot(
+            GROUP,
+            info.index,
+            info.term,
+            Some((7, b"merged".to_vec())),
+            8,
+        )
+        .unwrap();
+    expect_ok(&handle, 8);
+    assert_eq!(digest(&handle), digest(&leader));
+    assert_eq!(
+        submit_and_apply(&handle, &mut log.clone(), &[put(1, 1)]).len(),
+        1
+    );
+    close(handle);
+    let reopened = open(follower_options(&to)).unwrap();
+    let group = &reopened.recovered()[0];
     assert_eq!(
         (
             group.log.next_revision,
@@ -154,100 +164,103 @@ fn an_empty_replica_gets_everything() {
 }
 
 #[test]
-fn what_the_log_holds_behind_that_very_entry_stays() {
+fn an_install_keeps_the_log_suffix_after_a_matching_entry() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, mut log) = leader(&from);
-    let info = create(&leader);
-    let held = open(second(&to)).unwrap();
-    held.submit(&[], hard_state(3, 0, 0)).unwrap();
+    let info = create_snapshot(&leader);
+    let handle = open(follower_options(&to)).unwrap();
+    handle.submit(&[], hard_state(3, 0, 0)).unwrap();
     // The follower has the leader's log plus three more entries, and has applied the first four.
     let mut bytes = vec![0; MIB];
     let read = leader.read_tail(GROUP, 1, 20, MIB, &mut bytes).unwrap();
-    held.submit(&bytes[..read as usize], Vec::new()).unwrap();
+    handle.submit(&bytes[..read as usize], Vec::new()).unwrap();
     for n in 0..3 {
-        submit(&held, &mut log, &[put(50 + n, n)]).unwrap();
+        submit(&handle, &mut log, &[put(50 + n, n)]).unwrap();
     }
-    settle(&held);
-    held.apply(GROUP, 4, false).unwrap();
-    settle(&held);
-    send(&parts(&leader, &info), &info, &held);
-    install(&held, &info);
-    assert_eq!(digest(&held), digest(&leader));
-    held.apply(GROUP, 23, false).unwrap();
-    settle(&held);
-    assert_eq!(value(&held, 52), Some(b"value-2".to_vec()));
+    run_until_idle(&handle);
+    handle.apply(GROUP, 4, false).unwrap();
+    run_until_idle(&handle);
+    send_snapshot(&read_parts(&leader, &info), &info, &handle);
+    install_snapshot(&handle, &info);
+    assert_eq!(digest(&handle), digest(&leader));
+    handle.apply(GROUP, 23, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(value(&handle, 52), Some(b"value-2".to_vec()));
 }
 
 #[test]
-fn reads_go_on_and_older_views_keep_what_they_see() {
+fn reads_during_an_install_see_the_old_or_the_new_state() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&from);
-    let (held, _) = follower(&to, 6, 2);
-    let info = transfer(&leader, &held);
+    let (handle, _) = follower(&to, 6, 2);
+    let info = transfer_snapshot(&leader, &handle);
     let scan = |snapshot: u64| {
-        Scan {
+        ScanRequest {
             limit: 2,
             snapshot,
-            ..Scan::default()
+            ..ScanRequest::default()
         }
         .encode()
     };
-    held.scan(GROUP, 30, &scan(1)).unwrap();
-    let page = batches::scan_page(&good(&held, 30));
+    handle.scan(GROUP, 30, &scan(1)).unwrap();
+    let page = batches::decode_scan_page(&expect_ok(&handle, 30));
     assert_eq!(page.entries[0].key, b"key-0100");
-    held.install_snapshot(GROUP, info.index, info.term, None, 31)
+    handle
+        .install_snapshot(GROUP, info.index, info.term, None, 31)
         .unwrap();
     let (mut old, mut new) = (0, 0);
-    while held.poll().answers_bytes == 0 {
-        assert!(held.step().unwrap());
-        let mut room = vec![0; 4096];
-        let keys = batches::read_batch(&[b"key-0100", b"key-0016"], false);
-        held.read(GROUP, &frame(9, &keys), &mut room).unwrap();
-        let length = u32::from_le_bytes(room[..4].try_into().unwrap()) as usize;
-        let (_, entries) = batches::read_result(&room[8..8 + length]);
+    while handle.poll().responses_bytes == 0 {
+        assert!(handle.step().unwrap());
+        let mut buffer = vec![0; 4096];
+        let keys = batches::encode_read_batch(&[b"key-0100", b"key-0016"], false);
+        handle.read(GROUP, &frame(9, &keys), &mut buffer).unwrap();
+        let length = u32::from_le_bytes(buffer[..4].try_into().unwrap()) as usize;
+        let (_, entries) = batches::decode_read_result(&buffer[8..8 + length]);
         match (&entries[0], &entries[1]) {
             (Some(_), None) => old += 1,
             (None, Some(_)) => new += 1,
-            mixture => panic!("neither the old state nor the new one: {mixture:?}"),
+            mixed => panic!("neither the old state nor the new one: {mixed:?}"),
         }
     }
     assert!(old > 2 && new > 0, "old {old}, new {new}");
-    good(&held, 31);
-    held.scan(GROUP, 32, &scan(page.snapshot)).unwrap();
-    let second = batches::scan_page(&good(&held, 32));
+    expect_ok(&handle, 31);
+    handle.scan(GROUP, 32, &scan(page.snapshot)).unwrap();
+    let second = batches::decode_scan_page(&expect_ok(&handle, 32));
     assert_eq!(
         second.entries[0].key, b"key-0100",
         "a pinned scan still sees the old state"
     );
-    assert_eq!(value(&held, 16), Some(b"value-16".to_vec()));
+    assert_eq!(value(&handle, 16), Some(b"value-16".to_vec()));
 }
 
 #[test]
-fn nothing_is_made_or_applied_meanwhile() {
+fn an_install_rejects_other_snapshot_requests_and_supersedes_apply() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, _) = leader(&from);
-    let (held, _) = follower(&to, 6, 2);
-    let info = transfer(&leader, &held);
-    held.create_snapshot(GROUP, 40).unwrap();
-    held.step().unwrap();
-    held.install_snapshot(GROUP, info.index, info.term, None, 41)
+    let (handle, _) = follower(&to, 6, 2);
+    let info = transfer_snapshot(&leader, &handle);
+    handle.create_snapshot(GROUP, 40).unwrap();
+    handle.step().unwrap();
+    handle
+        .install_snapshot(GROUP, info.index, info.term, None, 41)
         .unwrap();
-    held.create_snapshot(GROUP, 42).unwrap();
-    held.install_snapshot(GROUP, info.index, info.term, None, 43)
+    handle.create_snapshot(GROUP, 42).unwrap();
+    handle
+        .install_snapshot(GROUP, info.index, info.term, None, 43)
         .unwrap();
     // By now the installation has superseded the entries that this call would apply.
     for _ in 0..8 {
-        held.step().unwrap();
+        handle.step().unwrap();
     }
-    held.apply(GROUP, 6, true).unwrap();
-    settle(&held);
-    let answers: Vec<(u32, u32)> = take_answers(&held)
+    handle.apply(GROUP, 6, true).unwrap();
+    run_until_idle(&handle);
+    let responses: Vec<(u32, u32)> = take_responses(&handle)
         .into_iter()
         .map(|(tag, status, _)| (tag, status))
         .collect();
     let overloaded = u32::from(ErrorCode::Overloaded.wire());
     assert_eq!(
-        answers,
+        responses,
         [
             (40, overloaded),
             (42, overloaded),
@@ -255,47 +268,56 @@ fn nothing_is_made_or_applied_meanwhile() {
             (41, 0)
         ]
     );
-    assert_eq!(digest(&held), digest(&leader));
+    assert_eq!(digest(&handle), digest(&leader));
 }
 
 #[test]
-fn with_threads_it_is_the_same() {
+fn an_install_works_with_background_threads() {
     let (from, to) = (disk_name("from"), disk_name("to"));
     let (leader, mut log) = leader(&from);
-    let info = create(&leader);
-    let parts = parts(&leader, &info);
-    let (notify, calls) = signal();
+    let info = create_snapshot(&leader);
+    let parts = read_parts(&leader, &info);
+    let (notify, notifications) = notify_channel();
     let engine = eraft_core::engine::Engine::open(Options {
-        replica: 2,
-        ..threaded(&to)
+        node_id: 2,
+        ..threaded_options(&to)
     })
     .unwrap();
-    let held = Attachment::new(engine, Some(notify)).unwrap();
-    let answer = |tag: u32| {
-        wait(&held, &calls, || held.poll().answers_bytes > 0);
-        let (of, status, bytes) = take_answers(&held).pop().unwrap();
+    let handle = EngineHandle::new(engine, Some(notify)).unwrap();
+    let await_ok = |tag: u32| {
+        wait_notified(&handle, &notifications, || {
+            handle.poll().responses_bytes > 0
+        });
+        let (response_tag, status, bytes) = take_responses(&handle).pop().unwrap();
         assert_eq!(
-            (of, status),
+            (response_tag, status),
             (tag, 0),
             "{}",
             String::from_utf8_lossy(&bytes)
         );
         bytes
     };
-    held.receive_snapshot(GROUP, announced(&info), 1).unwrap();
-    assert_eq!(number(&answer(1)), 0);
-    for (at, part) in parts.iter().enumerate() {
-        held.receive_part(GROUP, at as u32, part, 2).unwrap();
-        assert_eq!(number(&answer(2)), at as u32 + 1);
-    }
-    held.install_snapshot(GROUP, info.index, info.term, None, 3)
+    handle
+        .receive_snapshot(GROUP, announcement(&info), 1)
         .unwrap();
-    answer(3);
-    assert_eq!(digest(&held), digest(&leader));
-    let (ticket, index) = submit(&held, &mut log, &[put(1, 5)]).unwrap();
-    held.write().unwrap();
-    wait(&held, &calls, || held.poll().durable >= ticket);
-    held.apply(GROUP, index, true).unwrap();
-    wait(&held, &calls, || held.applied(GROUP).unwrap() == index);
-    held.engine().close(true);
+    assert_eq!(decode_u32(&await_ok(1)), 0);
+    for (part_number, part) in parts.iter().enumerate() {
+        handle
+            .receive_part(GROUP, part_number as u32, part, 2)
+            .unwrap();
+        assert_eq!(decode_u32(&await_ok(2)), part_number as u32 + 1);
+    }
+    handle
+        .install_snapshot(GROUP, info.index, info.term, None, 3)
+        .unwrap();
+    await_ok(3);
+    assert_eq!(digest(&handle), digest(&leader));
+    let (seq, index) = submit(&handle, &mut log, &[put(1, 5)]).unwrap();
+    handle.write().unwrap();
+    wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+    handle.apply(GROUP, index, true).unwrap();
+    wait_notified(&handle, &notifications, || {
+        handle.applied(GROUP).unwrap() == index
+    });
+    handle.engine().close(true);
 }

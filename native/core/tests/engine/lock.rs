@@ -12,13 +12,13 @@ use eraft_core::engine::{Cause, ErrorCode};
 use crate::support::engines::*;
 
 #[test]
-fn one_opener_among_processes() {
+fn a_directory_locked_by_another_process_cannot_be_opened() {
     let dir = tempfile::tempdir().unwrap();
-    let here = options(dir.path(), None);
-    close(open(here.clone()).unwrap());
+    let engine_options = options(dir.path(), None);
+    close(open(engine_options.clone()).unwrap());
     // flock(1) takes the lock as another eraft process would. Its child prints a line once the lock
     // is held, and exits when its input closes.
-    let mut other = Command::new("flock")
+    let mut child = Command::new("flock")
         .arg(dir.path().join("LOCK"))
         .args(["sh", "-c", "echo locked; read line"])
         .stdin(Stdio::piped())
@@ -26,13 +26,13 @@ fn one_opener_among_processes() {
         .spawn()
         .expect("flock from util-linux is installed");
     let mut line = String::new();
-    let output = other.stdout.as_mut().unwrap();
+    let output = child.stdout.as_mut().unwrap();
     BufReader::new(output).read_line(&mut line).unwrap();
     fs::write(dir.path().join("LOCK"), "4121\n").unwrap();
-    let refused = open(here.clone()).err().expect("refused");
+    let error = open(engine_options.clone()).err().expect("refused");
     let cause = Cause::Locked { pid: Some(4121) };
-    assert_error(&refused, ErrorCode::DataLocked, cause);
-    drop(other.stdin.take());
-    other.wait().unwrap();
-    drop(open(here).unwrap());
+    assert_error(&error, ErrorCode::DataLocked, cause);
+    drop(child.stdin.take());
+    child.wait().unwrap();
+    drop(open(engine_options).unwrap());
 }

@@ -1,23 +1,23 @@
 //! The storage engine: the WAL and the store together in one data directory.
 
 mod apply;
+mod backup_stream;
 mod crash;
-mod disks;
-mod evaluate;
+mod data_dir;
+mod execute;
 mod failures;
 mod flushes;
-mod folder;
 mod groups;
 mod install;
-mod install_refused;
+mod install_failures;
 mod lock;
+mod memory_disk;
+mod merge;
 mod open;
 mod reads;
-mod recover;
 mod remove;
 mod repair;
 mod restore;
 mod snapshot;
 mod split;
-mod stream;
-mod union;
+mod unsafe_recovery;

@@ -6,10 +6,10 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use eraft_core::engine::{
-    Attachment, Cause, Engine, EngineError, ErrorCode, IDENTITY_FILE, Options,
+    Cause, Engine, EngineError, EngineHandle, ErrorCode, IDENTITY_FILE, Options,
 };
 
-use crate::support::batches::{self, GROUP, Log};
+use crate::support::batches::{self, GROUP, LogBuilder};
 use crate::support::engines::*;
 
 fn on_disk(dir: &Path) -> Options {
@@ -17,19 +17,19 @@ fn on_disk(dir: &Path) -> Options {
 }
 
 /// Writes, applies and flushes ten entries.
-fn fill(held: &Attachment) {
-    let mut log = Log::default();
-    held.set_member_known().unwrap();
-    held.submit(&[], hard_state(1, 1, 0)).unwrap();
+fn fill(handle: &EngineHandle) {
+    let mut log = LogBuilder::default();
+    handle.mark_initialized().unwrap();
+    handle.submit(&[], hard_state(1, 1, 0)).unwrap();
     for n in 0..10 {
-        submit(held, &mut log, &[put(n, n)]).unwrap();
+        submit(handle, &mut log, &[put(n, n)]).unwrap();
     }
-    settle(held);
-    held.apply(GROUP, 10, false).unwrap();
-    settle(held);
-    held.flush().unwrap();
-    settle(held);
-    assert_eq!(held.flushed(GROUP).unwrap(), 10);
+    run_until_idle(handle);
+    handle.apply(GROUP, 10, false).unwrap();
+    run_until_idle(handle);
+    handle.flush().unwrap();
+    run_until_idle(handle);
+    assert_eq!(handle.flushed(GROUP).unwrap(), 10);
 }
 
 fn open_error(options: Options) -> EngineError {
@@ -37,47 +37,47 @@ fn open_error(options: Options) -> EngineError {
 }
 
 #[test]
-fn a_folder_is_formatted_once_and_found_again() {
+fn a_directory_is_initialized_once_and_keeps_its_identity() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("new/data");
-    let held = open(on_disk(&path)).unwrap();
-    let first = held.identity().unwrap();
-    assert!(first.blank && held.recovered().is_empty());
-    assert_eq!((first.founders, first.replica), ([7; 16], 1));
-    fill(&held);
-    assert!(!held.identity().unwrap().blank);
-    close(held);
+    let handle = open(on_disk(&path)).unwrap();
+    let first = handle.identity().unwrap();
+    assert!(first.uninitialized && handle.recovered().is_empty());
+    assert_eq!((first.bootstrap_id, first.node_id), ([7; 16], 1));
+    fill(&handle);
+    assert!(!handle.identity().unwrap().uninitialized);
+    close(handle);
 
     // With other entropy and no bootstrap id, the identity comes from the directory.
-    let again = open(Options {
+    let reopened = open(Options {
         entropy: [9; 32],
-        founders: None,
+        bootstrap_id: None,
         ..on_disk(&path)
     })
     .unwrap();
-    let second = again.identity().unwrap();
+    let second = reopened.identity().unwrap();
     assert_eq!(second.uid, first.uid);
-    assert!(!second.blank);
-    let group = &again.recovered()[0];
+    assert!(!second.uninitialized);
+    let group = &reopened.recovered()[0];
     assert_eq!((group.log.last_index, group.applied.index), (10, 10));
-    assert_eq!(value(&again, 7), Some(b"value-7".to_vec()));
+    assert_eq!(value(&reopened, 7), Some(b"value-7".to_vec()));
 }
 
 #[test]
-fn another_cluster_or_replica_is_refused_and_nothing_changes() {
+fn a_different_cluster_or_node_id_is_rejected_without_changes() {
     let dir = tempfile::tempdir().unwrap();
     close(open(on_disk(dir.path())).unwrap());
     let before = fs::read(dir.path().join(IDENTITY_FILE)).unwrap();
-    let stranger = Options {
-        founders: Some([8; 16]),
+    let foreign_cluster = Options {
+        bootstrap_id: Some([8; 16]),
         ..on_disk(dir.path())
     };
-    assert_eq!(refusal(open(stranger)), ErrorCode::DataMismatch);
+    assert_eq!(error_code(open(foreign_cluster)), ErrorCode::DataMismatch);
     let other = Options {
-        replica: 2,
+        node_id: 2,
         ..on_disk(dir.path())
     };
-    let cause = Cause::WrongReplica {
+    let cause = Cause::WrongNode {
         found: 1,
         expected: 2,
     };
@@ -87,73 +87,79 @@ fn another_cluster_or_replica_is_refused_and_nothing_changes() {
 }
 
 #[test]
-fn one_opener_in_this_process() {
+fn a_directory_cannot_be_opened_twice_in_one_process() {
     let dir = tempfile::tempdir().unwrap();
-    let held = open(on_disk(dir.path())).unwrap();
-    let refused = open_error(on_disk(
+    let handle = open(on_disk(dir.path())).unwrap();
+    let error = open_error(on_disk(
         &dir.path().join("../").join(dir.path().file_name().unwrap()),
     ));
     let pid = Some(std::process::id());
-    assert_error(&refused, ErrorCode::DataLocked, Cause::Locked { pid });
-    close(held);
+    assert_error(&error, ErrorCode::DataLocked, Cause::Locked { pid });
+    close(handle);
     drop(open(on_disk(dir.path())).unwrap());
 }
 
 #[test]
-fn a_damaged_or_newer_identity_is_refused() {
+fn a_corrupted_or_newer_identity_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     close(open(on_disk(dir.path())).unwrap());
     let path = dir.path().join(IDENTITY_FILE);
     let good = fs::read(&path).unwrap();
-    for at in 0..good.len() {
+    for offset in 0..good.len() {
         let mut bad = good.clone();
-        bad[at] ^= 0x10;
+        bad[offset] ^= 0x10;
         fs::write(&path, &bad).unwrap();
         assert_eq!(
-            refusal(open(on_disk(dir.path()))),
+            error_code(open(on_disk(dir.path()))),
             ErrorCode::DataDamaged,
-            "byte {at}"
+            "byte {offset}"
         );
     }
     fs::write(&path, &good[..40]).unwrap();
-    assert_eq!(refusal(open(on_disk(dir.path()))), ErrorCode::DataDamaged);
+    assert_eq!(
+        error_code(open(on_disk(dir.path()))),
+        ErrorCode::DataDamaged
+    );
     let mut newer = good.clone();
     newer[8] = 2;
     let checksum = crc32c::crc32c(&newer[..60]);
     newer[60..].copy_from_slice(&checksum.to_le_bytes());
     fs::write(&path, &newer).unwrap();
-    assert_eq!(refusal(open(on_disk(dir.path()))), ErrorCode::DataVersion);
+    assert_eq!(
+        error_code(open(on_disk(dir.path()))),
+        ErrorCode::DataVersion
+    );
     fs::write(&path, &good).unwrap();
     drop(open(on_disk(dir.path())).unwrap());
 }
 
 #[test]
-fn data_without_an_identity_is_refused() {
+fn data_without_an_identity_file_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     close(open(on_disk(dir.path())).unwrap());
     fs::remove_file(dir.path().join(IDENTITY_FILE)).unwrap();
-    let refused = open_error(on_disk(dir.path()));
+    let error = open_error(on_disk(dir.path()));
     let cause = Cause::IdentityMissing {
         subdirectory: "log",
     };
-    assert_error(&refused, ErrorCode::DataDamaged, cause);
+    assert_error(&error, ErrorCode::DataDamaged, cause);
 }
 
 #[test]
-fn an_emptied_log_is_refused() {
+fn a_missing_or_empty_wal_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let held = open(on_disk(dir.path())).unwrap();
-    fill(&held);
-    close(held);
+    let handle = open(on_disk(dir.path())).unwrap();
+    fill(&handle);
+    close(handle);
     fs::rename(dir.path().join("log"), dir.path().join("elsewhere")).unwrap();
-    let refused = open_error(on_disk(dir.path()));
-    assert_error(&refused, ErrorCode::DataDamaged, Cause::LogMissing);
+    let error = open_error(on_disk(dir.path()));
+    assert_error(&error, ErrorCode::DataDamaged, Cause::LogMissing);
     // With the empty WAL of another directory, the store is ahead of the log.
     let other = tempfile::tempdir().unwrap();
     close(open(on_disk(other.path())).unwrap());
     fs::rename(other.path().join("log"), dir.path().join("log")).unwrap();
-    let refused = open_error(on_disk(dir.path()));
-    assert_error(&refused, ErrorCode::DataDamaged, Cause::GroupMissingFromLog);
+    let error = open_error(on_disk(dir.path()));
+    assert_error(&error, ErrorCode::DataDamaged, Cause::GroupMissingFromLog);
     // With the original WAL, the directory opens again.
     fs::remove_dir_all(dir.path().join("log")).unwrap();
     fs::rename(dir.path().join("elsewhere"), dir.path().join("log")).unwrap();
@@ -161,89 +167,89 @@ fn an_emptied_log_is_refused() {
 }
 
 #[test]
-fn an_older_copy_of_the_log_is_refused() {
+fn a_wal_older_than_the_store_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
-    let (log_folder, copy) = (dir.path().join("log"), dir.path().join("copy"));
-    let held = open(on_disk(dir.path())).unwrap();
-    fill(&held);
-    close(held);
+    let (log_dir, copy) = (dir.path().join("log"), dir.path().join("copy"));
+    let handle = open(on_disk(dir.path())).unwrap();
+    fill(&handle);
+    close(handle);
     fs::create_dir(&copy).unwrap();
-    for file in fs::read_dir(&log_folder).unwrap() {
+    for file in fs::read_dir(&log_dir).unwrap() {
         let file = file.unwrap();
         fs::copy(file.path(), copy.join(file.file_name())).unwrap();
     }
-    let held = open(on_disk(dir.path())).unwrap();
-    let mut log = Log {
+    let handle = open(on_disk(dir.path())).unwrap();
+    let mut log = LogBuilder {
         index: 10,
         next_revision: 11,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    submit(&held, &mut log, &[put(1, 11)]).unwrap();
-    settle(&held);
-    held.apply(GROUP, 11, false).unwrap();
-    settle(&held);
-    close(held);
-    fs::remove_dir_all(&log_folder).unwrap();
-    fs::rename(&copy, &log_folder).unwrap();
-    let refused = open_error(on_disk(dir.path()));
+    submit(&handle, &mut log, &[put(1, 11)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, 11, false).unwrap();
+    run_until_idle(&handle);
+    close(handle);
+    fs::remove_dir_all(&log_dir).unwrap();
+    fs::rename(&copy, &log_dir).unwrap();
+    let error = open_error(on_disk(dir.path()));
     let cause = Cause::LogBehindStore {
         group: GROUP,
         flushed_index: 11,
         last_index: 10,
     };
-    assert_error(&refused, ErrorCode::DataDamaged, cause);
+    assert_error(&error, ErrorCode::DataDamaged, cause);
 }
 
 #[test]
-fn an_emptied_store_is_replayed_or_refused() {
+fn a_missing_store_is_rebuilt_only_if_the_log_is_complete() {
     let dir = tempfile::tempdir().unwrap();
-    let held = open(on_disk(dir.path())).unwrap();
-    fill(&held);
-    close(held);
+    let handle = open(on_disk(dir.path())).unwrap();
+    fill(&handle);
+    close(handle);
     // The log is complete, so the store is rebuilt from it.
     fs::remove_dir_all(dir.path().join("store")).unwrap();
-    let held = open(on_disk(dir.path())).unwrap();
-    assert_eq!(held.recovered()[0].applied.index, 0);
-    held.apply(GROUP, 10, false).unwrap();
-    settle(&held);
-    assert_eq!(value(&held, 9), Some(b"value-9".to_vec()));
-    held.flush().unwrap();
-    settle(&held);
+    let handle = open(on_disk(dir.path())).unwrap();
+    assert_eq!(handle.recovered()[0].applied.index, 0);
+    handle.apply(GROUP, 10, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(value(&handle, 9), Some(b"value-9".to_vec()));
+    handle.flush().unwrap();
+    run_until_idle(&handle);
     // Writes until a segment is deleted, so that some entries exist only in the store.
-    let mut log = Log {
+    let mut log = LogBuilder {
         index: 10,
         next_revision: 11,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    while held.compacted(GROUP).unwrap() == 0 {
+    while handle.compacted(GROUP).unwrap() == 0 {
         assert!(log.index < 1000, "the log is never truncated");
         let big = batches::Batch::new().put(b"big", &[1; 8192]);
-        submit(&held, &mut log, &[big]).unwrap();
-        settle(&held);
-        held.apply(GROUP, log.index, false).unwrap();
-        settle(&held);
-        held.flush().unwrap();
-        held.truncate(GROUP, log.index).unwrap();
-        settle(&held);
+        submit(&handle, &mut log, &[big]).unwrap();
+        run_until_idle(&handle);
+        handle.apply(GROUP, log.index, false).unwrap();
+        run_until_idle(&handle);
+        handle.flush().unwrap();
+        handle.truncate(GROUP, log.index).unwrap();
+        run_until_idle(&handle);
     }
-    close(held);
+    close(handle);
     fs::remove_dir_all(dir.path().join("store")).unwrap();
-    let refused = open_error(on_disk(dir.path()));
-    assert_eq!(refused.code, ErrorCode::DataDamaged);
+    let error = open_error(on_disk(dir.path()));
+    assert_eq!(error.code, ErrorCode::DataDamaged);
     let Some(Cause::StoreBehindLog {
         group,
         applied_index,
         compacted_index,
-    }) = refused.cause
+    }) = error.cause
     else {
-        panic!("{refused:?}")
+        panic!("{error:?}")
     };
     assert_eq!((group, applied_index), (GROUP, 0));
     assert!((1..=log.index).contains(&compacted_index));
 }
 
 #[test]
-fn a_store_of_another_replica_is_refused() {
+fn a_store_from_another_directory_is_rejected() {
     let (one, two) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     close(open(on_disk(one.path())).unwrap());
     let second = Options {
@@ -253,54 +259,54 @@ fn a_store_of_another_replica_is_refused() {
     close(open(second.clone()).unwrap());
     fs::remove_dir_all(two.path().join("store")).unwrap();
     fs::rename(one.path().join("store"), two.path().join("store")).unwrap();
-    assert_eq!(refusal(open(second)), ErrorCode::DataMismatch);
+    assert_eq!(error_code(open(second)), ErrorCode::DataMismatch);
 }
 
 #[test]
-fn a_folder_without_permission_is_an_io_error() {
+fn a_directory_without_permission_is_an_io_error() {
     // SAFETY: geteuid has no arguments and no effects.
     if unsafe { libc::geteuid() } == 0 {
         // Permissions do not apply to root, so put a file where the directory should be.
         let dir = tempfile::tempdir().unwrap();
         fs::write(dir.path().join("file"), "").unwrap();
         assert_eq!(
-            refusal(open(on_disk(&dir.path().join("file")))),
+            error_code(open(on_disk(&dir.path().join("file")))),
             ErrorCode::Io
         );
         return;
     }
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let refused = open_error(on_disk(&dir.path().join("data")));
+    let error = open_error(on_disk(&dir.path().join("data")));
     let cause = Cause::Io(std::io::ErrorKind::PermissionDenied);
-    assert_error(&refused, ErrorCode::Io, cause);
+    assert_error(&error, ErrorCode::Io, cause);
 }
 
 #[test]
-fn who_names_no_replica_opens_the_one_that_is_there() {
+fn node_id_zero_opens_only_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
-    let unnamed = || Options {
-        replica: 0,
+    let without_node_id = || Options {
+        node_id: 0,
         ..on_disk(dir.path())
     };
-    assert_eq!(refusal(open(unnamed())), ErrorCode::DataMissing);
+    assert_eq!(error_code(open(without_node_id())), ErrorCode::DataMissing);
     close(open(on_disk(dir.path())).unwrap());
-    close(open(unnamed()).unwrap());
+    close(open(without_node_id()).unwrap());
 }
 
 #[test]
-fn options_that_cannot_work_are_refused() {
+fn invalid_options_are_rejected() {
     let name = disk_name("options");
     let threadless = Options {
         stepped: false,
         read_threads: 0,
-        ..memory(&name)
+        ..memory_options(&name)
     };
-    assert_eq!(refusal(open(threadless)), ErrorCode::Config);
+    assert_eq!(error_code(open(threadless)), ErrorCode::Config);
     assert_eq!(
-        refusal(open(Options {
+        error_code(open(Options {
             segment_bytes: 5000,
-            ..memory(&name)
+            ..memory_options(&name)
         })),
         ErrorCode::Config
     );
@@ -308,10 +314,10 @@ fn options_that_cannot_work_are_refused() {
 
 #[test]
 fn an_engine_is_found_by_its_token_while_it_is_open() {
-    let held = open(memory(&disk_name("token"))).unwrap();
-    let token = held.engine().token();
-    let second = Attachment::new(Engine::find(token).unwrap(), None).unwrap();
-    drop(held); // The second handle keeps the engine open.
+    let handle = open(memory_options(&disk_name("token"))).unwrap();
+    let token = handle.engine().token();
+    let second = EngineHandle::new(Engine::find(token).unwrap(), None).unwrap();
+    drop(handle); // The second handle keeps the engine open.
     second.identity().unwrap();
     drop(second);
     assert!(Engine::find(token).is_none());

@@ -3,188 +3,206 @@
 
 use std::collections::BTreeMap;
 
-use eraft_core::engine::{Attachment, EngineError, ErrorCode, forget_memory, memory_files};
+use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, delete_memory_disk, memory_files};
 use eraft_core::sys::Fault;
 use eraft_core::wal::HardState;
 
 use crate::support::batches::GROUP;
 use crate::support::engines::*;
 use crate::support::snapshots::*;
-use crate::support::stories::{LASTS, Story, small};
+use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
-const REPLICA: u64 = 7 << 32 | 1;
+const REPLICA_ID: u64 = 7 << 32 | 1;
 
 /// Returns an engine with three groups in one keyspace. Group 2 also has a snapshot.
-fn siblings(name: &str, story: &mut Story) -> Attachment {
-    let held = open(small(name)).unwrap();
-    story.live(&held, &mut BTreeMap::new()).unwrap();
-    create_of(&held, 2);
-    held
+fn open_with_three_groups(name: &str, scenario: &mut SplitScenario) -> EngineHandle {
+    let handle = open(small_options(name)).unwrap();
+    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    create_snapshot_of(&handle, 2);
+    handle
 }
 
-fn remove(held: &Attachment, group: u32) -> Result<(), EngineError> {
-    held.remove_group(group, REPLICA, 9)?;
-    try_answer(held, 9).map(drop)
+fn remove(handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
+    handle.remove_group(group, REPLICA_ID, 9)?;
+    try_await_response(handle, 9).map(drop)
 }
 
 /// Returns true if only the group's tombstone remains.
-fn is_gone(held: &Attachment, group: u32) -> bool {
-    held.removed().unwrap() == [(group, REPLICA)]
-        && held.place(group).unwrap().is_none()
-        && held.durable(group).unwrap().last_index == 0
-        && held.latest_snapshot(group).unwrap().is_none()
+fn is_removed(handle: &EngineHandle, group: u32) -> bool {
+    handle.tombstones().unwrap() == [(group, REPLICA_ID)]
+        && handle.descriptor(group).unwrap().is_none()
+        && handle.durable(group).unwrap().last_index == 0
+        && handle.latest_snapshot(group).unwrap().is_none()
 }
 
 #[test]
-fn a_replica_goes_and_comes_back_under_a_higher_id() {
+fn a_removed_replica_can_be_recreated_from_a_snapshot() {
     let name = disk_name("remove");
-    let mut story = Story::new(false);
-    let held = siblings(&name, &mut story);
-    let info = create_of(&held, 2);
-    let parts = parts(&held, &info);
-    let digest = held.digest(2).unwrap();
+    let mut scenario = SplitScenario::new(false);
+    let handle = open_with_three_groups(&name, &mut scenario);
+    let info = create_snapshot_of(&handle, 2);
+    let parts = read_parts(&handle, &info);
+    let digest = handle.digest(2).unwrap();
     let vote = |term, vote| HardState {
         term,
         vote,
         commit: 0,
     };
-    held.submit(&[], vec![(2, vote(9, 4))]).unwrap();
-    remove(&held, 2).unwrap();
+    handle.submit(&[], vec![(2, vote(9, 4))]).unwrap();
+    remove(&handle, 2).unwrap();
     for _ in 0..2 {
-        assert!(is_gone(&held, 2));
+        assert!(is_removed(&handle, 2));
     }
     for group in [GROUP, 3] {
-        story.check(&held, group).unwrap();
+        scenario.check_digest(&handle, group).unwrap();
     }
     // The new replica starts with a fresh hard state, so a lower term is accepted.
-    held.submit(&[], vec![(2, vote(3, 8))]).unwrap();
-    settle(&held);
-    assert_eq!(held.durable(2).unwrap().hard_state, vote(3, 8));
-    held.engine().crash(1).unwrap();
-    let held = open(small(&name)).unwrap();
+    handle.submit(&[], vec![(2, vote(3, 8))]).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(handle.durable(2).unwrap().hard_state, vote(3, 8));
+    handle.engine().crash(1).unwrap();
+    let handle = open(small_options(&name)).unwrap();
     assert_eq!(
-        held.durable(2).unwrap().hard_state,
+        handle.durable(2).unwrap().hard_state,
         vote(3, 8),
         "the new replica's vote survives a crash"
     );
-    send(&parts, &info, &held);
-    install(&held, &info);
-    assert_eq!(held.digest(2).unwrap(), digest);
+    send_snapshot(&parts, &info, &handle);
+    install_snapshot(&handle, &info);
+    assert_eq!(handle.digest(2).unwrap(), digest);
     assert_eq!(
-        held.removed().unwrap(),
-        [(2, REPLICA)],
+        handle.tombstones().unwrap(),
+        [(2, REPLICA_ID)],
         "the old replica's tombstone remains"
     );
-    close(held);
-    let held = open(small(&name)).unwrap();
-    assert_eq!(held.digest(2).unwrap(), digest);
-    let applied = [1, 2, 3].map(|group| held.applied(group).unwrap());
-    assert_eq!(applied, LASTS);
+    close(handle);
+    let handle = open(small_options(&name)).unwrap();
+    assert_eq!(handle.digest(2).unwrap(), digest);
+    let applied = [1, 2, 3].map(|group| handle.applied(group).unwrap());
+    assert_eq!(applied, LAST_INDEXES);
 }
 
 #[test]
-fn a_group_that_was_never_here_leaves_a_tombstone_that_forbids_its_birth() {
+fn a_tombstone_prevents_a_later_split_from_creating_the_group() {
     let name = disk_name("early");
-    let held = open(small(&name)).unwrap();
-    remove(&held, 2).unwrap();
-    let mut story = Story::new(false);
-    story.live(&held, &mut BTreeMap::new()).unwrap();
-    assert_eq!(held.applied(GROUP).unwrap(), LASTS[0]);
-    assert!(is_gone(&held, 2) && held.births().unwrap().is_empty());
+    let handle = open(small_options(&name)).unwrap();
+    remove(&handle, 2).unwrap();
+    let mut scenario = SplitScenario::new(false);
+    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    assert_eq!(handle.applied(GROUP).unwrap(), LAST_INDEXES[0]);
+    assert!(is_removed(&handle, 2) && handle.take_split_children().unwrap().is_empty());
 }
 
 /// The child of a split must survive the removal of the parent's log, which holds the split entry.
 #[test]
-fn a_parent_goes_and_its_children_stay() {
+fn removing_a_parent_keeps_its_split_children() {
     let name = disk_name("parent");
-    let mut story = Story::new(false);
-    let held = siblings(&name, &mut story);
-    remove(&held, 2).unwrap();
-    held.engine().crash(3).unwrap();
-    let held = open(small(&name)).unwrap();
-    assert!(is_gone(&held, 2));
-    story.live(&held, &mut BTreeMap::new()).unwrap();
-    for (group, last) in [(1, LASTS[0]), (3, LASTS[2])] {
-        assert_eq!(held.applied(group).unwrap(), last);
+    let mut scenario = SplitScenario::new(false);
+    let handle = open_with_three_groups(&name, &mut scenario);
+    remove(&handle, 2).unwrap();
+    handle.engine().crash(3).unwrap();
+    let handle = open(small_options(&name)).unwrap();
+    assert!(is_removed(&handle, 2));
+    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    for (group, last) in [(1, LAST_INDEXES[0]), (3, LAST_INDEXES[2])] {
+        assert_eq!(handle.applied(group).unwrap(), last);
     }
 }
 
-fn check(name: &str, story: &mut Story, told: bool, what: &str) {
-    let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
-    let gone = is_gone(&held, 2);
-    assert!(gone || !told, "{what}: an acknowledged removal was undone");
+fn check_recovery(name: &str, scenario: &mut SplitScenario, acknowledged: bool, context: &str) {
+    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
+    let removed = is_removed(&handle, 2);
     assert!(
-        gone || held.removed().unwrap().is_empty(),
-        "{what}: the replica is only partly removed"
+        removed || !acknowledged,
+        "{context}: an acknowledged removal was undone"
     );
-    let known = held.recovered().iter().map(|group| group.log.group);
-    let rest = if gone { vec![1, 3] } else { vec![1, 2, 3] };
-    assert_eq!(known.collect::<Vec<_>>(), rest, "{what}");
-    story
-        .live(&held, &mut BTreeMap::new())
-        .unwrap_or_else(|e| panic!("{what}: {e}"));
-    for group in rest {
-        let last = LASTS[group as usize - 1];
-        assert_eq!(held.applied(group).unwrap(), last, "{what}: group {group}");
-        story.check(&held, group).unwrap();
+    assert!(
+        removed || handle.tombstones().unwrap().is_empty(),
+        "{context}: the replica is only partly removed"
+    );
+    let recovered_groups = handle.recovered().iter().map(|group| group.log.group);
+    let remaining_groups = if removed { vec![1, 3] } else { vec![1, 2, 3] };
+    assert_eq!(
+        recovered_groups.collect::<Vec<_>>(),
+        remaining_groups,
+        "{context}"
+    );
+    scenario
+        .run(&handle, &mut BTreeMap::new())
+        .unwrap_or_else(|e| panic!("{context}: {e}"));
+    for group in remaining_groups {
+        let last = LAST_INDEXES[group as usize - 1];
+        assert_eq!(
+            handle.applied(group).unwrap(),
+            last,
+            "{context}: group {group}"
+        );
+        scenario.check_digest(&handle, group).unwrap();
     }
-    remove(&held, 2).unwrap_or_else(|e| panic!("{what}: {e}"));
-    assert!(is_gone(&held, 2), "{what}");
+    remove(&handle, 2).unwrap_or_else(|e| panic!("{context}: {e}"));
+    assert!(is_removed(&handle, 2), "{context}");
 }
 
-fn fail_everywhere(flushes: bool, fault: Fault) {
-    let mut story = Story::new(flushes);
+fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
+    let mut scenario = SplitScenario::new(flushes);
     let mut operations = 1;
     let mut operation = 0;
     while operation < operations {
         let name = disk_name("gone");
-        let held = siblings(&name, &mut story);
+        let handle = open_with_three_groups(&name, &mut scenario);
         let files = memory_files(&name).unwrap();
-        let before = files.operations();
+        let before = files.operation_count();
         if operation > 0 {
             files.fail_at(before + operation, fault);
         }
-        let told = remove(&held, 2);
+        let outcome = remove(&handle, 2);
         if operation == 0 {
-            told.clone().unwrap();
-            operations = files.operations() - before + 1;
+            outcome.clone().unwrap();
+            operations = files.operation_count() - before + 1;
             assert!(operations > 5, "{operations}");
         }
-        held.engine().crash(operation).unwrap();
-        let what = format!("{fault:?} at operation {operation} ({told:?})");
-        check(&name, &mut story, told.is_ok(), &what);
-        forget_memory(&name);
+        handle.engine().crash(operation).unwrap();
+        let context = format!("{fault:?} at operation {operation} ({outcome:?})");
+        check_recovery(&name, &mut scenario, outcome.is_ok(), &context);
+        delete_memory_disk(&name);
         operation += 1;
     }
 }
 
 #[test]
-fn power_fails_at_every_operation() {
-    fail_everywhere(false, Fault::PowerLoss);
-    fail_everywhere(true, Fault::PowerLoss);
+fn removal_is_atomic_under_a_power_loss_at_any_operation() {
+    inject_fault_at_every_operation(false, Fault::PowerLoss);
+    inject_fault_at_every_operation(true, Fault::PowerLoss);
 }
 
 #[test]
-fn every_operation_fails_once() {
-    fail_everywhere(true, Fault::Error);
+fn removal_is_atomic_under_an_io_error_at_any_operation() {
+    inject_fault_at_every_operation(true, Fault::Error);
 }
 
 #[test]
-fn a_crash_between_any_two_steps() {
-    let mut story = Story::new(false);
+fn removal_is_atomic_under_a_crash_between_any_two_steps() {
+    let mut scenario = SplitScenario::new(false);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
-        let held = siblings(&name, &mut story);
-        held.remove_group(2, REPLICA, 9).unwrap();
-        let more = (0..steps).all(|_| held.step().unwrap());
-        let told = take_answers(&held).iter().any(|answer| answer.0 == 9);
+        let handle = open_with_three_groups(&name, &mut scenario);
+        handle.remove_group(2, REPLICA_ID, 9).unwrap();
+        let more = (0..steps).all(|_| handle.step().unwrap());
+        let acknowledged = take_responses(&handle)
+            .iter()
+            .any(|response| response.0 == 9);
         match steps % 2 {
-            0 => held.engine().crash(steps).unwrap(),
-            _ => held.engine().close(true),
+            0 => handle.engine().crash(steps).unwrap(),
+            _ => handle.engine().close(true),
         }
-        check(&name, &mut story, told, &format!("after {steps} steps"));
-        forget_memory(&name);
+        check_recovery(
+            &name,
+            &mut scenario,
+            acknowledged,
+            &format!("after {steps} steps"),
+        );
+        delete_memory_disk(&name);
         if !more {
             break;
         }
@@ -194,52 +212,59 @@ fn a_crash_between_any_two_steps() {
 }
 
 #[test]
-fn an_opening_that_goes_on_with_a_removal_may_be_interrupted() {
-    let mut story = Story::new(false);
-    let mut interrupted = || {
+fn a_removal_resumed_at_startup_survives_another_power_loss() {
+    let mut scenario = SplitScenario::new(false);
+    let mut crash_during_removal = || {
         let name = disk_name("again");
-        let held = siblings(&name, &mut story);
-        held.remove_group(2, REPLICA, 9).unwrap();
-        while held.place(2).unwrap().is_some() {
-            held.step().unwrap();
+        let handle = open_with_three_groups(&name, &mut scenario);
+        handle.remove_group(2, REPLICA_ID, 9).unwrap();
+        while handle.descriptor(2).unwrap().is_some() {
+            handle.step().unwrap();
         }
-        held.engine().crash(1).unwrap();
+        handle.engine().crash(1).unwrap();
         name
     };
-    let name = interrupted();
+    let name = crash_during_removal();
     let files = memory_files(&name).unwrap();
-    let before = files.operations();
-    drop(open(small(&name)).unwrap());
-    let operations = files.operations() - before;
+    let before = files.operation_count();
+    drop(open(small_options(&name)).unwrap());
+    let operations = files.operation_count() - before;
     for operation in 1..=operations {
-        let name = interrupted();
+        let name = crash_during_removal();
         let files = memory_files(&name).unwrap();
-        files.fail_at(files.operations() + operation, Fault::PowerLoss);
-        if let Ok(held) = open(small(&name)) {
-            let _ = held.engine().crash(operation);
+        files.fail_at(files.operation_count() + operation, Fault::PowerLoss);
+        if let Ok(handle) = open(small_options(&name)) {
+            let _ = handle.engine().crash(operation);
         } else {
-            eraft_core::engine::crash_memory(&name, operation).unwrap();
+            eraft_core::engine::crash_memory_disk(&name, operation).unwrap();
         }
-        let held = open(small(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
-        assert!(is_gone(&held, 2), "operation {operation}");
-        drop(held);
-        forget_memory(&name);
+        let handle =
+            open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
+        assert!(is_removed(&handle, 2), "operation {operation}");
+        drop(handle);
+        delete_memory_disk(&name);
     }
 }
 
 #[test]
-fn what_is_asked_of_a_group_that_goes_is_refused_and_hurts_nobody() {
+fn requests_for_a_group_that_is_being_removed_are_rejected() {
     let name = disk_name("busy");
-    let mut story = Story::new(false);
-    let held = siblings(&name, &mut story);
-    held.remove_group(2, REPLICA, 9).unwrap();
-    held.remove_group(2, REPLICA, 10).unwrap();
-    held.create_snapshot(2, 11).unwrap();
-    settle(&held);
-    let answers = take_answers(&held);
-    let status = |tag| answers.iter().find(|answer| answer.0 == tag).unwrap().1;
+    let mut scenario = SplitScenario::new(false);
+    let handle = open_with_three_groups(&name, &mut scenario);
+    handle.remove_group(2, REPLICA_ID, 9).unwrap();
+    handle.remove_group(2, REPLICA_ID, 10).unwrap();
+    handle.create_snapshot(2, 11).unwrap();
+    run_until_idle(&handle);
+    let responses = take_responses(&handle);
+    let status = |tag| {
+        responses
+            .iter()
+            .find(|response| response.0 == tag)
+            .unwrap()
+            .1
+    };
     let busy = u32::from(ErrorCode::Overloaded.wire());
     assert_eq!([9, 10, 11].map(status), [0, busy, busy]);
-    assert_eq!(held.failure(), None);
-    assert!(is_gone(&held, 2));
+    assert_eq!(handle.failure(), None);
+    assert!(is_removed(&handle, 2));
 }

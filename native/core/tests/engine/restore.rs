@@ -7,41 +7,41 @@ use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 
 use eraft_core::engine::{
-    Attachment, Cause, ErrorCode, Options, crash_memory, forget_memory, inspect_files,
-    memory_files, restore_folder,
+    Cause, EngineHandle, ErrorCode, Options, crash_memory_disk, delete_memory_disk, inspect_files,
+    memory_files, restore_data_dir,
 };
 use eraft_core::snapshot::Reader;
-use eraft_core::sys::{self, Fault, FileSystem, Open};
+use eraft_core::sys::{self, Fault, FileSystem, OpenMode};
 
-use crate::support::batches::{Batch, GROUP, Log};
+use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
-fn filled(held: &Attachment) -> Log {
-    let mut log = Log {
+fn write_entries(handle: &EngineHandle) -> LogBuilder {
+    let mut log = LogBuilder {
         term: 3,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    held.submit(&[], hard_state(3, 1, 0)).unwrap();
+    handle.submit(&[], hard_state(3, 1, 0)).unwrap();
     for n in 0..9 {
-        submit(held, &mut log, &[put(n, n)]).unwrap();
+        submit(handle, &mut log, &[put(n, n)]).unwrap();
     }
-    submit(held, &mut log, &[Batch::register()]).unwrap();
-    settle(held);
-    held.apply(GROUP, 10, false).unwrap();
-    settle(held);
+    submit(handle, &mut log, &[Batch::register()]).unwrap();
+    run_until_idle(handle);
+    handle.apply(GROUP, 10, false).unwrap();
+    run_until_idle(handle);
     log
 }
 
 /// Returns a backup: the concatenated parts of a snapshot.
 fn backup() -> Vec<u8> {
     let name = disk_name("backup");
-    let held = open(memory(&name)).unwrap();
-    filled(&held);
-    let info = create(&held);
-    let found = parts(&held, &info).concat();
-    drop(held);
-    forget_memory(&name);
+    let handle = open(memory_options(&name)).unwrap();
+    write_entries(&handle);
+    let info = create_snapshot(&handle);
+    let found = read_parts(&handle, &info).concat();
+    drop(handle);
+    delete_memory_disk(&name);
     found
 }
 
@@ -52,21 +52,21 @@ fn rows(bytes: &[u8]) -> Vec<(Vec<u8>, Vec<u8>)> {
     let mut reader = Reader::open(&*memory_files(&name).unwrap(), &file).unwrap();
     let mut rows = Vec::new();
     loop {
-        let last = reader.check_next(&mut |_| true).unwrap();
+        let last = reader.verify_next(&mut |_| true).unwrap();
         let part = reader.rows().flatten();
         rows.extend(part.map(|(key, value)| (key.to_vec(), value.to_vec())));
         if last {
-            forget_memory(&name);
+            delete_memory_disk(&name);
             return rows;
         }
     }
 }
 
-fn restored(name: &str) -> Options {
+fn restored_options(name: &str) -> Options {
     Options {
-        founders: Some([8; 16]),
-        replica: 3,
-        ..memory(name)
+        bootstrap_id: Some([8; 16]),
+        node_id: 3,
+        ..memory_options(name)
     }
 }
 
@@ -75,7 +75,7 @@ fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
     fs.create_dir(Path::new("/backup")).unwrap();
     let path = PathBuf::from("/backup/file");
     let _ = fs.remove(&path); // The file may not exist.
-    let file = fs.open(&path, Open::Create).unwrap();
+    let file = fs.open(&path, OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
     file.sync().unwrap();
     fs.sync_dir(Path::new("/backup")).unwrap();
@@ -83,25 +83,28 @@ fn put_file(name: &str, bytes: &[u8]) -> PathBuf {
 }
 
 #[test]
-fn a_restored_folder_is_a_new_replica_with_the_old_state() {
+fn a_restored_directory_has_a_new_identity_and_the_old_state() {
     let bytes = backup();
     let name = disk_name("restored");
     let file = put_file(&name, &bytes);
-    restore_folder(&file, b"new members".to_vec(), restored(&name)).unwrap();
-    let held = open(Options {
+    restore_data_dir(&file, b"new members".to_vec(), restored_options(&name)).unwrap();
+    let handle = open(Options {
         entropy: [5; 32],
-        ..restored(&name)
+        ..restored_options(&name)
     })
     .unwrap();
-    let identity = held.identity().unwrap();
-    assert_eq!((identity.replica, identity.blank), (3, true));
+    let identity = handle.identity().unwrap();
+    assert_eq!((identity.node_id, identity.uninitialized), (3, true));
     assert_ne!(
-        identity.founders, [8; 16],
+        identity.bootstrap_id, [8; 16],
         "the bootstrap id differs from that of an empty cluster with the same options"
     );
-    let again = create(&held);
-    assert_eq!(rows(&parts(&held, &again).concat()), rows(&bytes));
-    let group = held.recovered()[0].clone();
+    let second_snapshot = create_snapshot(&handle);
+    assert_eq!(
+        rows(&read_parts(&handle, &second_snapshot).concat()),
+        rows(&bytes)
+    );
+    let group = handle.recovered()[0].clone();
     assert_eq!(
         (
             group.log.compacted_index,
@@ -124,44 +127,44 @@ fn a_restored_folder_is_a_new_replica_with_the_old_state() {
         ((1 << 32) + 11, (1 << 32) + 10),
         "revisions skip those that the old cluster may have used since the backup"
     );
-    let mut log = Log {
+    let mut log = LogBuilder {
         index: 10,
         term: 4,
         next_revision: group.log.next_revision,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    submit(&held, &mut log, &[put(1, 77)]).unwrap();
-    settle(&held);
-    held.apply(GROUP, 11, false).unwrap();
-    settle(&held);
-    assert_eq!(value(&held, 1), Some(b"value-77".to_vec()));
+    submit(&handle, &mut log, &[put(1, 77)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, 11, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(value(&handle, 1), Some(b"value-77".to_vec()));
     // The restored cluster can create snapshots of its own.
-    assert_eq!(create(&held).index, 11);
-    close(held);
-    let stranger = Options {
-        founders: Some([9; 16]),
-        ..restored(&name)
+    assert_eq!(create_snapshot(&handle).index, 11);
+    close(handle);
+    let foreign_cluster = Options {
+        bootstrap_id: Some([9; 16]),
+        ..restored_options(&name)
     };
-    let Err(refusal) = open(stranger) else {
+    let Err(error) = open(foreign_cluster) else {
         panic!("the directory of another cluster was opened");
     };
-    assert_error(&refusal, ErrorCode::DataMismatch, Cause::WrongCluster);
+    assert_error(&error, ErrorCode::DataMismatch, Cause::WrongCluster);
 }
 
 #[test]
-fn a_damaged_file_a_folder_in_use_and_a_missing_cluster_change_nothing() {
+fn a_corrupted_backup_a_used_directory_or_a_missing_bootstrap_id_is_rejected() {
     let bytes = backup();
     let name = disk_name("refused");
     let fs = memory_files(&name).unwrap();
-    for at in [0, 8, 60, bytes.len() / 2, bytes.len() - 1] {
+    for offset in [0, 8, 60, bytes.len() / 2, bytes.len() - 1] {
         let mut bad = bytes.clone();
-        bad[at] ^= 0x20;
+        bad[offset] ^= 0x20;
         let file = put_file(&name, &bad);
-        let refusal = restore_folder(&file, Vec::new(), restored(&name)).unwrap_err();
-        assert_eq!(refusal.code, ErrorCode::DataDamaged, "byte {at}");
+        let error = restore_data_dir(&file, Vec::new(), restored_options(&name)).unwrap_err();
+        assert_eq!(error.code, ErrorCode::DataDamaged, "byte {offset}");
         assert!(
-            matches!(&refusal.cause, Some(Cause::SnapshotDamaged { file: at, .. }) if *at == file),
-            "{refusal}"
+            matches!(&error.cause, Some(Cause::SnapshotDamaged { file: offset, .. }) if *offset == file),
+            "{error}"
         );
         assert!(
             fs.list(Path::new("/data")).is_err(),
@@ -169,126 +172,137 @@ fn a_damaged_file_a_folder_in_use_and_a_missing_cluster_change_nothing() {
         );
     }
     let file = put_file(&name, &bytes);
-    let nobody = Options {
-        founders: None,
-        ..restored(&name)
+    let without_bootstrap_id = Options {
+        bootstrap_id: None,
+        ..restored_options(&name)
     };
     assert_eq!(
-        restore_folder(&file, Vec::new(), nobody).unwrap_err().code,
+        restore_data_dir(&file, Vec::new(), without_bootstrap_id)
+            .unwrap_err()
+            .code,
         ErrorCode::Config
     );
-    let held = open(restored(&name)).unwrap();
+    let handle = open(restored_options(&name)).unwrap();
     let code = |outcome: Result<(), eraft_core::engine::EngineError>| outcome.unwrap_err().code;
     assert_eq!(
-        code(restore_folder(&file, Vec::new(), restored(&name))),
+        code(restore_data_dir(&file, Vec::new(), restored_options(&name))),
         ErrorCode::DataLocked
     );
-    close(held);
+    close(handle);
     assert_eq!(
-        code(restore_folder(&file, Vec::new(), restored(&name))),
+        code(restore_data_dir(&file, Vec::new(), restored_options(&name))),
         ErrorCode::Config
     );
-    assert_eq!(open(restored(&name)).unwrap().applied(GROUP).unwrap(), 0);
+    assert_eq!(
+        open(restored_options(&name))
+            .unwrap()
+            .applied(GROUP)
+            .unwrap(),
+        0
+    );
 }
 
 /// Restores without faults. Returns the numbers of the disk operations that this took, and the
 /// resulting digest.
-fn undisturbed(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
+fn restore_without_faults(bytes: &[u8]) -> (RangeInclusive<u64>, (u64, String)) {
     let name = disk_name("count");
     let file = put_file(&name, bytes);
-    let start = memory_files(&name).unwrap().operations();
-    restore_folder(&file, b"m".to_vec(), restored(&name)).unwrap();
-    let end = memory_files(&name).unwrap().operations();
-    let held = open(restored(&name)).unwrap();
-    let state = digest(&held);
-    drop(held);
-    forget_memory(&name);
+    let start = memory_files(&name).unwrap().operation_count();
+    restore_data_dir(&file, b"m".to_vec(), restored_options(&name)).unwrap();
+    let end = memory_files(&name).unwrap().operation_count();
+    let handle = open(restored_options(&name)).unwrap();
+    let state = digest(&handle);
+    drop(handle);
+    delete_memory_disk(&name);
     (start + 1..=end, state)
 }
 
 /// A restore that hit a full disk needs no manual cleanup.
 #[test]
-fn a_restore_that_failed_is_repeated_as_it_was() {
+fn a_failed_restore_can_be_retried_without_cleanup() {
     let bytes = backup();
-    let (operations, state) = undisturbed(&bytes);
+    let (operations, state) = restore_without_faults(&bytes);
     let mut failed = 0;
     for operation in operations {
         let name = disk_name("again");
         let file = put_file(&name, &bytes);
         let disk = memory_files(&name).unwrap();
         disk.fail_at(operation, Fault::Full);
-        let restore = || restore_folder(&file, b"m".to_vec(), restored(&name));
+        let restore = || restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
         if let Err(error) = restore() {
             failed += 1;
-            let again = restore();
+            let retry = restore();
             // The retry may fail only if the first attempt had restored everything, and failed
             // while it synced the removal of the marker file or opened the directory.
             let complete = disk.id(Path::new("/data/restoring")).is_err();
             assert!(
-                again.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
-                "operation {operation} ({error}): {again:?}"
+                retry.is_ok() || (complete && disk.id(Path::new("/data/identity")).is_ok()),
+                "operation {operation} ({error}): {retry:?}"
             );
         }
-        let held = open(restored(&name)).unwrap();
-        assert_eq!(digest(&held), state, "operation {operation}");
-        drop(held);
-        forget_memory(&name);
+        let handle = open(restored_options(&name)).unwrap();
+        assert_eq!(digest(&handle), state, "operation {operation}");
+        drop(handle);
+        delete_memory_disk(&name);
     }
     assert!(failed > 20, "{failed}");
 }
 
 #[test]
-fn power_fails_at_every_operation_of_restoring() {
+fn a_power_loss_during_a_restore_never_exposes_partial_state() {
     let bytes = backup();
-    let (operations, state) = undisturbed(&bytes);
-    let (mut empty, mut refused, mut complete) = (0, 0, 0);
+    let (operations, state) = restore_without_faults(&bytes);
+    let (mut empty, mut rejected, mut complete) = (0, 0, 0);
     for operation in operations {
         let name = disk_name("restoring");
         let file = put_file(&name, &bytes);
         memory_files(&name)
             .unwrap()
             .fail_at(operation, Fault::PowerLoss);
-        let told = restore_folder(&file, b"m".to_vec(), restored(&name));
-        crash_memory(&name, operation).unwrap();
-        let what = format!("operation {operation} ({told:?})");
-        match open(restored(&name)) {
+        let outcome = restore_data_dir(&file, b"m".to_vec(), restored_options(&name));
+        crash_memory_disk(&name, operation).unwrap();
+        let context = format!("operation {operation} ({outcome:?})");
+        match open(restored_options(&name)) {
             Err(error) => {
                 assert_eq!(
                     error.cause,
                     Some(Cause::RestoreInterrupted),
-                    "{what}: {error}"
+                    "{context}: {error}"
                 );
-                refused += 1;
+                rejected += 1;
             }
-            Ok(held) if held.applied(GROUP).unwrap() == 0 => {
-                assert!(held.recovered().is_empty() && told.is_err(), "{what}");
+            Ok(handle) if handle.applied(GROUP).unwrap() == 0 => {
+                assert!(
+                    handle.recovered().is_empty() && outcome.is_err(),
+                    "{context}"
+                );
                 empty += 1;
             }
-            Ok(held) => {
-                assert_eq!(digest(&held), state, "{what}");
+            Ok(handle) => {
+                assert_eq!(digest(&handle), state, "{context}");
                 assert_eq!(
-                    held.recovered()[0].log.conf,
+                    handle.recovered()[0].log.conf,
                     Some((10, b"m".to_vec())),
-                    "{what}"
+                    "{context}"
                 );
                 complete += 1;
             }
         }
-        forget_memory(&name);
+        delete_memory_disk(&name);
     }
     assert!(
-        empty > 0 && refused > 0 && complete > 0,
-        "{empty}, {refused}, {complete}"
+        empty > 0 && rejected > 0 && complete > 0,
+        "{empty}, {rejected}, {complete}"
     );
 }
 
 /// Returns the contents of every file under `dir`.
-fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn read_all_files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for entry in std::fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
         if path.is_dir() {
-            found.extend(files(&path));
+            found.extend(read_all_files(&path));
         } else {
             let bytes = std::fs::read(&path).unwrap();
             found.insert(path, bytes);
@@ -298,47 +312,47 @@ fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn inspecting_tells_what_is_there_and_changes_nothing() {
+fn inspect_reports_the_contents_without_changing_any_file() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
-    let held = open(options(&data, None)).unwrap();
-    let mut log = filled(&held);
-    held.save_conf(GROUP, 4, b"AB").unwrap();
-    settle(&held);
-    create(&held);
-    held.flush().unwrap();
-    settle(&held);
-    submit(&held, &mut log, &[put(1, 2)]).unwrap();
-    settle(&held);
-    held.engine().close(false);
-    let before = files(dir.path());
+    let handle = open(options(&data, None)).unwrap();
+    let mut log = write_entries(&handle);
+    handle.save_conf(GROUP, 4, b"AB").unwrap();
+    run_until_idle(&handle);
+    create_snapshot(&handle);
+    handle.flush().unwrap();
+    run_until_idle(&handle);
+    submit(&handle, &mut log, &[put(1, 2)]).unwrap();
+    run_until_idle(&handle);
+    handle.engine().close(false);
+    let before = read_all_files(dir.path());
     let snapshot = data.join("snapshots/00000001-000000000000000a-0000000000000003.snap");
-    let told = inspect_files(&snapshot).unwrap();
-    for fact in [
+    let report = inspect_files(&snapshot).unwrap();
+    for expected in [
         r#"{"kind":"snapshot","version":4,"#,
         r#""founders":"07070707070707070707070707070707","cluster":"","group":1,"index":10,"term":3,"time":1010,"revision":10,"nextRevision":11,"#,
         r#""confIndex":4,"conf":"4142","#,
         r#""chunks":1,"rows":10,"#,
         r#""keys":9,"sessions":1,"#,
     ] {
-        assert!(told.contains(fact), "{fact} in {told}");
+        assert!(report.contains(expected), "{expected} in {report}");
     }
-    let told = inspect_files(&data.join("log")).unwrap();
-    let fact = r#""groups":[{"group":1,"term":3,"vote":1,"commit":0,"compactedIndex":0,"compactedTerm":0,"lastIndex":11,"lastTerm":3,"#;
+    let report = inspect_files(&data.join("log")).unwrap();
+    let expected = r#""groups":[{"group":1,"term":3,"vote":1,"commit":0,"compactedIndex":0,"compactedTerm":0,"lastIndex":11,"lastTerm":3,"#;
     assert!(
-        told.starts_with(r#"{"kind":"log","segments":"#) && told.contains(fact),
-        "{told}"
+        report.starts_with(r#"{"kind":"log","segments":"#) && report.contains(expected),
+        "{report}"
     );
-    let told = inspect_files(&data).unwrap();
-    for fact in [
+    let report = inspect_files(&data).unwrap();
+    for expected in [
         r#"{"kind":"data","founders":"07070707070707070707070707070707","replica":1,"uid":""#,
         r#","log":{"kind":"log","#,
         r#""store":[{"group":1,"index":10,"term":3,"revision":10,"cluster":"","start":"","end":"","system":false,"keys":9,"sessions":1,"#,
         r#""snapshots":[{"kind":"snapshot","#,
     ] {
-        assert!(told.contains(fact), "{fact} in {told}");
+        assert!(report.contains(expected), "{expected} in {report}");
     }
-    assert_eq!(files(dir.path()), before);
+    assert_eq!(read_all_files(dir.path()), before);
     let mut bad = before[&snapshot].clone();
     bad[300] ^= 1;
     std::fs::write(&snapshot, &bad).unwrap();

@@ -3,27 +3,27 @@
 
 use std::path::Path;
 
-use eraft_core::engine::{Attachment, ErrorCode, Options, memory_files};
+use eraft_core::engine::{EngineHandle, ErrorCode, Options, memory_files};
 use eraft_core::snapshot::{Header, snapshot_name, verify};
-use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem, Open};
+use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem, OpenMode};
 
-use crate::support::batches::{Batch, GROUP, Log};
+use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
-const FOLDER: &str = "/data/snapshots";
+const SNAPSHOT_DIR: &str = "/data/snapshots";
 
 /// Returns options with segments that are big enough for large values.
-fn roomy(name: &str) -> Options {
+fn large_segment_options(name: &str) -> Options {
     Options {
         segment_bytes: MIB as u64,
         frame_bytes_max: MIB,
-        ..memory(name)
+        ..memory_options(name)
     }
 }
 
 /// Submits and applies the next entry, with an incompressible value of `bytes` bytes.
-fn write(held: &Attachment, log: &mut Log, bytes: usize) {
+fn write(handle: &EngineHandle, log: &mut LogBuilder, bytes: usize) {
     let n = log.index + 1;
     let mut state = n;
     let noise: Vec<u8> = (0..bytes)
@@ -35,25 +35,25 @@ fn write(held: &Attachment, log: &mut Log, bytes: usize) {
         })
         .collect();
     let batch = put(n, n).put(format!("large-{:03}", n % 40).as_bytes(), &noise);
-    submit(held, log, &[batch]).unwrap();
-    settle(held);
-    held.apply(GROUP, n, false).unwrap();
-    settle(held);
+    submit(handle, log, &[batch]).unwrap();
+    run_until_idle(handle);
+    handle.apply(GROUP, n, false).unwrap();
+    run_until_idle(handle);
 }
 
 fn files(name: &str) -> Vec<String> {
     memory_files(name)
         .unwrap()
-        .list(Path::new(FOLDER))
+        .list(Path::new(SNAPSHOT_DIR))
         .unwrap_or_default()
 }
 
 /// Verifies the single snapshot on the disk, and returns its header and its concatenated rows.
-fn only(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
-    let names = fs.list(Path::new(FOLDER)).unwrap();
+fn verify_single_snapshot(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
+    let names = fs.list(Path::new(SNAPSHOT_DIR)).unwrap();
     assert_eq!(names.len(), 1, "{names:?}");
     let mut rows = Vec::new();
-    let found = verify(fs, &Path::new(FOLDER).join(&names[0]), &mut |(
+    let found = verify(fs, &Path::new(SNAPSHOT_DIR).join(&names[0]), &mut |(
         key,
         value,
     )| {
@@ -65,59 +65,62 @@ fn only(fs: &MemoryFileSystem) -> (Header, Vec<u8>) {
 }
 
 #[test]
-fn it_says_of_what_it_is() {
+fn a_snapshot_records_its_position_and_configuration() {
     let name = disk_name("facts");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
     for _ in 0..3 {
-        write(&held, &mut log, 10);
+        write(&handle, &mut log, 10);
     }
-    held.save_conf(GROUP, 2, b"two members").unwrap();
-    held.save_conf(GROUP, 9, b"not yet").unwrap();
-    let info = create(&held);
+    handle.save_conf(GROUP, 2, b"two members").unwrap();
+    handle.save_conf(GROUP, 9, b"not yet").unwrap();
+    let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term, info.next_revision), (3, 1, 7));
     assert_eq!((info.conf_index, &info.conf[..]), (2, &b"two members"[..]));
     assert_eq!(files(&name), [snapshot_name((GROUP, 3, 1))]);
-    let (header, _) = only(&memory_files(&name).unwrap());
+    let (header, _) = verify_single_snapshot(&memory_files(&name).unwrap());
     assert_eq!(
-        (header.founders, header.group, header.revision),
+        (header.bootstrap_id, header.group, header.revision),
         ([7; 16], GROUP, 6)
     );
-    assert_eq!(parts(&held, &info).concat().len() as u64, info.bytes);
+    assert_eq!(read_parts(&handle, &info).concat().len() as u64, info.bytes);
     // The snapshot is up to date, so no new one is created.
-    assert_eq!(create(&held), info);
+    assert_eq!(create_snapshot(&handle), info);
 }
 
 #[test]
-fn what_is_applied_meanwhile_is_not_in_it() {
-    let (name, still) = (disk_name("busy"), disk_name("still"));
-    let held = open(roomy(&name)).unwrap();
-    let other = open(roomy(&still)).unwrap();
-    let (mut log, mut other_log) = (Log::default(), Log::default());
+fn writes_applied_during_creation_are_not_in_the_snapshot() {
+    let (name, idle_name) = (disk_name("busy"), disk_name("still"));
+    let handle = open(large_segment_options(&name)).unwrap();
+    let other = open(large_segment_options(&idle_name)).unwrap();
+    let (mut log, mut other_log) = (LogBuilder::default(), LogBuilder::default());
     for _ in 0..60 {
-        write(&held, &mut log, 100_000);
+        write(&handle, &mut log, 100_000);
         write(&other, &mut other_log, 100_000);
     }
-    held.create_snapshot(GROUP, 5).unwrap();
-    let mut between = 0;
-    while held.poll().answers_bytes == 0 {
-        between += 1;
-        assert!(between < 500, "the snapshot never completed");
+    handle.create_snapshot(GROUP, 5).unwrap();
+    let mut concurrent_writes = 0;
+    while handle.poll().responses_bytes == 0 {
+        concurrent_writes += 1;
+        assert!(concurrent_writes < 500, "the snapshot never completed");
         // Changes keys of the snapshot while it is being created.
         let change = Batch::new().put(b"large-007", b"new").delete(b"large-039");
-        submit(&held, &mut log, &[change]).unwrap();
+        submit(&handle, &mut log, &[change]).unwrap();
         for _ in 0..3 {
-            held.step().unwrap();
+            handle.step().unwrap();
         }
-        held.apply(GROUP, held.poll().durable, false).unwrap();
+        handle.apply(GROUP, handle.poll().durable, false).unwrap();
     }
-    assert!(between >= 3, "only {between} writes overlapped the creation");
-    settle(&held);
-    assert!(held.applied(GROUP).unwrap() > 60);
-    assert!(good(&held, 5).is_empty());
-    create(&other);
-    let (header, rows) = only(&memory_files(&name).unwrap());
-    let (other_header, other_rows) = only(&memory_files(&still).unwrap());
+    assert!(
+        concurrent_writes >= 3,
+        "only {concurrent_writes} writes overlapped the creation"
+    );
+    run_until_idle(&handle);
+    assert!(handle.applied(GROUP).unwrap() > 60);
+    assert!(expect_ok(&handle, 5).is_empty());
+    create_snapshot(&other);
+    let (header, rows) = verify_single_snapshot(&memory_files(&name).unwrap());
+    let (other_header, other_rows) = verify_single_snapshot(&memory_files(&idle_name).unwrap());
     assert_eq!(header.index, 60);
     assert_eq!(
         Header {
@@ -132,87 +135,89 @@ fn what_is_applied_meanwhile_is_not_in_it() {
 #[test]
 fn time_and_term_are_those_of_the_last_applied_record() {
     let name = disk_name("time");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
-    write(&held, &mut log, 10);
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    write(&handle, &mut log, 10);
     log.term = 5;
-    write(&held, &mut log, 10);
+    write(&handle, &mut log, 10);
     // This entry is in the log, but is not applied.
     log.term = 6;
-    submit(&held, &mut log, &[put(8, 8)]).unwrap();
-    settle(&held);
-    let info = create(&held);
+    submit(&handle, &mut log, &[put(8, 8)]).unwrap();
+    run_until_idle(&handle);
+    let info = create_snapshot(&handle);
     assert_eq!((info.index, info.term), (2, 5));
-    close(held);
+    close(handle);
     // No entry is executed after the restart, so the term and time come from persisted state.
     memory_files(&name)
         .unwrap()
-        .remove(&Path::new(FOLDER).join(snapshot_name((GROUP, 2, 5))))
+        .remove(&Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 2, 5))))
         .unwrap();
-    let again = open(Options {
+    let reopened = open(Options {
         entropy: [4; 32],
-        ..roomy(&name)
+        ..large_segment_options(&name)
     })
     .unwrap();
-    assert_eq!(again.latest_snapshot(GROUP).unwrap(), None);
-    let other = create(&again);
+    assert_eq!(reopened.latest_snapshot(GROUP).unwrap(), None);
+    let other = create_snapshot(&reopened);
     assert_eq!((other.index, other.term, other.time), (2, 5, info.time));
     assert_ne!(other.id, info.id);
 }
 
 #[test]
-fn the_newer_replaces_the_older_unless_it_is_held() {
+fn a_new_snapshot_replaces_the_old_one_unless_that_is_held() {
     let name = disk_name("held");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
-    write(&held, &mut log, 10);
-    let first = create(&held);
-    assert!(held.hold_snapshot(&first.id).unwrap());
-    write(&held, &mut log, 10);
-    let second = create(&held);
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    write(&handle, &mut log, 10);
+    let first = create_snapshot(&handle);
+    assert!(handle.hold_snapshot(&first.id).unwrap());
+    write(&handle, &mut log, 10);
+    let second = create_snapshot(&handle);
     assert_eq!(files(&name).len(), 2);
-    part(&held, &first, 1);
-    held.release_snapshot(&first.id).unwrap();
-    settle(&held);
+    read_part(&handle, &first, 1);
+    handle.release_snapshot(&first.id).unwrap();
+    run_until_idle(&handle);
     assert_eq!(files(&name), [snapshot_name((GROUP, 2, 1))]);
-    held.read_snapshot(&first.id, 1, 9).unwrap();
-    assert_eq!(refused(&held, 9), ErrorCode::SnapshotLost);
-    assert!(!held.hold_snapshot(&first.id).unwrap());
-    write(&held, &mut log, 10);
-    create(&held);
+    handle.read_snapshot(&first.id, 1, 9).unwrap();
+    assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
+    assert!(!handle.hold_snapshot(&first.id).unwrap());
+    write(&handle, &mut log, 10);
+    create_snapshot(&handle);
     assert_eq!(files(&name), [snapshot_name((GROUP, 3, 1))]);
-    held.read_snapshot(&second.id, 1, 9).unwrap();
-    assert_eq!(refused(&held, 9), ErrorCode::SnapshotLost);
+    handle.read_snapshot(&second.id, 1, 9).unwrap();
+    assert_eq!(expect_error(&handle, 9), ErrorCode::SnapshotLost);
 }
 
 #[test]
-fn refusals_leave_nothing_behind() {
+fn a_rejected_or_failed_creation_leaves_no_file() {
     let name = disk_name("refused");
-    let held = open(roomy(&name)).unwrap();
-    held.create_snapshot(GROUP, 1).unwrap();
+    let handle = open(large_segment_options(&name)).unwrap();
+    handle.create_snapshot(GROUP, 1).unwrap();
     assert_eq!(
-        refused(&held, 1),
+        expect_error(&handle, 1),
         ErrorCode::BadRequest,
         "nothing has been applied"
     );
-    let mut log = Log::default();
+    let mut log = LogBuilder::default();
     for _ in 0..20 {
-        write(&held, &mut log, 100_000);
+        write(&handle, &mut log, 100_000);
     }
-    held.create_snapshot(GROUP, 2).unwrap();
-    held.step().unwrap();
-    held.create_snapshot(GROUP, 3).unwrap();
-    held.step().unwrap();
-    let (tag, status, _) = take_answers(&held).pop().expect("an immediate rejection");
+    handle.create_snapshot(GROUP, 2).unwrap();
+    handle.step().unwrap();
+    handle.create_snapshot(GROUP, 3).unwrap();
+    handle.step().unwrap();
+    let (tag, status, _) = take_responses(&handle)
+        .pop()
+        .expect("an immediate rejection");
     assert_eq!((tag, status), (3, u32::from(ErrorCode::Overloaded.wire())));
-    settle(&held);
-    assert!(good(&held, 2).is_empty());
+    run_until_idle(&handle);
+    assert!(expect_ok(&handle, 2).is_empty());
 
-    write(&held, &mut log, 10);
+    write(&handle, &mut log, 10);
     let fs = memory_files(&name).unwrap();
-    fs.set_capacity(Some(fs.used() + 100_000));
-    held.create_snapshot(GROUP, 4).unwrap();
-    assert_eq!(refused(&held, 4), ErrorCode::DiskFull);
+    fs.set_capacity(Some(fs.used_bytes() + 100_000));
+    handle.create_snapshot(GROUP, 4).unwrap();
+    assert_eq!(expect_error(&handle, 4), ErrorCode::DiskFull);
     fs.set_capacity(None);
     assert_eq!(
         files(&name),
@@ -220,12 +225,12 @@ fn refusals_leave_nothing_behind() {
         "only the older snapshot remains"
     );
     for operation in 1..12 {
-        held.create_snapshot(GROUP, 5).unwrap();
-        fs.fail_at(fs.operations() + operation, Fault::Error);
-        settle(&held);
-        let (_, status, _) = take_answers(&held).pop().unwrap();
+        handle.create_snapshot(GROUP, 5).unwrap();
+        fs.fail_at(fs.operation_count() + operation, Fault::Error);
+        run_until_idle(&handle);
+        let (_, status, _) = take_responses(&handle).pop().unwrap();
         assert!(
-            held.failure().is_none(),
+            handle.failure().is_none(),
             "a failed snapshot creation must not fail the engine"
         );
         if status == 0 {
@@ -237,32 +242,35 @@ fn refusals_leave_nothing_behind() {
 }
 
 #[test]
-fn an_opening_finds_the_newest_and_tidies_up() {
+fn startup_keeps_the_newest_snapshot_and_deletes_stale_files() {
     let name = disk_name("tidy");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
-    write(&held, &mut log, 10);
-    let first = create(&held);
-    held.hold_snapshot(&first.id).unwrap();
-    write(&held, &mut log, 10);
-    let second = create(&held);
-    close(held);
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    write(&handle, &mut log, 10);
+    let first = create_snapshot(&handle);
+    handle.hold_snapshot(&first.id).unwrap();
+    write(&handle, &mut log, 10);
+    let second = create_snapshot(&handle);
+    close(handle);
     let fs = memory_files(&name).unwrap();
-    for left in [
+    for leftover in [
         format!("{}.made", snapshot_name((GROUP, 9, 1))),
         format!("{}.part", snapshot_name((GROUP, 8, 1))),
         "mine.txt".to_owned(),
     ] {
-        fs.open(&Path::new(FOLDER).join(left), Open::Create)
+        fs.open(&Path::new(SNAPSHOT_DIR).join(leftover), OpenMode::Create)
             .unwrap();
     }
     fs.open(
-        &Path::new(FOLDER).join(snapshot_name((GROUP, 7, 1))),
-        Open::Create,
+        &Path::new(SNAPSHOT_DIR).join(snapshot_name((GROUP, 7, 1))),
+        OpenMode::Create,
     )
     .unwrap();
-    let again = open(roomy(&name)).unwrap();
-    assert_eq!(again.latest_snapshot(GROUP).unwrap(), Some(second.clone()));
+    let reopened = open(large_segment_options(&name)).unwrap();
+    assert_eq!(
+        reopened.latest_snapshot(GROUP).unwrap(),
+        Some(second.clone())
+    );
     assert_eq!(
         files(&name),
         [
@@ -271,114 +279,120 @@ fn an_opening_finds_the_newest_and_tidies_up() {
             "mine.txt".to_owned()
         ]
     );
-    assert_eq!(parts(&again, &second).len() as u32, second.parts);
+    assert_eq!(read_parts(&reopened, &second).len() as u32, second.parts);
 }
 
 #[test]
-fn one_that_the_log_no_longer_follows_goes_when_nobody_holds_it() {
+fn a_snapshot_older_than_the_compacted_log_is_deleted_once_released() {
     let name = disk_name("outrun");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
-    write(&held, &mut log, 10);
-    let info = create(&held);
-    held.hold_snapshot(&info.id).unwrap();
-    let cut = |log: &mut Log| {
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    write(&handle, &mut log, 10);
+    let info = create_snapshot(&handle);
+    handle.hold_snapshot(&info.id).unwrap();
+    let compact_log = |log: &mut LogBuilder| {
         for _ in 0..40 {
-            write(&held, log, 100_000); // Fills several 1 MiB segments.
+            write(&handle, log, 100_000); // Fills several 1 MiB segments.
         }
-        held.flush().unwrap();
-        settle(&held);
-        held.truncate(GROUP, log.index).unwrap();
-        settle(&held);
+        handle.flush().unwrap();
+        run_until_idle(&handle);
+        handle.truncate(GROUP, log.index).unwrap();
+        run_until_idle(&handle);
     };
-    cut(&mut log);
-    assert!(held.compacted(GROUP).unwrap() > info.index);
-    assert_eq!(held.latest_snapshot(GROUP).unwrap(), Some(info.clone()));
-    held.release_snapshot(&info.id).unwrap();
-    cut(&mut log);
-    assert_eq!(held.latest_snapshot(GROUP).unwrap(), None);
+    compact_log(&mut log);
+    assert!(handle.compacted(GROUP).unwrap() > info.index);
+    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), Some(info.clone()));
+    handle.release_snapshot(&info.id).unwrap();
+    compact_log(&mut log);
+    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
     assert_eq!(files(&name), [""; 0]);
-    let next = create(&held);
-    held.truncate(GROUP, log.index).unwrap();
-    settle(&held);
+    let next = create_snapshot(&handle);
+    handle.truncate(GROUP, log.index).unwrap();
+    run_until_idle(&handle);
     assert_eq!(
-        held.latest_snapshot(GROUP).unwrap(),
+        handle.latest_snapshot(GROUP).unwrap(),
         Some(next),
         "a snapshot that the log continues is kept"
     );
 }
 
 #[test]
-fn a_damaged_one_is_found_when_it_is_read_and_not_offered_again() {
+fn a_corrupted_snapshot_is_detected_on_read_and_discarded() {
     let name = disk_name("rotten");
-    let held = open(roomy(&name)).unwrap();
-    let mut log = Log::default();
-    write(&held, &mut log, 1000);
-    let info = create(&held);
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    write(&handle, &mut log, 1000);
+    let info = create_snapshot(&handle);
     let fs = memory_files(&name).unwrap();
-    let path = Path::new(FOLDER).join(&files(&name)[0]);
+    let path = Path::new(SNAPSHOT_DIR).join(&files(&name)[0]);
     let mut bytes = sys::read_file(&*fs, &path).unwrap();
     bytes[500] ^= 1;
-    let file = fs.open(&path, Open::Write).unwrap();
+    let file = fs.open(&path, OpenMode::Write).unwrap();
     sys::write_all_at(&*file, 0, &mut [std::io::IoSlice::new(&bytes)]).unwrap();
-    held.read_snapshot(&info.id, 1, 7).unwrap();
-    let (status, message) = answer(&held, 7);
+    handle.read_snapshot(&info.id, 1, 7).unwrap();
+    let (status, message) = await_response(&handle, 7);
     assert_eq!(status, u32::from(ErrorCode::DataDamaged.wire()));
     let message = String::from_utf8(message).unwrap();
     assert!(message.contains(path.to_str().unwrap()), "{message}");
-    assert_eq!(held.latest_snapshot(GROUP).unwrap(), None);
-    assert_ne!(create(&held).id, info.id, "a new snapshot can be created");
+    assert_eq!(handle.latest_snapshot(GROUP).unwrap(), None);
+    assert_ne!(
+        create_snapshot(&handle).id,
+        info.id,
+        "a new snapshot can be created"
+    );
 }
 
 #[test]
-fn with_threads_applies_and_reads_go_on() {
+fn apply_continues_while_a_background_thread_creates_a_snapshot() {
     let name = disk_name("threads");
-    let (notify, calls) = signal();
+    let (notify, notifications) = notify_channel();
     let engine = eraft_core::engine::Engine::open(Options {
         memtable_bytes: 1 << 20,
         ..Options {
             stepped: false,
-            ..roomy(&name)
+            ..large_segment_options(&name)
         }
     })
     .unwrap();
-    let held = Attachment::new(engine, Some(notify)).unwrap();
-    let mut log = Log::default();
-    let mut ticket = 0;
-    let go = |held: &Attachment, ticket: u64, index: u64| {
-        held.write().unwrap();
-        wait(held, &calls, || held.poll().durable >= ticket);
-        held.apply(GROUP, index, false).unwrap();
-        wait(held, &calls, || held.applied(GROUP).unwrap() >= index);
+    let handle = EngineHandle::new(engine, Some(notify)).unwrap();
+    let mut log = LogBuilder::default();
+    let mut seq = 0;
+    let persist_and_apply = |handle: &EngineHandle, seq: u64, index: u64| {
+        handle.write().unwrap();
+        wait_notified(handle, &notifications, || handle.poll().durable >= seq);
+        handle.apply(GROUP, index, false).unwrap();
+        wait_notified(handle, &notifications, || {
+            handle.applied(GROUP).unwrap() >= index
+        });
     };
     for n in 0..300u64 {
-        ticket = submit(
-            &held,
+        seq = submit(
+            &handle,
             &mut log,
             &[put(n, n).put(format!("large-{n}").as_bytes(), &[n as u8; 20_000])],
         )
         .unwrap()
         .0;
         if n % 10 == 9 {
-            go(&held, ticket, log.index);
+            persist_and_apply(&handle, seq, log.index);
         }
     }
-    go(&held, ticket, log.index);
-    held.create_snapshot(GROUP, 3).unwrap();
-    while held.poll().answers_bytes == 0 {
+    persist_and_apply(&handle, seq, log.index);
+    handle.create_snapshot(GROUP, 3).unwrap();
+    while handle.poll().responses_bytes == 0 {
         let n = log.index;
-        ticket = submit(&held, &mut log, &[put(1, n)]).unwrap().0;
-        go(&held, ticket, log.index);
+        seq = submit(&handle, &mut log, &[put(1, n)]).unwrap().0;
+        persist_and_apply(&handle, seq, log.index);
     }
-    let (tag, status, _) = take_answers(&held).pop().unwrap();
+    let (tag, status, _) = take_responses(&handle).pop().unwrap();
     assert_eq!((tag, status), (3, 0));
-    let info = held.latest_snapshot(GROUP).unwrap().unwrap();
+    let info = handle.latest_snapshot(GROUP).unwrap().unwrap();
     assert!(info.index >= 300 && info.parts > 5);
     verify(
         &*memory_files(&name).unwrap(),
-        &Path::new(FOLDER).join(&files(&name)[0]),
+        &Path::new(SNAPSHOT_DIR).join(&files(&name)[0]),
         &mut |_| true,
     )
     .unwrap();
-    held.engine().close(true);
+    handle.engine().close(true);
 }

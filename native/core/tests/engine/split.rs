@@ -6,15 +6,17 @@ use std::path::Path;
 use std::sync::Arc;
 
 use eraft_core::command::Split;
-use eraft_core::engine::{Attachment, Engine, ErrorCode, Options, forget_memory, memory_files};
+use eraft_core::engine::{
+    Engine, EngineHandle, ErrorCode, Options, delete_memory_disk, memory_files,
+};
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::sys::Fault;
 use eraft_core::wal::{HardState, Wal, WalOptions};
 
-use crate::support::batches::{GROUP, Log};
+use crate::support::batches::{GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
-use crate::support::stories::{LASTS, Story, small};
+use crate::support::split_scenario::{LAST_INDEXES, SplitScenario, small_options};
 
 /// A vote that a replica of group 2 cast before it had any state.
 const VOTE: HardState = HardState {
@@ -24,59 +26,78 @@ const VOTE: HardState = HardState {
 };
 
 #[test]
-fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
+fn a_split_child_is_reported_once_and_its_log_starts_after_the_split() {
     let name = disk_name("birth");
-    let held = open(small(&name)).unwrap();
-    held.submit(&[], vec![(2, VOTE)]).unwrap();
-    assert!(held.place(GROUP).unwrap().is_none() && held.births().unwrap().is_empty());
-    let mut story = Story::new(false);
-    let mut told = BTreeMap::new();
+    let handle = open(small_options(&name)).unwrap();
+    handle.submit(&[], vec![(2, VOTE)]).unwrap();
+    assert!(
+        handle.descriptor(GROUP).unwrap().is_none()
+            && handle.take_split_children().unwrap().is_empty()
+    );
+    let mut scenario = SplitScenario::new(false);
+    let mut acknowledged_indexes = BTreeMap::new();
     for _ in 0..7 {
-        assert_eq!(held.poll().births, 0);
-        assert!(story.advance(&held, GROUP, &mut told).unwrap());
+        assert_eq!(handle.poll().split_count, 0);
+        assert!(
+            scenario
+                .advance(&handle, GROUP, &mut acknowledged_indexes)
+                .unwrap()
+        );
     }
-    assert_eq!(held.poll().births, 1);
-    let births = held.births().unwrap();
-    assert_eq!((births.len(), held.births().unwrap().len()), (1, 0));
-    let birth = &births[0];
+    assert_eq!(handle.poll().split_count, 1);
+    let children = handle.take_split_children().unwrap();
     assert_eq!(
-        (birth.group, birth.parent, &birth.conf[..]),
+        (children.len(), handle.take_split_children().unwrap().len()),
+        (1, 0)
+    );
+    let child = &children[0];
+    assert_eq!(
+        (child.group, child.parent, &child.conf[..]),
         (2, GROUP, &b"members"[..])
     );
     assert_eq!(
         (
-            birth.applied.index,
-            birth.applied.term,
-            birth.applied.revision
+            child.applied.index,
+            child.applied.term,
+            child.applied.revision
         ),
         (7, 1, 6)
     );
     assert_eq!(
-        (held.applied(2).unwrap(), held.compacted(2).unwrap()),
+        (handle.applied(2).unwrap(), handle.compacted(2).unwrap()),
         (7, 7)
     );
-    let state = held.durable(2).unwrap().hard_state;
+    let state = handle.durable(2).unwrap().hard_state;
     assert_eq!(
         (state.term, state.vote),
         (VOTE.term, VOTE.vote),
         "the earlier vote is kept"
     );
-    let (scope, _) = held.place(2).unwrap().unwrap();
-    assert_eq!((&scope.start[..], &scope.end[..]), (&b"h"[..], &b""[..]));
+    let (range, _) = handle.descriptor(2).unwrap().unwrap();
+    assert_eq!((&range.start[..], &range.end[..]), (&b"h"[..], &b""[..]));
 
-    story.live(&held, &mut told).unwrap();
-    assert_eq!(held.births().unwrap()[0].group, 3);
+    scenario.run(&handle, &mut acknowledged_indexes).unwrap();
+    assert_eq!(handle.take_split_children().unwrap()[0].group, 3);
     assert_eq!(
-        held.durable(3).unwrap().hard_state.term,
+        handle.durable(3).unwrap().hard_state.term,
         1,
         "the hard state's term is at least the term of the log"
     );
-    assert_eq!(told.into_values().collect::<Vec<_>>(), LASTS);
-    close(held);
+    assert_eq!(
+        acknowledged_indexes.into_values().collect::<Vec<_>>(),
+        LAST_INDEXES
+    );
+    close(handle);
 
-    let held = open(small(&name)).unwrap();
-    assert_eq!((held.poll().births, held.births().unwrap().len()), (0, 0));
-    let groups = held.recovered().iter();
+    let handle = open(small_options(&name)).unwrap();
+    assert_eq!(
+        (
+            handle.poll().split_count,
+            handle.take_split_children().unwrap().len()
+        ),
+        (0, 0)
+    );
+    let groups = handle.recovered().iter();
     let found: Vec<_> = groups
         .map(|group| {
             let conf = group.log.conf.clone();
@@ -89,7 +110,7 @@ fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
         })
         .collect();
     let conf = |index| Some((index, b"members".to_vec()));
-    let [first, second, third] = LASTS;
+    let [first, second, third] = LAST_INDEXES;
     assert_eq!(
         found,
         [
@@ -101,101 +122,108 @@ fn a_birth_is_told_once_and_the_new_log_goes_on_behind_the_split() {
 }
 
 /// Reopens the engine after a crash, checks what was recovered, and runs the scenario to its end.
-fn check(name: &str, story: &mut Story, told: &BTreeMap<u32, u64>, what: &str) {
-    let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
+fn check_recovery(
+    name: &str,
+    scenario: &mut SplitScenario,
+    acknowledged_indexes: &BTreeMap<u32, u64>,
+    context: &str,
+) {
+    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
     let mut voted = false;
-    for group in held.recovered() {
+    for group in handle.recovered() {
         let log = &group.log;
-        let acknowledged = told.get(&log.group).copied().unwrap_or(0);
-        assert!(log.last_index >= acknowledged, "{what}: {log:?}");
+        let acknowledged = acknowledged_indexes.get(&log.group).copied().unwrap_or(0);
+        assert!(log.last_index >= acknowledged, "{context}: {log:?}");
         let has_state = group.applied.index > 0 || log.last_index == 0 || log.group == GROUP;
-        assert!(has_state, "{what}: {log:?}");
+        assert!(has_state, "{context}: {log:?}");
         voted |= log.group == 2 && log.hard_state.vote == VOTE.vote;
         if group.applied.index > 0 {
-            story.check(&held, log.group).unwrap();
+            scenario.check_digest(&handle, log.group).unwrap();
         }
     }
-    assert!(voted, "{what}: a vote was lost");
-    for group in told.keys() {
-        let is_here = held
+    assert!(voted, "{context}: a vote was lost");
+    for group in acknowledged_indexes.keys() {
+        let exists = handle
             .recovered()
             .iter()
-            .any(|known| known.log.group == *group);
-        assert!(is_here, "{what}: group {group} was lost");
+            .any(|recovered| recovered.log.group == *group);
+        assert!(exists, "{context}: group {group} was lost");
     }
-    story
-        .live(&held, &mut BTreeMap::new())
-        .unwrap_or_else(|e| panic!("{what}: {e}"));
-    let applied = [1, 2, 3].map(|group| held.applied(group).unwrap());
-    assert_eq!(applied, LASTS, "{what}");
+    scenario
+        .run(&handle, &mut BTreeMap::new())
+        .unwrap_or_else(|e| panic!("{context}: {e}"));
+    let applied = [1, 2, 3].map(|group| handle.applied(group).unwrap());
+    assert_eq!(applied, LAST_INDEXES, "{context}");
 }
 
-fn fail_everywhere(flushes: bool, fault: Fault) {
-    let mut story = Story::new(flushes);
-    let run = |story: &mut Story, operation: Option<u64>| {
+fn inject_fault_at_every_operation(flushes: bool, fault: Fault) {
+    let mut scenario = SplitScenario::new(flushes);
+    let run = |scenario: &mut SplitScenario, operation: Option<u64>| {
         let name = disk_name("split");
-        let held = open(small(&name)).unwrap();
-        held.submit(&[], vec![(2, VOTE)]).unwrap();
-        held.write().unwrap();
-        settle(&held);
+        let handle = open(small_options(&name)).unwrap();
+        handle.submit(&[], vec![(2, VOTE)]).unwrap();
+        handle.write().unwrap();
+        run_until_idle(&handle);
         let files = memory_files(&name).unwrap();
-        let before = files.operations();
+        let before = files.operation_count();
         if let Some(operation) = operation {
             files.fail_at(before + operation, fault);
         }
-        let mut told = BTreeMap::new();
-        let lived = story.live(&held, &mut told);
-        let operations = files.operations() - before;
-        held.engine().crash(operation.unwrap_or(1)).unwrap();
-        (name, told, lived.is_ok(), operations)
+        let mut acknowledged_indexes = BTreeMap::new();
+        let completed = scenario.run(&handle, &mut acknowledged_indexes);
+        let operations = files.operation_count() - before;
+        handle.engine().crash(operation.unwrap_or(1)).unwrap();
+        (name, acknowledged_indexes, completed.is_ok(), operations)
     };
-    let (name, told, lived, operations) = run(&mut story, None);
-    assert!(lived && operations > 60, "{operations}");
-    check(&name, &mut story, &told, "at the end");
+    let (name, acknowledged_indexes, completed, operations) = run(&mut scenario, None);
+    assert!(completed && operations > 60, "{operations}");
+    check_recovery(&name, &mut scenario, &acknowledged_indexes, "at the end");
     for operation in 1..=operations {
-        let (name, told, ..) = run(&mut story, Some(operation));
-        let what = format!("{fault:?} at operation {operation} of {operations}");
-        check(&name, &mut story, &told, &what);
-        forget_memory(&name);
+        let (name, acknowledged_indexes, ..) = run(&mut scenario, Some(operation));
+        let context = format!("{fault:?} at operation {operation} of {operations}");
+        check_recovery(&name, &mut scenario, &acknowledged_indexes, &context);
+        delete_memory_disk(&name);
     }
 }
 
 #[test]
-fn power_fails_at_every_operation_and_nothing_was_flushed() {
-    fail_everywhere(false, Fault::PowerLoss);
+fn splits_survive_a_power_loss_at_any_operation_without_flushes() {
+    inject_fault_at_every_operation(false, Fault::PowerLoss);
 }
 
 #[test]
-fn power_fails_at_every_operation_between_flushes() {
-    fail_everywhere(true, Fault::PowerLoss);
+fn splits_survive_a_power_loss_at_any_operation_with_flushes() {
+    inject_fault_at_every_operation(true, Fault::PowerLoss);
 }
 
 #[test]
-fn every_operation_fails_once() {
-    fail_everywhere(true, Fault::Error);
+fn splits_survive_an_io_error_at_any_operation() {
+    inject_fault_at_every_operation(true, Fault::Error);
 }
 
 #[test]
-fn a_log_that_nobody_has_split_off_is_refused() {
+fn a_child_log_without_a_matching_split_is_rejected() {
     let name = disk_name("orphan");
-    let held = open(small(&name)).unwrap();
-    let mut story = Story::new(false);
+    let handle = open(small_options(&name)).unwrap();
+    let mut scenario = SplitScenario::new(false);
     for _ in 0..6 {
-        story.advance(&held, GROUP, &mut BTreeMap::new()).unwrap();
+        scenario
+            .advance(&handle, GROUP, &mut BTreeMap::new())
+            .unwrap();
     }
-    close(held);
+    close(handle);
     let fs = memory_files(&name).unwrap();
     let options = WalOptions {
         segment_bytes: 8 * 1024,
         segment_bytes_first: None,
-        short_log_bytes: 0,
+        growth_threshold_bytes: 0,
         tail_bytes: 4 * 1024,
         frame_bytes_max: 4 * 1024,
         threads: false,
         direct_io: false,
-        poll: std::time::Duration::ZERO,
+        busy_poll: std::time::Duration::ZERO,
         salt: 99,
-        repair: Vec::new(),
+        repair_groups: Vec::new(),
         clock_micros: Arc::new(|| 0),
     };
     let dir = Path::new("/data/log");
@@ -203,66 +231,69 @@ fn a_log_that_nobody_has_split_off_is_refused() {
     wal.rebase(2, 5, 1, 0, 1, None).unwrap();
     wal.close().unwrap();
     drop(wal);
-    assert_eq!(refusal(open(small(&name))), ErrorCode::DataDamaged);
+    assert_eq!(
+        error_code(open(small_options(&name))),
+        ErrorCode::DataDamaged
+    );
 }
 
 #[test]
-fn half_of_a_store_is_installed_elsewhere() {
-    let (here, there) = (disk_name("half"), disk_name("other"));
-    let held = open(small(&here)).unwrap();
-    let mut story = Story::new(true);
-    story.live(&held, &mut BTreeMap::new()).unwrap();
-    let other = open(second(&there)).unwrap();
+fn snapshots_of_split_children_can_be_installed_on_another_node() {
+    let (source_disk, target_disk) = (disk_name("half"), disk_name("other"));
+    let handle = open(small_options(&source_disk)).unwrap();
+    let mut scenario = SplitScenario::new(true);
+    scenario.run(&handle, &mut BTreeMap::new()).unwrap();
+    let target = open(second(&target_disk)).unwrap();
     for group in [3, 2] {
-        let info = create_of(&held, group);
-        send(&parts(&held, &info), &info, &other);
-        install(&other, &info);
-        assert_eq!(other.digest(group).unwrap(), held.digest(group).unwrap());
+        let info = create_snapshot_of(&handle, group);
+        send_snapshot(&read_parts(&handle, &info), &info, &target);
+        install_snapshot(&target, &info);
+        assert_eq!(target.digest(group).unwrap(), handle.digest(group).unwrap());
         assert_eq!(
-            other.place(group).unwrap().unwrap().0,
-            held.place(group).unwrap().unwrap().0
+            target.descriptor(group).unwrap().unwrap().0,
+            handle.descriptor(group).unwrap().unwrap().0
         );
     }
-    assert!(other.place(GROUP).unwrap().is_none());
-    close(other);
-    let other = open(second(&there)).unwrap();
-    assert_eq!(other.digest(2).unwrap(), held.digest(2).unwrap());
+    assert!(target.descriptor(GROUP).unwrap().is_none());
+    close(target);
+    let target = open(second(&target_disk)).unwrap();
+    assert_eq!(target.digest(2).unwrap(), handle.digest(2).unwrap());
 }
 
 fn second(name: &str) -> Options {
     Options {
-        replica: 2,
-        ..small(name)
+        node_id: 2,
+        ..small_options(name)
     }
 }
 
 /// Uses the apply thread; the other tests step the engine manually.
 #[test]
-fn a_split_is_written_as_soon_as_it_is_evaluated() {
+fn a_split_is_written_as_soon_as_it_is_executed() {
     let name = disk_name("soon");
-    let (notify, calls) = signal();
-    let engine = Engine::open(threaded(&name)).unwrap();
-    let held = Attachment::new(engine, Some(notify)).unwrap();
-    let mut log = Log::default();
+    let (notify, notifications) = notify_channel();
+    let engine = Engine::open(threaded_options(&name)).unwrap();
+    let handle = EngineHandle::new(engine, Some(notify)).unwrap();
+    let mut log = LogBuilder::default();
     let first = log.record(&[put(1, 1)]);
     let split = Split {
         group: 2,
         key: b"m".to_vec(),
         conf: Vec::new(),
     };
-    let second = log.seal(KIND_SPLIT, &split.encode(), 0);
+    let second = log.raw_record(KIND_SPLIT, &split.encode(), 0);
     let third = log.record(&[put(2, 2)]);
-    let ticket = held
+    let seq = handle
         .submit(&[first, second, third].concat(), Vec::new())
         .unwrap();
-    held.write().unwrap();
-    wait(&held, &calls, || held.poll().durable >= ticket);
-    held.evaluate(GROUP, 3).unwrap();
-    wait(&held, &calls, || {
-        held.evaluated(GROUP).unwrap() == 3 && held.poll().births == 1
+    handle.write().unwrap();
+    wait_notified(&handle, &notifications, || handle.poll().durable >= seq);
+    handle.execute(GROUP, 3).unwrap();
+    wait_notified(&handle, &notifications, || {
+        handle.executed(GROUP).unwrap() == 3 && handle.poll().split_count == 1
     });
-    assert!(held.applied(GROUP).unwrap() >= 2);
-    assert_eq!(held.births().unwrap()[0].group, 2);
+    assert!(handle.applied(GROUP).unwrap() >= 2);
+    assert_eq!(handle.take_split_children().unwrap()[0].group, 2);
 }
 
 #[test]
@@ -271,10 +302,10 @@ fn a_thousand_groups_are_recovered_on_open() {
     let name = disk_name("thousand");
     let large = || Options {
         segment_bytes: 4 * MIB as u64,
-        ..memory(&name)
+        ..memory_options(&name)
     };
-    let held = open(large()).unwrap();
-    let mut log = Log::default();
+    let handle = open(large()).unwrap();
+    let mut log = LogBuilder::default();
     let mut records = Vec::new();
     for group in (2..=GROUPS).rev() {
         let key = format!("key-{group:04}");
@@ -284,18 +315,21 @@ fn a_thousand_groups_are_recovered_on_open() {
             key: key.into(),
             conf: vec![1; 100],
         };
-        records.extend(log.seal(KIND_SPLIT, &split.encode(), 0));
+        records.extend(log.raw_record(KIND_SPLIT, &split.encode(), 0));
     }
-    held.submit(&records, Vec::new()).unwrap();
-    settle(&held);
-    held.apply(GROUP, log.index, false).unwrap();
-    settle(&held);
-    assert_eq!(held.births().unwrap().len(), GROUPS as usize - 1);
+    handle.submit(&records, Vec::new()).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, log.index, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(
+        handle.take_split_children().unwrap().len(),
+        GROUPS as usize - 1
+    );
     for flush in [false, true] {
-        held.engine().close(flush);
-        let held = open(large()).unwrap();
-        assert_eq!(held.recovered().len(), GROUPS as usize);
-        assert_eq!(held.applied(GROUPS).unwrap(), 2);
-        held.engine().close(true);
+        handle.engine().close(flush);
+        let handle = open(large()).unwrap();
+        assert_eq!(handle.recovered().len(), GROUPS as usize);
+        assert_eq!(handle.applied(GROUPS).unwrap(), 2);
+        handle.engine().close(true);
     }
 }

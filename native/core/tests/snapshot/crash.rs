@@ -3,231 +3,247 @@
 //! state.
 
 use eraft_core::engine::{
-    Attachment, EngineError, Options, SnapshotInfo, crash_memory, forget_memory, memory_files,
+    EngineError, EngineHandle, Options, SnapshotInfo, crash_memory_disk, delete_memory_disk,
+    memory_files,
 };
 use eraft_core::sys::Fault;
 
-use crate::support::batches::{Batch, GROUP, Log};
+use crate::support::batches::{Batch, GROUP, LogBuilder};
 use crate::support::engines::*;
 use crate::support::snapshots::*;
 
 /// A snapshot, and the digest of the sender's state.
-struct Sent {
+struct SentSnapshot {
     info: SnapshotInfo,
     parts: Vec<Vec<u8>>,
     digest: (u64, String),
 }
 
 /// Returns a snapshot in term 3 with a session and `entries` data entries.
-fn sent(entries: u64, bytes: usize) -> Sent {
+fn sent(entries: u64, bytes: usize) -> SentSnapshot {
     let name = disk_name("sender");
-    let held = open(Options {
+    let handle = open(Options {
         segment_bytes: 256 * 1024,
-        ..memory(&name)
+        ..memory_options(&name)
     })
     .unwrap();
-    let mut log = Log {
+    let mut log = LogBuilder {
         term: 3,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    submit(&held, &mut log, &[Batch::register()]).unwrap();
+    submit(&handle, &mut log, &[Batch::register()]).unwrap();
     submit(
-        &held,
+        &handle,
         &mut log,
-        &[Batch::of(1, 1, 0).put_previous(b"of a session", b"x")],
+        &[Batch::in_session(1, 1, 0).put_previous(b"of a session", b"x")],
     )
     .unwrap();
-    fill(&held, &mut log, 500, entries, bytes);
-    let info = create(&held);
-    let sent = Sent {
-        parts: parts(&held, &info),
-        digest: digest(&held),
+    fill(&handle, &mut log, 500, entries, bytes);
+    let info = create_snapshot(&handle);
+    let sent = SentSnapshot {
+        parts: read_parts(&handle, &info),
+        digest: digest(&handle),
         info,
     };
-    drop(held);
-    forget_memory(&name);
+    drop(handle);
+    delete_memory_disk(&name);
     sent
 }
 
 /// Returns options with small memtables, so that RocksDB flushes on its own during a test.
-fn small(name: &str) -> Options {
+fn small_options(name: &str) -> Options {
     Options {
-        replica: 2,
+        node_id: 2,
         segment_bytes: 8 * 1024,
         tail_bytes: 4 * 1024,
         frame_bytes_max: 4 * 1024,
         memtable_bytes: 64 * 1024,
-        ..memory(name)
+        ..memory_options(name)
     }
 }
 
 /// Returns a receiver and its digest. It has a session and five entries of its own, two of them
 /// flushed.
-fn receiver(name: &str) -> Result<(Attachment, (u64, String)), EngineError> {
-    let held = open(small(name))?;
-    held.set_member_known()?;
-    let mut log = Log {
+fn receiver(name: &str) -> Result<(EngineHandle, (u64, String)), EngineError> {
+    let handle = open(small_options(name))?;
+    handle.mark_initialized()?;
+    let mut log = LogBuilder {
         term: 2,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    held.submit(&[], hard_state(3, 0, 0))?;
-    submit(&held, &mut log, &[Batch::register()])?;
-    submit(&held, &mut log, &[put(2, 2)])?;
-    settle(&held);
-    held.apply(GROUP, 2, false)?;
-    settle(&held);
-    held.flush()?;
-    settle(&held);
+    handle.submit(&[], hard_state(3, 0, 0))?;
+    submit(&handle, &mut log, &[Batch::register()])?;
+    submit(&handle, &mut log, &[put(2, 2)])?;
+    run_until_idle(&handle);
+    handle.apply(GROUP, 2, false)?;
+    run_until_idle(&handle);
+    handle.flush()?;
+    run_until_idle(&handle);
     for n in 3..6 {
-        submit(&held, &mut log, &[put(n, n)])?;
+        submit(&handle, &mut log, &[put(n, n)])?;
     }
-    settle(&held);
-    held.apply(GROUP, 5, false)?;
-    settle(&held);
-    let before = digest(&held);
-    Ok((held, before))
+    run_until_idle(&handle);
+    handle.apply(GROUP, 5, false)?;
+    run_until_idle(&handle);
+    let before = digest(&handle);
+    Ok((handle, before))
 }
 
-fn receive(held: &Attachment, sent: &Sent) -> Result<(), EngineError> {
-    held.receive_snapshot(GROUP, announced(&sent.info), 1)?;
-    let mut next = number(&try_answer(held, 1)?);
+fn receive(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
+    handle.receive_snapshot(GROUP, announcement(&sent.info), 1)?;
+    let mut next = decode_u32(&try_await_response(handle, 1)?);
     while next < sent.info.parts {
-        held.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
-        next = number(&try_answer(held, 2)?);
+        handle.receive_part(GROUP, next, &sent.parts[next as usize], 2)?;
+        next = decode_u32(&try_await_response(handle, 2)?);
     }
     Ok(())
 }
 
-fn install_it(held: &Attachment, sent: &Sent) -> Result<(), EngineError> {
-    held.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)?;
-    try_answer(held, 3).map(drop)
+fn install_sent(handle: &EngineHandle, sent: &SentSnapshot) -> Result<(), EngineError> {
+    handle.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)?;
+    try_await_response(handle, 3).map(drop)
 }
 
 /// Reopens the engine after a crash and checks that it has the old or the new state. If it has the
 /// old one, repeats the installation.
-fn check(name: &str, sent: &Sent, before: &(u64, String), told: bool, what: &str) {
-    let held = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
-    let log = held
+fn check_recovery(
+    name: &str,
+    sent: &SentSnapshot,
+    before: &(u64, String),
+    acknowledged: bool,
+    context: &str,
+) {
+    let handle = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
+    let log = handle
         .recovered()
         .first()
         .map(|group| group.log.clone())
         .unwrap_or_default();
-    let new = held.applied(GROUP).unwrap() >= sent.info.index;
+    let installed = handle.applied(GROUP).unwrap() >= sent.info.index;
     assert!(
-        new || !told,
-        "{what}: an acknowledged installation was undone"
+        installed || !acknowledged,
+        "{context}: an acknowledged installation was undone"
     );
-    if new {
-        assert_eq!(digest(&held), sent.digest, "{what}");
+    if installed {
+        assert_eq!(digest(&handle), sent.digest, "{context}");
         assert_eq!(
             (log.compacted_index, log.compacted_term),
             (sent.info.index, sent.info.term),
-            "{what}"
+            "{context}"
         );
-        assert_eq!(log.last_index, sent.info.index, "{what}");
+        assert_eq!(log.last_index, sent.info.index, "{context}");
         assert!(
             log.hard_state.commit >= sent.info.index && log.hard_state.term == 3,
-            "{what}"
+            "{context}"
         );
     } else {
-        assert_eq!((log.compacted_index, log.last_index), (0, 5), "{what}");
-        held.apply(GROUP, 5, false).unwrap();
-        settle(&held);
-        assert_eq!(&digest(&held), before, "{what}");
-        receive(&held, sent).unwrap_or_else(|e| panic!("{what}: {e}"));
-        install_it(&held, sent).unwrap_or_else(|e| panic!("{what}: {e}"));
-        assert_eq!(digest(&held), sent.digest, "{what}");
+        assert_eq!((log.compacted_index, log.last_index), (0, 5), "{context}");
+        handle.apply(GROUP, 5, false).unwrap();
+        run_until_idle(&handle);
+        assert_eq!(&digest(&handle), before, "{context}");
+        receive(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
+        install_sent(&handle, sent).unwrap_or_else(|e| panic!("{context}: {e}"));
+        assert_eq!(digest(&handle), sent.digest, "{context}");
     }
     // The recovered engine accepts new writes.
-    let mut log = Log {
+    let mut log = LogBuilder {
         index: sent.info.index,
         term: 3,
         next_revision: sent.info.next_revision,
-        ..Log::default()
+        ..LogBuilder::default()
     };
-    submit(&held, &mut log, &[put(1, 1)]).unwrap();
-    settle(&held);
-    held.apply(GROUP, log.index, false).unwrap();
-    settle(&held);
-    assert_eq!(value(&held, 1), Some(b"value-1".to_vec()), "{what}");
-    close(held);
-    let again = open(small(name)).unwrap_or_else(|e| panic!("{what}: {e}"));
-    assert_eq!(again.applied(GROUP).unwrap(), log.index, "{what}");
+    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, log.index, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(value(&handle, 1), Some(b"value-1".to_vec()), "{context}");
+    close(handle);
+    let reopened = open(small_options(name)).unwrap_or_else(|e| panic!("{context}: {e}"));
+    assert_eq!(reopened.applied(GROUP).unwrap(), log.index, "{context}");
 }
 
 /// Returns the number of disk operations after the setup, and after the whole installation.
-fn count(sent: &Sent) -> (u64, u64) {
+fn count_operations(sent: &SentSnapshot) -> (u64, u64) {
     let name = disk_name("count");
-    let (held, _) = receiver(&name).unwrap();
-    let setup = memory_files(&name).unwrap().operations();
-    receive(&held, sent).unwrap();
-    install_it(&held, sent).unwrap();
-    let all = memory_files(&name).unwrap().operations();
-    drop(held);
-    forget_memory(&name);
-    (setup, all)
+    let (handle, _) = receiver(&name).unwrap();
+    let setup = memory_files(&name).unwrap().operation_count();
+    receive(&handle, sent).unwrap();
+    install_sent(&handle, sent).unwrap();
+    let total = memory_files(&name).unwrap().operation_count();
+    drop(handle);
+    delete_memory_disk(&name);
+    (setup, total)
 }
 
-fn fail_everywhere(sent: &Sent, fault: Fault) {
-    let (setup, all) = count(sent);
-    assert!(all - setup > 30, "{setup} to {all}");
-    for operation in setup + 1..=all {
+fn inject_fault_at_every_operation(sent: &SentSnapshot, fault: Fault) {
+    let (setup, total) = count_operations(sent);
+    assert!(total - setup > 30, "{setup} to {total}");
+    for operation in setup + 1..=total {
         let name = disk_name("power");
-        let (held, before) = receiver(&name).unwrap();
+        let (handle, before) = receiver(&name).unwrap();
         memory_files(&name).unwrap().fail_at(operation, fault);
-        let told = receive(&held, sent).and_then(|()| install_it(&held, sent));
+        let outcome = receive(&handle, sent).and_then(|()| install_sent(&handle, sent));
         // The process dies too, so unflushed state is lost.
-        held.engine().crash(operation).unwrap();
-        check(
+        handle.engine().crash(operation).unwrap();
+        check_recovery(
             &name,
             sent,
             &before,
-            told.is_ok(),
-            &format!("{fault:?} at operation {operation} ({told:?})"),
+            outcome.is_ok(),
+            &format!("{fault:?} at operation {operation} ({outcome:?})"),
         );
-        forget_memory(&name);
+        delete_memory_disk(&name);
     }
 }
 
 #[test]
-fn power_fails_at_every_operation() {
-    fail_everywhere(&sent(12, 200), Fault::PowerLoss);
+fn an_install_is_atomic_under_a_power_loss_at_any_operation() {
+    inject_fault_at_every_operation(&sent(12, 200), Fault::PowerLoss);
 }
 
 #[test]
-fn power_fails_at_every_operation_and_rocksdb_has_flushed_some() {
-    fail_everywhere(&sent(10, 40_000), Fault::PowerLoss);
+fn an_install_is_atomic_under_a_power_loss_after_a_partial_flush() {
+    inject_fault_at_every_operation(&sent(10, 40_000), Fault::PowerLoss);
 }
 
 #[test]
-fn every_operation_fails_once() {
-    fail_everywhere(&sent(12, 200), Fault::Error);
+fn an_install_is_atomic_under_an_io_error_at_any_operation() {
+    inject_fault_at_every_operation(&sent(12, 200), Fault::Error);
 }
 
 #[test]
-fn the_disk_is_full_at_every_operation_once() {
-    fail_everywhere(&sent(12, 200), Fault::Full);
+fn an_install_is_atomic_under_a_full_disk_at_any_operation() {
+    inject_fault_at_every_operation(&sent(12, 200), Fault::Full);
 }
 
 #[test]
-fn a_crash_between_any_two_steps() {
+fn an_install_is_atomic_under_a_crash_between_any_two_steps() {
     let sent = sent(30, 40_000);
     let mut steps = 0;
     loop {
         let name = disk_name("steps");
-        let (held, before) = receiver(&name).unwrap();
-        receive(&held, &sent).unwrap();
-        held.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+        let (handle, before) = receiver(&name).unwrap();
+        receive(&handle, &sent).unwrap();
+        handle
+            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
             .unwrap();
-        let more = (0..steps).all(|_| held.step().unwrap());
-        let told = take_answers(&held).iter().any(|answer| answer.0 == 3);
+        let more = (0..steps).all(|_| handle.step().unwrap());
+        let acknowledged = take_responses(&handle)
+            .iter()
+            .any(|response| response.0 == 3);
         if steps % 2 == 0 {
-            held.engine().crash(steps).unwrap();
+            handle.engine().crash(steps).unwrap();
         } else {
-            held.engine().close(true); // Flushes the partly installed state.
+            handle.engine().close(true); // Flushes the partly installed state.
         }
-        check(&name, &sent, &before, told, &format!("after {steps} steps"));
-        forget_memory(&name);
+        check_recovery(
+            &name,
+            &sent,
+            &before,
+            acknowledged,
+            &format!("after {steps} steps"),
+        );
+        delete_memory_disk(&name);
         if !more {
             break;
         }
@@ -237,86 +253,93 @@ fn a_crash_between_any_two_steps() {
 }
 
 #[test]
-fn a_new_state_waits_until_the_log_is_durable() {
+fn an_install_is_not_acknowledged_until_the_log_is_durable() {
     let sent = sent(80, 50);
     let name = disk_name("waits");
-    let (held, before) = receiver(&name).unwrap();
-    receive(&held, &sent).unwrap();
+    let (handle, before) = receiver(&name).unwrap();
+    receive(&handle, &sent).unwrap();
     // The disk is too full for the WAL to grow, but small writes still fit.
     let fs = memory_files(&name).unwrap();
-    fs.set_capacity(Some(fs.used() + 2000));
-    let mut log = Log {
+    fs.set_capacity(Some(fs.used_bytes() + 2000));
+    let mut log = LogBuilder {
         index: 5,
         term: 2,
         next_revision: 6,
-        ..Log::default()
+        ..LogBuilder::default()
     };
     let mut waiting = 0;
     while waiting < 3 {
         // Two of these exceed the space that is reserved for rewrites.
         let filler = Batch::new().put(b"filler", &[1; 700]);
-        let (ticket, index) = submit(&held, &mut log, &[filler]).unwrap();
-        settle(&held);
-        waiting += usize::from(held.poll().durable < ticket);
+        let (seq, index) = submit(&handle, &mut log, &[filler]).unwrap();
+        run_until_idle(&handle);
+        waiting += usize::from(handle.poll().durable < seq);
         assert!(index < 60, "the disk never became full");
     }
-    held.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+    handle
+        .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
         .unwrap();
-    settle(&held);
-    assert_eq!(held.failure(), None);
-    assert_eq!(take_answers(&held), []);
-    held.engine().crash(7).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(handle.failure(), None);
+    assert_eq!(take_responses(&handle), []);
+    handle.engine().crash(7).unwrap();
     memory_files(&name).unwrap().set_capacity(None);
-    let what = "the WAL is waiting for space";
-    assert_eq!(digest(&open(small(&name)).unwrap()), sent.digest, "{what}");
-    check(&name, &sent, &before, true, what);
+    let context = "the WAL is waiting for space";
+    assert_eq!(
+        digest(&open(small_options(&name)).unwrap()),
+        sent.digest,
+        "{context}"
+    );
+    check_recovery(&name, &sent, &before, true, context);
 }
 
 #[test]
-fn a_crash_while_an_opening_goes_on_with_an_installation() {
+fn an_install_resumed_at_startup_survives_another_power_loss() {
     let sent = sent(12, 200);
-    let interrupted = || {
+    let crash_during_install = || {
         let name = disk_name("again");
-        let (held, before) = receiver(&name).unwrap();
-        receive(&held, &sent).unwrap();
-        held.install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
+        let (handle, before) = receiver(&name).unwrap();
+        receive(&handle, &sent).unwrap();
+        handle
+            .install_snapshot(GROUP, sent.info.index, sent.info.term, None, 3)
             .unwrap();
-        while digest(&held) == before {
-            held.step().unwrap();
+        while digest(&handle) == before {
+            handle.step().unwrap();
         }
-        held.engine().crash(1).unwrap();
+        handle.engine().crash(1).unwrap();
         (name, before)
     };
-    let (name, _) = interrupted();
+    let (name, _) = crash_during_install();
     let fs = memory_files(&name).unwrap();
-    let start = fs.operations();
-    drop(open(small(&name)).unwrap());
-    let operations = fs.operations() - start;
+    let start = fs.operation_count();
+    drop(open(small_options(&name)).unwrap());
+    let operations = fs.operation_count() - start;
     for operation in 1..=operations {
-        let (name, before) = interrupted();
+        let (name, before) = crash_during_install();
         let fs = memory_files(&name).unwrap();
-        fs.fail_at(fs.operations() + operation, Fault::PowerLoss);
-        let opened = open(small(&name));
-        if let Ok(held) = opened {
+        fs.fail_at(fs.operation_count() + operation, Fault::PowerLoss);
+        let opened = open(small_options(&name));
+        if let Ok(handle) = opened {
             // The power failed during one of the last operations.
-            let _ = held.engine().crash(operation);
+            let _ = handle.engine().crash(operation);
         } else {
-            crash_memory(&name, operation).unwrap();
+            crash_memory_disk(&name, operation).unwrap();
         }
-        let held = open(small(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
+        let handle =
+            open(small_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
         assert_eq!(
-            digest(&held),
+            digest(&handle),
             sent.digest,
             "operation {operation}: an activated installation is completed at startup"
         );
-        drop(held);
-        check(
+        drop(handle);
+        check_recovery(
             &name,
             &sent,
             &before,
             true,
             &format!("operation {operation}"),
         );
-        forget_memory(&name);
+        delete_memory_disk(&name);
     }
 }

@@ -4,7 +4,7 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use eraft_core::snapshot::{Header, Reader, SnapshotError, Summary, Writer, verify};
-use eraft_core::sys::{self, FileSystem, MemoryFileSystem, Open};
+use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
 
 const FILE: &str = "/s/a.snap";
 
@@ -16,7 +16,7 @@ fn disk() -> MemoryFileSystem {
 
 fn header(id: u8) -> Header {
     Header {
-        founders: [7; 16],
+        bootstrap_id: [7; 16],
         cluster: [8; 16],
         group: 1,
         id: [id; 16],
@@ -34,11 +34,11 @@ fn header(id: u8) -> Header {
 }
 
 /// Returns row `i` in the store's format, with `filler` extra value bytes.
-fn row(at: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
-    let key = [&[3, 0, 0][..], format!("key-{at:04}").as_bytes()].concat();
-    let mut value = vec![1, at as u8, 0, 0, 0, 0, 0, 0, 0];
+fn row(i: u64, filler: usize) -> (Vec<u8>, Vec<u8>) {
+    let key = [&[3, 0, 0][..], format!("key-{i:04}").as_bytes()].concat();
+    let mut value = vec![1, i as u8, 0, 0, 0, 0, 0, 0, 0];
     // Pseudo-random bytes do not compress.
-    let mut state = at + 1;
+    let mut state = i + 1;
     value.extend((0..filler).map(|_| {
         state = state
             .wrapping_mul(6_364_136_223_846_793_005)
@@ -56,10 +56,10 @@ fn write(
     filler: usize,
 ) -> Vec<u8> {
     let mut writer = Writer::begin(fs, Path::new(FILE), Path::new("/s/a.made"), header).unwrap();
-    for at in rows {
-        let (key, value) = row(at, filler);
-        writer.row(&key, &value);
-        if at % per_chunk == per_chunk - 1 {
+    for i in rows {
+        let (key, value) = row(i, filler);
+        writer.add_row(&key, &value);
+        if i % per_chunk == per_chunk - 1 {
             writer.end_chunk().unwrap();
         }
     }
@@ -67,9 +67,9 @@ fn write(
     sys::read_file(fs, Path::new(FILE)).unwrap()
 }
 
-fn put(fs: &MemoryFileSystem, bytes: &[u8]) {
+fn replace_file(fs: &MemoryFileSystem, bytes: &[u8]) {
     let _ = fs.remove(Path::new(FILE)); // The file may not exist.
-    let file = fs.open(Path::new(FILE), Open::Create).unwrap();
+    let file = fs.open(Path::new(FILE), OpenMode::Create).unwrap();
     sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
 }
 
@@ -77,15 +77,15 @@ fn check(fs: &MemoryFileSystem) -> Result<(Header, Summary), SnapshotError> {
     verify(fs, Path::new(FILE), &mut |_| true)
 }
 
-fn is_damaged<T: std::fmt::Debug>(outcome: Result<T, SnapshotError>, what: &str) {
+fn assert_corrupted<T: std::fmt::Debug>(outcome: Result<T, SnapshotError>, context: &str) {
     assert!(
         matches!(outcome, Err(SnapshotError::Damaged { .. })),
-        "{what}: {outcome:?}"
+        "{context}: {outcome:?}"
     );
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn a_written_snapshot_reads_back_unchanged() {
     let fs = disk();
     write(&fs, &header(1), 0..25, 10, 100);
     let mut rows = Vec::new();
@@ -95,7 +95,7 @@ fn what_was_written_is_read() {
     })
     .unwrap();
     assert_eq!(found, header(1));
-    assert_eq!(rows, (0..25).map(|at| row(at, 100)).collect::<Vec<_>>());
+    assert_eq!(rows, (0..25).map(|i| row(i, 100)).collect::<Vec<_>>());
     assert_eq!((summary.chunks, summary.rows), (3, 25));
     let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
     let mut whole = Vec::new();
@@ -109,12 +109,12 @@ fn what_was_written_is_read() {
     );
     assert!(matches!(
         reader.read_part(5, &mut whole),
-        Err(SnapshotError::Refused { .. })
+        Err(SnapshotError::Rejected { .. })
     ));
 }
 
 #[test]
-fn an_empty_state_is_a_snapshot_too() {
+fn a_snapshot_without_rows_is_valid() {
     let fs = disk();
     write(
         &fs,
@@ -131,7 +131,7 @@ fn an_empty_state_is_a_snapshot_too() {
 }
 
 #[test]
-fn the_bytes_are_those_of_the_document() {
+fn the_bytes_match_the_format_specification() {
     let fs = disk();
     let written = write(&fs, &header(9), 0..2, 10, 0);
     let u32s = |numbers: &[u32]| {
@@ -146,39 +146,40 @@ fn the_bytes_are_those_of_the_document() {
             .flat_map(|n| n.to_le_bytes())
             .collect::<Vec<u8>>()
     };
-    let mut head = [b"ERAFTSNP".to_vec(), u32s(&[4, 144, 2 << 20, 1])].concat();
-    head.extend([7; 16]);
-    head.extend([8; 16]);
-    head.extend([9; 16]);
-    head.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
-    head.extend(u32s(&[7, 1 | 1 << 31]));
-    head.extend(b"membersb");
-    let head_crc = crc32c::crc32c(&head);
-    head.extend(u32s(&[head_crc, 0]));
+    let mut header_bytes = [b"ERAFTSNP".to_vec(), u32s(&[4, 144, 2 << 20, 1])].concat();
+    header_bytes.extend([7; 16]);
+    header_bytes.extend([8; 16]);
+    header_bytes.extend([9; 16]);
+    header_bytes.extend(u64s(&[90, 4, 1234, 500, 501, 80]));
+    header_bytes.extend(u32s(&[7, 1 | 1 << 31]));
+    header_bytes.extend(b"membersb");
+    let header_crc = crc32c::crc32c(&header_bytes);
+    header_bytes.extend(u32s(&[header_crc, 0]));
 
     let mut raw = Vec::new();
-    for at in 0..2u8 {
+    for i in 0..2u8 {
         raw.extend(u32s(&[11, 9]));
         raw.extend([3, 0, 0]);
-        raw.extend(format!("key-{at:04}").as_bytes());
-        raw.extend([1, at, 0, 0, 0, 0, 0, 0, 0]);
+        raw.extend(format!("key-{i:04}").as_bytes());
+        raw.extend([1, i, 0, 0, 0, 0, 0, 0, 0]);
     }
     assert_eq!(raw.len(), 56);
     // The compressed bytes depend on LZ4, so they are taken from the file and checked only by
     // reading them back.
-    let stored = u32::from_le_bytes(written[head.len() + 20..][..4].try_into().unwrap()) as usize;
-    let chunk_end = head.len() + 32 + stored.next_multiple_of(8);
+    let stored =
+        u32::from_le_bytes(written[header_bytes.len() + 20..][..4].try_into().unwrap()) as usize;
+    let chunk_end = header_bytes.len() + 32 + stored.next_multiple_of(8);
     let mut chunk = [b"eCHK".to_vec(), u32s(&[0, 1, 2, 56, stored as u32, 0])].concat();
-    let body = &written[head.len() + 32..chunk_end];
+    let body = &written[header_bytes.len() + 32..chunk_end];
     let chunk_crc = crc32c::crc32c(&[&chunk[..], body].concat());
     chunk.extend(u32s(&[chunk_crc]));
     chunk.extend(body);
     assert!(body[stored..].iter().all(|&byte| byte == 0));
 
     let mut trailer = [b"eSNPTAIL".to_vec(), u32s(&[1, 0]), u64s(&[2, 56])].concat();
-    trailer.extend(u32s(&[crc32c::crc32c(&u32s(&[head_crc, chunk_crc]))]));
+    trailer.extend(u32s(&[crc32c::crc32c(&u32s(&[header_crc, chunk_crc]))]));
     trailer.extend(u32s(&[crc32c::crc32c(&trailer)]));
-    assert_eq!(written, [head, chunk, trailer].concat());
+    assert_eq!(written, [header_bytes, chunk, trailer].concat());
     let mut rows = Vec::new();
     verify(&fs, Path::new(FILE), &mut |(key, value)| {
         rows.push((key.to_vec(), value.to_vec()));
@@ -189,40 +190,40 @@ fn the_bytes_are_those_of_the_document() {
 }
 
 #[test]
-fn every_flipped_bit_is_found() {
+fn a_flipped_bit_in_any_byte_is_detected() {
     let fs = disk();
     let good = write(&fs, &header(1), 0..9, 3, 10);
-    for at in 0..good.len() {
+    for i in 0..good.len() {
         for bit in [0x01, 0x80] {
             let mut bad = good.clone();
-            bad[at] ^= bit;
-            put(&fs, &bad);
-            is_damaged(check(&fs), &format!("byte {at}"));
+            bad[i] ^= bit;
+            replace_file(&fs, &bad);
+            assert_corrupted(check(&fs), &format!("byte {i}"));
         }
     }
-    put(&fs, &good);
+    replace_file(&fs, &good);
     check(&fs).unwrap();
 }
 
 #[test]
-fn every_cut_and_every_addition_is_found() {
+fn truncation_and_trailing_bytes_are_detected() {
     let fs = disk();
     let good = write(&fs, &header(1), 0..9, 3, 10);
     for length in 0..good.len() {
-        put(&fs, &good[..length]);
-        is_damaged(check(&fs), &format!("truncated to {length} bytes"));
+        replace_file(&fs, &good[..length]);
+        assert_corrupted(check(&fs), &format!("truncated to {length} bytes"));
     }
-    for more in [&[0; 8][..], &good[..], b"x"] {
-        put(&fs, &[&good[..], more].concat());
-        is_damaged(check(&fs), "trailing bytes");
+    for suffix in [&[0; 8][..], &good[..], b"x"] {
+        replace_file(&fs, &[&good[..], suffix].concat());
+        assert_corrupted(check(&fs), "trailing bytes");
     }
 }
 
 #[test]
-fn parts_that_are_sound_each_make_no_snapshot_in_another_order_or_company() {
+fn missing_reordered_or_foreign_parts_are_detected() {
     let fs = disk();
-    let cut = |bytes: &[u8]| {
-        put(&fs, bytes);
+    let split_into_parts = |bytes: &[u8]| {
+        replace_file(&fs, bytes);
         let reader = Reader::open(&fs, Path::new(FILE)).unwrap();
         (0..reader.parts())
             .map(|number| {
@@ -232,8 +233,8 @@ fn parts_that_are_sound_each_make_no_snapshot_in_another_order_or_company() {
             })
             .collect::<Vec<_>>()
     };
-    let one = cut(&write(&fs, &header(1), 0..9, 3, 10));
-    let other = cut(&write(&fs, &header(2), 0..9, 3, 11));
+    let one = split_into_parts(&write(&fs, &header(1), 0..9, 3, 10));
+    let other = split_into_parts(&write(&fs, &header(2), 0..9, 3, 11));
     let mut wrong = vec![
         vec![&one[0], &one[1], &one[3], &one[4]],
         vec![&one[0], &one[2], &one[1], &one[3], &one[4]],
@@ -247,29 +248,29 @@ fn parts_that_are_sound_each_make_no_snapshot_in_another_order_or_company() {
         wrong.push(mixed);
     }
     for parts in wrong {
-        put(
+        replace_file(
             &fs,
             &parts.into_iter().flatten().copied().collect::<Vec<u8>>(),
         );
-        is_damaged(check(&fs), "parts that do not belong together");
+        assert_corrupted(check(&fs), "parts that do not belong together");
     }
 }
 
 #[test]
-fn a_newer_version_is_no_damage() {
+fn a_newer_version_is_not_reported_as_corruption() {
     let fs = disk();
     let mut bytes = write(&fs, &header(1), 0..1, 1, 0);
     bytes[8] = 5;
     let checksum = crc32c::crc32c(&bytes[..136]);
     bytes[136..140].copy_from_slice(&checksum.to_le_bytes());
-    put(&fs, &bytes);
+    replace_file(&fs, &bytes);
     let found = check(&fs);
     assert!(
         matches!(
             found,
             Err(SnapshotError::Version {
                 found: 5,
-                known: 4,
+                supported: 4,
                 ..
             })
         ),
@@ -278,34 +279,34 @@ fn a_newer_version_is_no_damage() {
 }
 
 #[test]
-fn no_length_is_believed_beyond_its_bound() {
+fn an_out_of_range_length_is_rejected() {
     let fs = disk();
     let good = write(&fs, &header(1), 0..3, 3, 10);
     // Sets each length field (header, configuration, raw chunk, stored chunk) to a huge value, and
     // recomputes the header checksum.
-    for at in [12, 120, 144 + 16, 144 + 20] {
+    for i in [12, 120, 144 + 16, 144 + 20] {
         let mut bad = good.clone();
-        bad[at..at + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());
-        let head_crc = crc32c::crc32c(&bad[..136]);
-        bad[136..140].copy_from_slice(&head_crc.to_le_bytes());
-        put(&fs, &bad);
-        is_damaged(check(&fs), &format!("length at {at}"));
+        bad[i..i + 4].copy_from_slice(&0xFFFF_FFF8u32.to_le_bytes());
+        let header_crc = crc32c::crc32c(&bad[..136]);
+        bad[136..140].copy_from_slice(&header_crc.to_le_bytes());
+        replace_file(&fs, &bad);
+        assert_corrupted(check(&fs), &format!("length at {i}"));
     }
 }
 
 #[test]
-fn rows_have_to_ascend_and_to_please() {
+fn a_duplicate_key_or_an_invalid_row_is_rejected() {
     let fs = disk();
     let mut writer =
         Writer::begin(&fs, Path::new(FILE), Path::new("/s/a.made"), &header(1)).unwrap();
-    for at in [1, 2, 2] {
-        let (key, value) = row(at, 0);
-        writer.row(&key, &value);
+    for i in [1, 2, 2] {
+        let (key, value) = row(i, 0);
+        writer.add_row(&key, &value);
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
-    is_damaged(check(&fs), "a duplicate key");
+    assert_corrupted(check(&fs), "a duplicate key");
     write(&fs, &header(1), 0..3, 3, 10);
-    let refused = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
-    is_damaged(refused, "a row that the callback rejects");
+    let outcome = verify(&fs, Path::new(FILE), &mut |(key, _)| key != row(1, 0).0);
+    assert_corrupted(outcome, "a row that the callback rejects");
 }

@@ -1,6 +1,6 @@
 //! Snapshot files: format, transfer and crashes.
 
 mod crash;
-mod crash_making;
+mod create_crash;
 mod format;
 mod receive;

@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use eraft_core::snapshot::{Header, Reader, Received, Receiver, SnapshotError, Writer, verify};
+use eraft_core::snapshot::{Announcement, Header, Reader, Receiver, SnapshotError, Writer, verify};
 use eraft_core::sys::{self, Fault, FileSystem, MemoryFileSystem};
 
 const FILE: &str = "/s/b.snap";
-const PART: &str = "/s/b.snap.part";
+const PARTIAL_FILE: &str = "/s/b.snap.part";
 
 fn disk() -> MemoryFileSystem {
     let fs = MemoryFileSystem::new();
@@ -16,7 +16,7 @@ fn disk() -> MemoryFileSystem {
 }
 
 /// Returns the parts of a snapshot and its announcement.
-fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Received) {
+fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Announcement) {
     let fs = disk();
     let header = Header {
         id: [id; 16],
@@ -27,8 +27,8 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Received) {
     };
     let path = Path::new("/s/a.snap");
     let mut writer = Writer::begin(&fs, path, Path::new("/s/a.made"), &header).unwrap();
-    for at in 0..rows {
-        writer.row(&[&[3, 0, 0][..], &at.to_be_bytes()].concat(), &[id; 700]);
+    for i in 0..rows {
+        writer.add_row(&[&[3, 0, 0][..], &i.to_be_bytes()].concat(), &[id; 700]);
         writer.end_chunk().unwrap();
     }
     writer.finish(&fs).unwrap();
@@ -38,20 +38,24 @@ fn sample(id: u8, rows: u32) -> (Vec<Vec<u8>>, Received) {
         reader.read_part(number, &mut part).unwrap();
         part
     });
-    let announced = Received {
+    let announcement = Announcement {
         index: 9,
         term: 2,
         id: [id; 16],
         parts: reader.parts(),
         bytes: reader.bytes(),
     };
-    (parts.collect(), announced)
+    (parts.collect(), announcement)
 }
 
-fn begin(fs: &MemoryFileSystem, announced: Received) -> Result<Receiver, SnapshotError> {
-    Receiver::begin(fs, Path::new(FILE), Path::new(PART), announced, &mut |_| {
-        true
-    })
+fn begin(fs: &MemoryFileSystem, announcement: Announcement) -> Result<Receiver, SnapshotError> {
+    Receiver::begin(
+        fs,
+        Path::new(FILE),
+        Path::new(PARTIAL_FILE),
+        announcement,
+        &mut |_| true,
+    )
 }
 
 /// Sends the parts that the receiver expects next, up to but excluding part `until`.
@@ -61,18 +65,18 @@ fn send(
     parts: &[Vec<u8>],
     until: u32,
 ) -> Result<(), SnapshotError> {
-    while receiver.next() < until {
-        let next = receiver.next();
+    while receiver.next_part() < until {
+        let next = receiver.next_part();
         receiver.part(fs, next, &parts[next as usize], &mut |_| true)?;
     }
     Ok(())
 }
 
 #[test]
-fn parts_in_order_make_the_file() {
+fn parts_received_in_order_form_the_file() {
     let fs = disk();
-    let (parts, announced) = sample(1, 5);
-    let mut receiver = begin(&fs, announced).unwrap();
+    let (parts, announcement) = sample(1, 5);
+    let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 6).unwrap();
     assert!(!receiver.is_done() && fs.list(Path::new("/s")).unwrap() == ["b.snap.part"]);
     send(&fs, &mut receiver, &parts, 7).unwrap();
@@ -85,49 +89,49 @@ fn parts_in_order_make_the_file() {
 }
 
 #[test]
-fn what_is_not_wanted_or_not_sound_is_refused_and_changes_nothing() {
+fn an_unexpected_or_corrupted_part_is_rejected_without_effect() {
     let fs = disk();
-    let (parts, announced) = sample(1, 5);
+    let (parts, announcement) = sample(1, 5);
     let (others, _) = sample(2, 5);
-    let mut receiver = begin(&fs, announced).unwrap();
-    let refused = |receiver: &mut Receiver, number: u32, part: &[u8]| {
+    let mut receiver = begin(&fs, announcement).unwrap();
+    let assert_rejected = |receiver: &mut Receiver, number: u32, part: &[u8]| {
         let before = (
-            receiver.next(),
-            sys::read_file(&fs, Path::new(PART)).unwrap(),
+            receiver.next_part(),
+            sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap(),
         );
         let outcome = receiver.part(&fs, number, part, &mut |_| true);
         assert!(
             matches!(
                 outcome,
-                Err(SnapshotError::Refused { .. } | SnapshotError::Damaged { .. })
+                Err(SnapshotError::Rejected { .. } | SnapshotError::Damaged { .. })
             ),
             "{number}: {outcome:?}"
         );
         assert_eq!(
             (
-                receiver.next(),
-                sys::read_file(&fs, Path::new(PART)).unwrap()
+                receiver.next_part(),
+                sys::read_file(&fs, Path::new(PARTIAL_FILE)).unwrap()
             ),
             before
         );
     };
-    refused(&mut receiver, 0, &others[0]);
-    refused(&mut receiver, 1, &parts[1]);
+    assert_rejected(&mut receiver, 0, &others[0]);
+    assert_rejected(&mut receiver, 1, &parts[1]);
     for next in 0..parts.len() as u32 {
         let part = &parts[next as usize];
-        refused(&mut receiver, next + 1, part);
-        refused(
+        assert_rejected(&mut receiver, next + 1, part);
+        assert_rejected(
             &mut receiver,
             next,
             &parts[(next as usize + 1) % parts.len()],
         );
-        refused(&mut receiver, next, &part[..part.len() - 8]);
-        refused(&mut receiver, next, &[&part[..], &[0; 8]].concat());
-        refused(&mut receiver, next, b"");
-        for at in [0, 5, 12, 20, 28, part.len() - 1] {
+        assert_rejected(&mut receiver, next, &part[..part.len() - 8]);
+        assert_rejected(&mut receiver, next, &[&part[..], &[0; 8]].concat());
+        assert_rejected(&mut receiver, next, b"");
+        for i in [0, 5, 12, 20, 28, part.len() - 1] {
             let mut flipped = part.clone();
-            flipped[at] ^= 1;
-            refused(&mut receiver, next, &flipped);
+            flipped[i] ^= 1;
+            assert_rejected(&mut receiver, next, &flipped);
         }
         if next < parts.len() as u32 - 1 {
             send(&fs, &mut receiver, &parts, next + 1).unwrap();
@@ -135,66 +139,66 @@ fn what_is_not_wanted_or_not_sound_is_refused_and_changes_nothing() {
     }
     send(&fs, &mut receiver, &parts, parts.len() as u32).unwrap();
     assert!(receiver.is_done());
-    let again = receiver.part(&fs, 7, &parts[6], &mut |_| true);
+    let after_done = receiver.part(&fs, 7, &parts[6], &mut |_| true);
     assert!(
-        matches!(again, Err(SnapshotError::Refused { .. })),
-        "{again:?}"
+        matches!(after_done, Err(SnapshotError::Rejected { .. })),
+        "{after_done:?}"
     );
 }
 
 #[test]
-fn a_row_that_no_store_can_hold_is_refused() {
+fn a_part_with_an_invalid_row_is_rejected() {
     let fs = disk();
-    let (parts, announced) = sample(1, 1);
-    let mut receiver = begin(&fs, announced).unwrap();
+    let (parts, announcement) = sample(1, 1);
+    let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 1).unwrap();
-    let refused = receiver.part(&fs, 1, &parts[1], &mut |_| false);
+    let outcome = receiver.part(&fs, 1, &parts[1], &mut |_| false);
     assert!(
-        matches!(refused, Err(SnapshotError::Damaged { .. })),
-        "{refused:?}"
+        matches!(outcome, Err(SnapshotError::Damaged { .. })),
+        "{outcome:?}"
     );
 }
 
 #[test]
-fn announcements_that_cannot_be_are_refused() {
+fn an_invalid_or_mismatching_announcement_is_rejected() {
     let (parts, good) = sample(1, 3);
     for bad in [
-        Received { parts: 1, ..good },
-        Received {
+        Announcement { parts: 1, ..good },
+        Announcement {
             bytes: u64::MAX,
             ..good
         },
     ] {
         assert!(matches!(
             begin(&disk(), bad),
-            Err(SnapshotError::Refused { .. })
+            Err(SnapshotError::Rejected { .. })
         ));
     }
     // An announcement that does not match the parts is detected at the last part, or earlier.
-    for lie in [
-        Received {
+    for wrong in [
+        Announcement {
             parts: good.parts - 1,
             ..good
         },
-        Received {
+        Announcement {
             parts: good.parts + 1,
             ..good
         },
-        Received {
+        Announcement {
             bytes: good.bytes + 8,
             ..good
         },
-        Received {
+        Announcement {
             bytes: good.bytes - 8,
             ..good
         },
-        Received { index: 8, ..good },
-        Received { term: 1, ..good },
+        Announcement { index: 8, ..good },
+        Announcement { term: 1, ..good },
     ] {
         let fs = disk();
-        let mut receiver = begin(&fs, lie).unwrap();
+        let mut receiver = begin(&fs, wrong).unwrap();
         let sent = send(&fs, &mut receiver, &parts, good.parts);
-        assert!(sent.is_err() && !receiver.is_done(), "{lie:?}");
+        assert!(sent.is_err() && !receiver.is_done(), "{wrong:?}");
         assert!(
             !fs.list(Path::new("/s"))
                 .unwrap()
@@ -204,29 +208,29 @@ fn announcements_that_cannot_be_are_refused() {
 }
 
 #[test]
-fn it_goes_on_behind_what_is_kept() {
-    let (parts, announced) = sample(1, 5);
+fn a_transfer_resumes_after_the_parts_already_stored() {
+    let (parts, announcement) = sample(1, 5);
     for kept in 0..parts.len() as u32 {
         let fs = disk();
-        let mut receiver = begin(&fs, announced).unwrap();
+        let mut receiver = begin(&fs, announcement).unwrap();
         send(&fs, &mut receiver, &parts, kept).unwrap();
         drop(receiver);
-        let mut resumed = begin(&fs, announced).unwrap();
-        assert_eq!(resumed.next(), kept);
-        send(&fs, &mut resumed, &parts, announced.parts).unwrap();
+        let mut resumed = begin(&fs, announcement).unwrap();
+        assert_eq!(resumed.next_part(), kept);
+        send(&fs, &mut resumed, &parts, announcement.parts).unwrap();
         verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
     }
 }
 
 #[test]
-fn what_is_kept_of_another_snapshot_goes() {
+fn a_partial_file_of_another_snapshot_is_discarded() {
     let fs = disk();
-    let (parts, announced) = sample(1, 5);
+    let (parts, announcement) = sample(1, 5);
     let (others, other) = sample(2, 5);
-    let mut receiver = begin(&fs, announced).unwrap();
+    let mut receiver = begin(&fs, announcement).unwrap();
     send(&fs, &mut receiver, &parts, 4).unwrap();
     let mut second = begin(&fs, other).unwrap();
-    assert_eq!(second.next(), 0);
+    assert_eq!(second.next_part(), 0);
     send(&fs, &mut second, &others, other.parts).unwrap();
     assert_eq!(
         sys::read_file(&fs, Path::new(FILE)).unwrap(),
@@ -236,10 +240,10 @@ fn what_is_kept_of_another_snapshot_goes() {
 
 /// Receives a whole snapshot, with one restart of the receiver. After an error, a new call resumes
 /// the transfer.
-fn script(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
-    let (parts, announced) = sample(1, 4);
-    for until in [3, announced.parts] {
-        let mut receiver = begin(fs, announced)?;
+fn receive_with_restart(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
+    let (parts, announcement) = sample(1, 4);
+    for until in [3, announcement.parts] {
+        let mut receiver = begin(fs, announcement)?;
         if receiver.is_done() {
             return Ok(());
         }
@@ -249,21 +253,22 @@ fn script(fs: &MemoryFileSystem) -> Result<(), SnapshotError> {
 }
 
 #[test]
-fn power_fails_at_every_operation_and_the_rest_is_sent_again() {
-    let counted = disk();
-    script(&counted).unwrap();
-    for operation in 2..=counted.operations() {
+fn a_transfer_resumes_after_a_power_loss_at_any_operation() {
+    let counting_disk = disk();
+    receive_with_restart(&counting_disk).unwrap();
+    for operation in 2..=counting_disk.operation_count() {
         for seed in 0..6 {
             let fs = disk();
             fs.fail_at(operation, Fault::PowerLoss);
-            let _ = script(&fs); // Fails, unless the power was lost at the last operation.
+            let _ = receive_with_restart(&fs); // Fails, unless the power was lost at the last operation.
             let fs = fs.crash(operation * 100 + seed);
             let names = fs.list(Path::new("/s")).unwrap();
             if names.contains(&"b.snap".to_owned()) {
                 verify(&fs, Path::new(FILE), &mut |_| true)
                     .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
             }
-            script(&fs).unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
+            receive_with_restart(&fs)
+                .unwrap_or_else(|e| panic!("operation {operation}, seed {seed}: {e}"));
             // The completed file survives another crash.
             let fs = fs.crash(seed);
             verify(&fs, Path::new(FILE), &mut |_| true)
@@ -273,39 +278,46 @@ fn power_fails_at_every_operation_and_the_rest_is_sent_again() {
 }
 
 #[test]
-fn a_sync_that_failed_is_not_believed_later() {
-    let counted = disk();
-    script(&counted).unwrap();
-    for operation in 2..=counted.operations() {
-        for chance in 0..8 {
+fn data_from_a_failed_sync_is_not_trusted_on_resume() {
+    let counting_disk = disk();
+    receive_with_restart(&counting_disk).unwrap();
+    for operation in 2..=counting_disk.operation_count() {
+        for extra_operations in 0..8 {
             let fs = disk();
-            for _ in 0..chance {
+            for _ in 0..extra_operations {
                 // Varies the operation number, which decides what a failed sync loses.
                 fs.list(Path::new("/s")).unwrap();
             }
-            fs.fail_at(operation + chance, Fault::Error);
-            if script(&fs).is_ok() {
+            fs.fail_at(operation + extra_operations, Fault::Error);
+            if receive_with_restart(&fs).is_ok() {
                 continue; // The failed operation was not essential.
             }
-            let what = format!("operation {operation}, chance {chance}");
-            script(&fs).unwrap_or_else(|e| panic!("{what}: {e}"));
+            let context = format!("operation {operation}, chance {extra_operations}");
+            receive_with_restart(&fs).unwrap_or_else(|e| panic!("{context}: {e}"));
             let fs = fs.crash(operation);
-            verify(&fs, Path::new(FILE), &mut |_| true).unwrap_or_else(|e| panic!("{what}: {e}"));
+            verify(&fs, Path::new(FILE), &mut |_| true)
+                .unwrap_or_else(|e| panic!("{context}: {e}"));
         }
     }
 }
 
 #[test]
-fn a_full_disk_stops_it_and_space_lets_it_go_on() {
+fn a_transfer_stops_on_a_full_disk_and_resumes_when_space_is_free() {
     let fs = disk();
-    let (parts, announced) = sample(1, 5);
-    let mut receiver = begin(&fs, announced).unwrap();
+    let (parts, announcement) = sample(1, 5);
+    let mut receiver = begin(&fs, announcement).unwrap();
     fs.set_capacity(Some(300));
-    let sent = send(&fs, &mut receiver, &parts, announced.parts);
-    assert!(matches!(sent, Err(SnapshotError::Full { .. })), "{sent:?}");
+    let sent = send(&fs, &mut receiver, &parts, announcement.parts);
+    assert!(
+        matches!(sent, Err(SnapshotError::DiskFull { .. })),
+        "{sent:?}"
+    );
     fs.set_capacity(None);
-    let mut receiver = begin(&fs, announced).unwrap();
-    assert!(receiver.next() > 0, "the parts already received are kept");
-    send(&fs, &mut receiver, &parts, announced.parts).unwrap();
+    let mut receiver = begin(&fs, announcement).unwrap();
+    assert!(
+        receiver.next_part() > 0,
+        "the parts already received are kept"
+    );
+    send(&fs, &mut receiver, &parts, announcement.parts).unwrap();
     verify(&fs, Path::new(FILE), &mut |_| true).unwrap();
 }

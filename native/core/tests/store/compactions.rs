@@ -4,19 +4,19 @@ use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
 use eraft_core::store::{Store, StoreOptions};
 
-use crate::support::batches::{Batch, GROUP, Log, views};
-use crate::support::stores::{BLIND, IDENTITY};
+use crate::support::batches::{Batch, GROUP, LogBuilder, parse_records};
+use crate::support::stores::{IDENTITY, WITHOUT_RESULTS};
 use crate::support::waiting::wait_until;
 
 const FLUSHES: usize = 14; // Compaction starts at 12 files.
 const KEYS: usize = 64;
 
-fn open(folder: &tempfile::TempDir) -> Store {
+fn open(dir: &tempfile::TempDir) -> Store {
     let options = StoreOptions {
         cache_bytes: 1 << 20,
         ..StoreOptions::default()
     };
-    Store::open(folder.path(), IDENTITY, options).unwrap()
+    Store::open(dir.path(), IDENTITY, options).unwrap()
 }
 
 /// Returns about 1 MiB of writes that overwrite the earlier rounds and delete every fourth key.
@@ -31,24 +31,29 @@ fn round(n: usize) -> Batch {
     })
 }
 
-fn until_merged(store: &Store, folder: &tempfile::TempDir) {
-    wait_until(|| store.status().compactions_running == 0 && files(folder) < 12);
+fn wait_for_compaction(store: &Store, dir: &tempfile::TempDir) {
+    wait_until(|| store.status().compactions_running == 0 && sst_file_count(dir) < 12);
 }
 
 #[test]
 #[cfg(target_os = "linux")]
-fn a_filter_that_is_larger_than_the_cache_is_not_read_for_each_key() {
+fn a_bloom_filter_larger_than_the_cache_is_not_reread_for_each_key() {
     let bytes_read = || -> u64 {
         let io = std::fs::read_to_string("/proc/thread-self/io").unwrap();
         io.split_whitespace().nth(1).unwrap().parse().unwrap()
     };
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(&folder);
-    let mut log = Log::default();
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let mut log = LogBuilder::default();
     let mut apply = |batch| {
         let record = log.record(&[batch]);
         store
-            .apply(GROUP, &mut views(&record), BLIND, &mut Vec::new())
+            .apply(
+                GROUP,
+                &mut parse_records(&record),
+                WITHOUT_RESULTS,
+                &mut Vec::new(),
+            )
             .unwrap();
     };
     let key = |n: u32| n.to_be_bytes();
@@ -61,67 +66,72 @@ fn a_filter_that_is_larger_than_the_cache_is_not_read_for_each_key() {
         }
         store.flush().unwrap();
     }
-    until_merged(&store, &folder);
+    wait_for_compaction(&store, &dir);
     let before = bytes_read();
     apply((0..100).fold(Batch::new(), |batch, n| batch.append(&key(n), b"x")));
     assert!(bytes_read() - before < 1 << 20);
 }
 
 #[test]
-fn files_are_merged_beside_the_work_and_nothing_is_lost() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(&folder);
-    let mut log = Log::default();
+fn background_compaction_preserves_the_state() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let mut log = LogBuilder::default();
     for n in 0..FLUSHES {
         let record = log.record(&[round(n)]);
         store
-            .apply(GROUP, &mut views(&record), BLIND, &mut Vec::new())
+            .apply(
+                GROUP,
+                &mut parse_records(&record),
+                WITHOUT_RESULTS,
+                &mut Vec::new(),
+            )
             .unwrap();
         store.flush().unwrap();
-        store.pace_compactions();
+        store.update_compaction_throttle();
     }
     let before = store.digest(GROUP).unwrap();
-    until_merged(&store, &folder);
+    wait_for_compaction(&store, &dir);
     store.flush().unwrap(); // Also clears the cached digest.
     assert_eq!(store.digest(GROUP).unwrap(), before);
     drop(store);
-    assert_eq!(open(&folder).digest(GROUP).unwrap().1, before.1);
+    assert_eq!(open(&dir).digest(GROUP).unwrap().1, before.1);
 }
 
 #[test]
-fn the_space_of_a_group_that_goes_comes_back_although_its_sibling_stays() {
-    let folder = tempfile::tempdir().unwrap();
-    let store = open(&folder);
-    let mut log = Log::default();
+fn removing_a_group_frees_its_space_in_a_shared_keyspace() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open(&dir);
+    let mut log = LogBuilder::default();
     let apply = |record: Vec<u8>| {
-        let mut records = views(&record);
+        let mut records = parse_records(&record);
         store
-            .apply(GROUP, &mut records, BLIND, &mut Vec::new())
+            .apply(GROUP, &mut records, WITHOUT_RESULTS, &mut Vec::new())
             .unwrap();
     };
     for n in 0..8 {
-        apply(log.record(&[filling("a", n)]));
-        apply(log.record(&[filling("h", n)]));
+        apply(log.record(&[incompressible_batch("a", n)]));
+        apply(log.record(&[incompressible_batch("h", n)]));
     }
     let split = Split {
         group: 2,
         key: b"h".to_vec(),
         conf: b"members".to_vec(),
     };
-    apply(log.seal(KIND_SPLIT, &split.encode(), 0));
+    apply(log.raw_record(KIND_SPLIT, &split.encode(), 0));
     store.flush().unwrap();
     let before = store.status().bytes;
     assert!(before > 15 << 20, "{before} bytes");
-    let kept = store.digest(GROUP).unwrap();
+    let sibling_digest = store.digest(GROUP).unwrap();
     store.remove(2, 1).unwrap();
-    store.clear_left().unwrap();
+    store.collect_garbage().unwrap();
     wait_until(|| store.status().bytes <= before * 2 / 3);
     store.flush().unwrap(); // Also clears the cached digest.
-    assert_eq!(store.digest(GROUP).unwrap(), kept);
+    assert_eq!(store.digest(GROUP).unwrap(), sibling_digest);
 }
 
 /// Returns a batch with 1 MiB of incompressible values.
-fn filling(prefix: &str, n: u64) -> Batch {
+fn incompressible_batch(prefix: &str, n: u64) -> Batch {
     let mut state = n;
     let mut byte = || {
         state = state.wrapping_mul(6_364_136_223_846_793_005) + 1;
@@ -133,12 +143,12 @@ fn filling(prefix: &str, n: u64) -> Batch {
     })
 }
 
-fn files(folder: &tempfile::TempDir) -> usize {
-    let names = std::fs::read_dir(folder.path()).unwrap();
+fn sst_file_count(dir: &tempfile::TempDir) -> usize {
+    let names = std::fs::read_dir(dir.path()).unwrap();
     names
         .filter(|entry| {
             let path = entry.as_ref().unwrap().path();
-            path.extension().is_some_and(|kind| kind == "sst")
+            path.extension().is_some_and(|extension| extension == "sst")
         })
         .count()
 }

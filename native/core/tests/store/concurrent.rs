@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use eraft_core::store::{Peek, ReadView, Store, Tier};
+use eraft_core::store::{CachedRead, ReadSnapshot, ReadTier, Store};
 
 use crate::support::batches::{
-    Batch, Entry, GROUP, Scan, read_batch, read_result, scan_page, views,
+    Batch, Entry, GROUP, ScanRequest, decode_read_result, decode_scan_page, encode_read_batch,
+    parse_records,
 };
-use crate::support::stores::{BLIND, Machine};
+use crate::support::stores::{TestStore, WITHOUT_RESULTS};
 
 const KEYS: u8 = 20;
 const RECORDS: u64 = 2000;
@@ -15,30 +16,35 @@ const RECORDS: u64 = 2000;
 /// Each record writes its number to every key and uses `KEYS` revisions. A read is consistent if
 /// all values equal the record number that its revision implies.
 #[test]
-fn views_are_whole_and_know_their_revision() {
-    let mut m = Machine::new();
+fn concurrent_reads_see_whole_records_and_report_the_matching_revision() {
+    let mut db = TestStore::new();
     let batch = |n: u64| {
         (0..KEYS).fold(Batch::new(), |batch, key| {
             batch.put(&[key], &n.to_le_bytes())
         })
     };
-    let records: Vec<_> = (1..=RECORDS).map(|n| m.log.record(&[batch(n)])).collect();
+    let records: Vec<_> = (1..=RECORDS).map(|n| db.log.record(&[batch(n)])).collect();
     let done = AtomicBool::new(false);
-    let store = m.store();
+    let store = db.store();
     let apply = |record| {
         store
-            .apply(GROUP, &mut views(record), BLIND, &mut Vec::new())
+            .apply(
+                GROUP,
+                &mut parse_records(record),
+                WITHOUT_RESULTS,
+                &mut Vec::new(),
+            )
             .unwrap();
     };
     apply(&records[0]); // A group without state cannot be read.
     std::thread::scope(|scope| {
-        for look in [read, read_twice, scan] {
+        for reader in [read, read_twice, scan] {
             let done = &done;
             scope.spawn(move || {
                 let mut last = 0;
                 while !done.load(Ordering::Acquire) {
-                    let (revision, entries) = look(store);
-                    let record = check(revision, &entries);
+                    let (revision, entries) = reader(store);
+                    let record = check_consistent(revision, &entries);
                     assert!(record >= last, "reads never go back in time");
                     last = record;
                     store.status();
@@ -47,7 +53,7 @@ fn views_are_whole_and_know_their_revision() {
         }
         scope.spawn(|| {
             while !done.load(Ordering::Acquire) {
-                peek(store);
+                check_cached_read(store);
             }
         });
         for (n, record) in records.iter().enumerate().skip(1) {
@@ -59,15 +65,15 @@ fn views_are_whole_and_know_their_revision() {
         done.store(true, Ordering::Release);
     });
     assert_eq!(store.applied(GROUP).index, RECORDS);
-    assert_eq!(store.flushed(GROUP), RECORDS);
+    assert_eq!(store.flushed_index(GROUP), RECORDS);
 }
 
 /// Checks that a cached read returns a value between those of read snapshots taken before and after
 /// it.
-fn peek(store: &Store) {
-    let record = || store.view(GROUP).unwrap().revision() / u64::from(KEYS);
+fn check_cached_read(store: &Store) {
+    let record = || store.read_snapshot(GROUP).unwrap().revision() / u64::from(KEYS);
     let (before, mut value) = (record(), Vec::new());
-    if store.peek(GROUP, &[0], &mut value).unwrap() == Peek::Found {
+    if store.get_cached(GROUP, &[0], &mut value).unwrap() == CachedRead::GetResult {
         let found = u64::from_le_bytes(value.try_into().unwrap());
         assert!((before..=record()).contains(&found), "{found}, {before}");
     }
@@ -75,45 +81,55 @@ fn peek(store: &Store) {
 
 fn read(store: &Store) -> (u64, Vec<Entry>) {
     let before = store.applied(GROUP).revision;
-    let view = store.view(GROUP).unwrap();
-    assert!(view.revision() >= before);
-    read_over(store, &view, Tier::All)
+    let snapshot = store.read_snapshot(GROUP).unwrap();
+    assert!(snapshot.revision() >= before);
+    read_from_snapshot(store, &snapshot, ReadTier::All)
 }
 
 /// Reads from a newer snapshot and then from an older one. The older read must not see values that
 /// the newer one has cached.
 fn read_twice(store: &Store) -> (u64, Vec<Entry>) {
-    let older = store.view(GROUP).unwrap();
-    let (revision, entries) = read_over(store, &store.view(GROUP).unwrap(), Tier::Memory);
-    check(revision, &entries);
-    read_over(store, &older, Tier::Memory)
+    let older = store.read_snapshot(GROUP).unwrap();
+    let (revision, entries) = read_from_snapshot(
+        store,
+        &store.read_snapshot(GROUP).unwrap(),
+        ReadTier::Memory,
+    );
+    check_consistent(revision, &entries);
+    read_from_snapshot(store, &older, ReadTier::Memory)
 }
 
-fn read_over(store: &Store, view: &ReadView, tier: Tier) -> (u64, Vec<Entry>) {
+fn read_from_snapshot(store: &Store, snapshot: &ReadSnapshot, tier: ReadTier) -> (u64, Vec<Entry>) {
     let keys: Vec<[u8; 1]> = (0..KEYS).map(|key| [key]).collect();
     let keys: Vec<&[u8]> = keys.iter().map(|key| &key[..]).collect();
     let mut out = Vec::new();
-    let batch = read_batch(&keys, false);
-    let found = store.read(view, &batch, tier, &mut out).unwrap()
-        || store.read(view, &batch, Tier::All, &mut out).unwrap();
+    let batch = encode_read_batch(&keys, false);
+    let found = store.read(snapshot, &batch, tier, &mut out).unwrap()
+        || store
+            .read(snapshot, &batch, ReadTier::All, &mut out)
+            .unwrap();
     assert!(found);
-    let (revision, entries) = read_result(&out);
+    let (revision, entries) = decode_read_result(&out);
     (revision, entries.into_iter().flatten().collect())
 }
 
 fn scan(store: &Store) -> (u64, Vec<Entry>) {
     let mut out = Vec::new();
     store
-        .scan(GROUP, &Scan::default().encode(), 0, &mut out)
+        .scan(GROUP, &ScanRequest::default().encode(), 0, &mut out)
         .unwrap();
-    let page = scan_page(&out);
+    let page = decode_scan_page(&out);
     (page.revision, page.entries)
 }
 
 /// Checks that all entries come from the same record, and returns the number of that record.
-fn check(revision: u64, entries: &[Entry]) -> u64 {
+fn check_consistent(revision: u64, entries: &[Entry]) -> u64 {
     let record = revision / u64::from(KEYS);
-    assert_eq!(revision % u64::from(KEYS), 0, "the read saw a partly applied record");
+    assert_eq!(
+        revision % u64::from(KEYS),
+        0,
+        "the read saw a partly applied record"
+    );
     assert_eq!(
         entries.len(),
         if record == 0 { 0 } else { usize::from(KEYS) }

@@ -5,21 +5,26 @@ use std::path::Path;
 
 use eraft_core::store::{Store, StoreOptions};
 
-use crate::support::batches::{Batch, GROUP, Log, TIME, views};
-use crate::support::stores::BLIND;
+use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME, parse_records};
+use crate::support::stores::WITHOUT_RESULTS;
 
-type Raw = BTreeMap<Vec<u8>, Vec<u8>>;
+type RawRows = BTreeMap<Vec<u8>, Vec<u8>>;
 
 /// The SipHash-2-4 of `SECRET`, computed independently of eraft. The store keeps this hash instead
 /// of the secret.
-const SECRET_PROOF: u64 = 0x95d2_f9f9_7315_48e1;
+const SECRET_HASH: u64 = 0x95d2_f9f9_7315_48e1;
 
 /// Applies each element of `records` as one apply batch, flushes, and returns all RocksDB rows.
-fn stored(path: &Path, records: &[Vec<u8>]) -> Raw {
+fn apply_and_dump(path: &Path, records: &[Vec<u8>]) -> RawRows {
     let store = Store::open(path, b"owner", StoreOptions::default()).unwrap();
     for record in records {
         store
-            .apply(GROUP, &mut views(record), BLIND, &mut Vec::new())
+            .apply(
+                GROUP,
+                &mut parse_records(record),
+                WITHOUT_RESULTS,
+                &mut Vec::new(),
+            )
             .unwrap();
     }
     store.flush().unwrap();
@@ -33,40 +38,43 @@ fn stored(path: &Path, records: &[Vec<u8>]) -> Raw {
         .collect()
 }
 
-fn numbers(parts: &[u64]) -> Vec<u8> {
-    parts.iter().flat_map(|part| part.to_le_bytes()).collect()
+fn u64_bytes(values: &[u64]) -> Vec<u8> {
+    values
+        .iter()
+        .flat_map(|value| value.to_le_bytes())
+        .collect()
 }
 
 #[test]
 fn keys_and_values_have_their_documented_form() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = Log {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = LogBuilder {
         term: 4,
-        ..Log::default()
+        ..LogBuilder::default()
     };
     let records = [
         log.record(&[Batch::register(), Batch::new().put(b"key", b"value")]),
         log.record(&[
-            Batch::of(1, 1, 0).increment(b"n", 7),
-            Batch::of(1, 2, 0).put(b"key", b"newer"),
+            Batch::in_session(1, 1, 0).increment(b"n", 7),
+            Batch::in_session(1, 2, 0).put(b"key", b"newer"),
         ]),
     ];
     let result = [&[24, 0, 0, 0][..], &[0; 16], &7u64.to_le_bytes()].concat();
     let window = [
-        &numbers(&[3])[..],
+        &u64_bytes(&[3])[..],
         &[1, 0, 0, 0, 1],
-        &numbers(&[4]),
+        &u64_bytes(&[4]),
         &[1, 0, 0, 0, 0],
     ]
     .concat();
     let session = [
         &[1][..],
-        &numbers(&[SECRET_PROOF, 2, 0, 4]),
+        &u64_bytes(&[SECRET_HASH, 2, 0, 4]),
         &[2, 0, 0, 0],
         &window,
     ]
     .concat();
-    let wanted: Raw = [
+    let expected: RawRows = [
         (
             b"\0\0\0\0\x01identity".to_vec(),
             b"\x04\0\0\0owner".to_vec(),
@@ -75,7 +83,7 @@ fn keys_and_values_have_their_documented_form() {
             b"\0\0\0\0\x01group\0\0\0\x01".to_vec(),
             [
                 &[2, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0][..],
-                &numbers(&[2, 4, TIME + 2, 4]),
+                &u64_bytes(&[2, 4, START_TIME + 2, 4]),
                 &[0; 16],
             ]
             .concat(),
@@ -95,16 +103,16 @@ fn keys_and_values_have_their_documented_form() {
         ),
     ]
     .into();
-    assert_eq!(stored(folder.path(), &records), wanted);
+    assert_eq!(apply_and_dump(dir.path(), &records), expected);
 }
 
 #[test]
-fn what_is_acknowledged_is_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut log = Log::default();
-    let increments = |log: &mut Log, sequences: std::ops::Range<u64>, acknowledged: u64| {
+fn acknowledged_results_and_evicted_sessions_are_deleted() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut log = LogBuilder::default();
+    let increments = |log: &mut LogBuilder, sequences: std::ops::Range<u64>, acknowledged: u64| {
         let batches: Vec<_> = sequences
-            .map(|sequence| Batch::of(1, sequence, acknowledged).increment(b"n", 1))
+            .map(|sequence| Batch::in_session(1, sequence, acknowledged).increment(b"n", 1))
             .collect();
         log.record(&batches)
     };
@@ -113,35 +121,41 @@ fn what_is_acknowledged_is_removed() {
         increments(&mut log, 1..6, 0),
         increments(&mut log, 6..7, 4),
     ];
-    let results = |raw: &Raw| -> Vec<u8> {
+    let stored_result_sequences = |raw: &RawRows| -> Vec<u8> {
         raw.keys()
             .filter(|key| key[4] == 2 && key[5] == b'r')
             .map(|key| *key.last().unwrap())
             .collect()
     };
-    assert_eq!(results(&stored(folder.path(), &records)), [5, 6]);
+    assert_eq!(
+        stored_result_sequences(&apply_and_dump(dir.path(), &records)),
+        [5, 6]
+    );
     // A result that is acknowledged within the same apply batch is never written.
-    let burst = [
+    let apply_batch = [
         increments(&mut log, 7..9, 6),
         increments(&mut log, 9..10, 8),
     ]
     .concat();
-    assert_eq!(results(&stored(folder.path(), &[burst])), [9]);
+    assert_eq!(
+        stored_result_sequences(&apply_and_dump(dir.path(), &[apply_batch])),
+        [9]
+    );
     let mut options = StoreOptions::default();
     options.limits.sessions_max = 1;
-    let store = Store::open(folder.path(), b"owner", options).unwrap();
+    let store = Store::open(dir.path(), b"owner", options).unwrap();
     store
         .apply(
             GROUP,
-            &mut views(&log.record(&[Batch::register()])),
-            BLIND,
+            &mut parse_records(&log.record(&[Batch::register()])),
+            WITHOUT_RESULTS,
             &mut Vec::new(),
         )
         .unwrap();
     store.flush().unwrap();
     drop(store);
-    let raw = stored(folder.path(), &[]);
-    assert!(results(&raw).is_empty());
+    let raw = apply_and_dump(dir.path(), &[]);
+    assert!(stored_result_sequences(&raw).is_empty());
     assert_eq!(
         raw.keys().filter(|key| key[4] == 2).count(),
         1,

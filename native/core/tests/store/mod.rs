@@ -1,24 +1,24 @@
 //! The state machine on RocksDB.
 
-mod burst;
+mod apply_batch;
+mod change_log;
 mod commands;
 mod compactions;
 mod concurrent;
 mod digest;
-mod evaluate;
+mod execute;
 mod expiry;
-mod history;
 mod layout;
 mod limits;
-mod loans;
 mod locks;
 mod model;
 mod open;
 mod reads;
 mod removal;
 mod replace;
+mod scan_snapshots;
 mod sessions;
 mod split;
 mod split_model;
 mod transact;
-mod views;
+mod txn;

@@ -5,11 +5,11 @@ use eraft_core::command::verify_batch;
 use eraft_core::store::{ApplyMode, StoreError, StoreLimits};
 use proptest::prelude::*;
 
-use crate::support::batches::{Batch, GROUP, Reply, Scan, replies, views};
-use crate::support::drafts::{Draft, add, draft, scan};
-use crate::support::model::{Model, range};
+use crate::support::batches::{Batch, GROUP, Reply, ScanRequest, decode_replies, parse_records};
+use crate::support::model::{Model, keys_in_range};
 use crate::support::seeds;
-use crate::support::stores::{self, Machine};
+use crate::support::stores::{self, TestStore};
+use crate::support::strategies::{BatchSpec, add_command, batch_spec, scan};
 
 const LIMITS: fn() -> StoreLimits = || StoreLimits {
     sessions_max: 3,
@@ -20,21 +20,21 @@ const LIMITS: fn() -> StoreLimits = || StoreLimits {
 #[derive(Clone, Debug)]
 enum Step {
     /// Appends a record with these batches to the log, without executing it.
-    Record(Vec<Draft>),
+    Record(Vec<BatchSpec>),
     /// Executes the pending records into the open apply batch.
-    Evaluate,
+    Execute,
     /// Writes the open apply batch. With `false`, the write fails.
     Write(bool),
     Flush,
     /// Crashes, and executes the lost records again, this many per call.
     Crash(usize),
-    Scan(Scan),
+    Scan(ScanRequest),
 }
 
 fn step() -> impl Strategy<Value = Step> {
     prop_oneof![
-        8 => prop::collection::vec(draft(), 1..4).prop_map(Step::Record),
-        6 => Just(Step::Evaluate),
+        8 => prop::collection::vec(batch_spec(), 1..4).prop_map(Step::Record),
+        6 => Just(Step::Execute),
         3 => any::<bool>().prop_map(Step::Write),
         1 => Just(Step::Flush),
         2 => (1usize..4).prop_map(Step::Crash),
@@ -43,46 +43,46 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The store and the model, side by side.
-struct Pair {
-    machine: Machine,
+struct Harness {
+    db: TestStore,
     model: Model,
     /// All session ids in order of registration, including evicted ones.
     registered: Vec<u64>,
     /// The model's replies for each record.
     expected: Vec<Vec<Reply>>,
     /// The number of records executed. `written` counts those that are visible to reads.
-    evaluated: usize,
+    executed: usize,
     written: usize,
     /// True if the last store write failed.
-    closed: bool,
+    write_failed: bool,
 }
 
-impl Pair {
-    fn new() -> Pair {
-        let machine = Machine::with(LIMITS());
+impl Harness {
+    fn new() -> Harness {
+        let db = TestStore::with_limits(LIMITS());
         let model = Model {
             limits: LIMITS(),
             ..Model::default()
         };
-        Pair {
-            machine,
+        Harness {
+            db,
             model,
             registered: Vec::new(),
             expected: Vec::new(),
-            evaluated: 0,
+            executed: 0,
             written: 0,
-            closed: false,
+            write_failed: false,
         }
     }
 
     /// Builds a valid batch from `spec`, using the model's current sessions.
-    fn batch(&self, draft: &Draft) -> Batch {
-        let Draft::Of {
+    fn batch(&self, spec: &BatchSpec) -> Batch {
+        let BatchSpec::Commands {
             session,
-            ahead,
+            sequence_offset: ahead,
             unacknowledged,
             commands,
-        } = draft
+        } = spec
         else {
             return Batch::register();
         };
@@ -90,7 +90,7 @@ impl Pair {
             .and_then(|nth| self.registered.iter().rev().nth(nth))
             .copied()
             .unwrap_or(0);
-        let head = if id == 0 {
+        let empty_batch = if id == 0 {
             Batch::new()
         } else {
             let last = self
@@ -99,34 +99,34 @@ impl Pair {
                 .get(&id)
                 .map_or(0, |session| session.sequence);
             let sequence = last.saturating_add_signed(1 + ahead).max(1);
-            Batch::of(id, sequence, (sequence - 1).saturating_sub(*unacknowledged))
+            Batch::in_session(id, sequence, (sequence - 1).saturating_sub(*unacknowledged))
         };
-        commands.iter().fold(head, add)
+        commands.iter().fold(empty_batch, add_command)
     }
 
-    fn record(&mut self, drafts: &[Draft]) {
-        let mut revision = self.machine.log.next_revision;
+    fn record(&mut self, specs: &[BatchSpec]) {
+        let mut revision = self.db.log.next_revision;
         let mut batches = Vec::new();
         let mut expected = Vec::new();
-        for draft in drafts {
-            let batch = self.batch(draft);
+        for spec in specs {
+            let batch = self.batch(spec);
             verify_batch(&batch.encode()).expect("a valid batch");
-            if matches!(draft, Draft::Register) {
+            if matches!(spec, BatchSpec::Register) {
                 self.registered.push(revision);
             }
             expected.push(self.model.apply_batch(&batch, revision));
             revision += u64::from(batch.count());
             batches.push(batch);
         }
-        let record = self.machine.log.record(&batches);
-        self.machine.records.push(record);
+        let record = self.db.log.record(&batches);
+        self.db.records.push(record);
         self.expected.push(expected);
     }
 
     /// Executes the next `count` records, and compares every reply with the model's.
-    fn evaluate(&mut self, count: usize) -> Result<(), TestCaseError> {
-        let end = self.expected.len().min(self.evaluated + count);
-        let bytes = self.machine.records[self.evaluated..end].concat();
+    fn execute(&mut self, count: usize) -> Result<(), TestCaseError> {
+        let end = self.expected.len().min(self.executed + count);
+        let bytes = self.db.records[self.executed..end].concat();
         let mut results = Vec::new();
         // Follows the engine: try inline first, then in the mode that may read the disk. If the
         // store is still busy, retry the failed write.
@@ -134,75 +134,78 @@ impl Pair {
             results: true,
             no_slowdown: true,
         };
-        let mut done = Err(StoreError::Busy);
+        let mut outcome = Err(StoreError::Busy);
         for mode in [inline, stores::WITH_RESULTS] {
-            if done == Err(StoreError::Busy) {
+            if outcome == Err(StoreError::Busy) {
                 prop_assert!(results.is_empty());
-                let store = self.machine.store();
-                done = store.evaluate(GROUP, &mut views(&bytes), mode, &mut results);
+                let store = self.db.store();
+                outcome = store.execute(GROUP, &mut parse_records(&bytes), mode, &mut results);
             }
         }
-        if done == Err(StoreError::Busy) {
-            prop_assert!(self.closed, "the store is busy although no write has failed");
+        if outcome == Err(StoreError::Busy) {
+            prop_assert!(
+                self.write_failed,
+                "the store is busy although no write has failed"
+            );
             self.write()?;
-            return self.evaluate(count);
+            return self.execute(count);
         }
-        prop_assert_eq!(done.map(|evaluated| evaluated.index), Ok(end as u64));
-        let found: Vec<_> = replies(&results)
+        prop_assert_eq!(outcome.map(|executed| executed.index), Ok(end as u64));
+        let found: Vec<_> = decode_replies(&results)
             .into_iter()
             .map(|(_, replies)| replies)
             .collect();
-        prop_assert_eq!(&found[..], &self.expected[self.evaluated..end]);
-        self.evaluated = end;
-        prop_assert_eq!(self.machine.applied().index, self.written as u64);
+        prop_assert_eq!(&found[..], &self.expected[self.executed..end]);
+        self.executed = end;
+        prop_assert_eq!(self.db.applied().index, self.written as u64);
         Ok(())
     }
 
     fn write(&mut self) -> Result<(), TestCaseError> {
-        let written = self.machine.store().write(GROUP, false);
-        prop_assert_eq!(written, Ok(self.machine.applied()));
-        (self.written, self.closed) = (self.evaluated, false);
-        prop_assert_eq!(self.machine.applied().index, self.written as u64);
+        let written = self.db.store().write(GROUP, false);
+        prop_assert_eq!(written, Ok(self.db.applied()));
+        (self.written, self.write_failed) = (self.executed, false);
+        prop_assert_eq!(self.db.applied().index, self.written as u64);
         Ok(())
     }
 
-    fn refused_write(&mut self) -> Result<(), TestCaseError> {
-        self.machine.disk.refuse_writes(1);
-        let written = self.machine.store().write(GROUP, false);
-        self.machine.disk.refuse_writes(0);
-        let nothing_to_write = self.written == self.evaluated;
+    fn failed_write(&mut self) -> Result<(), TestCaseError> {
+        self.db.disk.fail_next_writes(1);
+        let written = self.db.store().write(GROUP, false);
+        self.db.disk.fail_next_writes(0);
+        let nothing_to_write = self.written == self.executed;
         prop_assert_eq!(written.is_ok(), nothing_to_write);
-        self.closed = !nothing_to_write;
-        prop_assert_eq!(self.machine.applied().index, self.written as u64);
+        self.write_failed = !nothing_to_write;
+        prop_assert_eq!(self.db.applied().index, self.written as u64);
         Ok(())
     }
 
     fn apply_all(&mut self) -> Result<(), TestCaseError> {
-        self.evaluate(self.expected.len())?;
+        self.execute(self.expected.len())?;
         self.write()
     }
 
-    fn crash(&mut self, burst: usize) -> Result<(), TestCaseError> {
-        self.machine.reopen();
-        self.written = self.machine.applied().index as usize;
-        (self.evaluated, self.closed) = (self.written, false);
-        while self.evaluated < self.expected.len() {
-            self.evaluate(burst)?;
+    fn crash(&mut self, batch_size: usize) -> Result<(), TestCaseError> {
+        self.db.reopen();
+        self.written = self.db.applied().index as usize;
+        (self.executed, self.write_failed) = (self.written, false);
+        while self.executed < self.expected.len() {
+            self.execute(batch_size)?;
         }
         Ok(())
     }
 
-    fn scan(&self, scan: &Scan) -> Result<(), TestCaseError> {
-        let mut wanted = range(&self.model.entries, &scan.first, &scan.end);
+    fn scan(&self, scan: &ScanRequest) -> Result<(), TestCaseError> {
+        let mut expected = keys_in_range(&self.model.entries, &scan.first, &scan.end);
         if scan.reverse {
-            wanted.reverse();
+            expected.reverse();
         }
-        let page = self.machine.scan(scan);
-        prop_assert_eq!(page.more, wanted.len() > scan.limit as usize);
-        wanted.truncate(scan.limit as usize);
+        let page = self.db.scan(scan);
+        prop_assert_eq!(page.more, expected.len() > scan.limit as usize);
+        expected.truncate(scan.limit as usize);
         prop_assert_eq!(
             page.keys(),
-            wanted.iter().map(|key| &key[..]).collect::<Vec<_>>()
+            expected.iter().map(|key| &key[..]).collect::<Vec<_>>()
         );
         for entry in &page.entries {
             let (revision, value) = &self.model.entries[&entry.key];
@@ -216,19 +219,16 @@ impl Pair {
     }
 
     fn check(&self) -> Result<(), TestCaseError> {
-        let wanted: Vec<_> = self
+        let expected: Vec<_> = self
             .model
             .entries
             .iter()
             .map(|(key, (revision, value))| (key.clone(), *revision, value.clone()))
             .collect();
-        prop_assert_eq!(self.machine.entries(), wanted);
+        prop_assert_eq!(self.db.entries(), expected);
+        prop_assert_eq!(self.db.applied().revision, self.db.log.next_revision - 1);
         prop_assert_eq!(
-            self.machine.applied().revision,
-            self.machine.log.next_revision - 1
-        );
-        prop_assert_eq!(
-            self.machine.store().status().sessions,
+            self.db.store().status().sessions,
             Some(self.model.sessions.len() as u64)
         );
         Ok(())
@@ -239,26 +239,26 @@ proptest! {
     #![proptest_config(seeds::config(400))]
 
     #[test]
-    fn the_store_does_what_the_model_does(steps in prop::collection::vec(step(), 1..40)) {
-        let mut pair = Pair::new();
+    fn the_store_matches_the_model_for_random_steps(steps in prop::collection::vec(step(), 1..40)) {
+        let harness = Harness::new();
         for step in &steps {
             match step {
-                Step::Record(drafts) => pair.record(drafts),
-                Step::Evaluate => pair.evaluate(steps.len())?,
-                Step::Write(false) => pair.refused_write()?,
-                Step::Write(true) => pair.write()?,
-                Step::Flush => pair.machine.store().flush().unwrap(),
-                Step::Crash(burst) => pair.crash(*burst)?,
+                Step::Record(specs) => harness.record(specs),
+                Step::Execute => harness.execute(steps.len())?,
+                Step::Write(false) => harness.failed_write()?,
+                Step::Write(true) => harness.write()?,
+                Step::Flush => harness.db.store().flush().unwrap(),
+                Step::Crash(batch_size) => harness.crash(*batch_size)?,
                 Step::Scan(scan) => {
-                    pair.apply_all()?;
-                    pair.scan(scan)?;
+                    harness.apply_all()?;
+                    harness.scan(scan)?;
                 }
             }
         }
-        pair.apply_all()?;
-        pair.check()?;
-        pair.crash(2)?;
-        pair.write()?;
-        pair.check()?;
+        harness.apply_all()?;
+        harness.check()?;
+        harness.crash(2)?;
+        harness.write()?;
+        harness.check()?;
     }
 }

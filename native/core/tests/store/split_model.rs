@@ -9,15 +9,15 @@ use proptest::prelude::*;
 
 use crate::support::batches::{Batch, GROUP};
 use crate::support::seeds;
-use crate::support::shards::Shards;
+use crate::support::shards::ShardedStore;
 
 type Key = Vec<u8>;
 
 #[derive(Clone, Debug)]
-enum Piece {
+enum Operation {
     Put(Key),
     Delete(Key),
-    Range(Key, Key),
+    DeleteRange(Key, Key),
 }
 
 #[derive(Clone, Debug)]
@@ -26,8 +26,8 @@ enum Step {
     /// and an offset from its next sequence number: 0 is the next batch, -1 a duplicate, 1 a gap.
     Write {
         group: usize,
-        of: Option<(usize, i64)>,
-        pieces: Vec<Piece>,
+        session: Option<(usize, i64)>,
+        operations: Vec<Operation>,
         system: bool,
     },
     Register(usize),
@@ -36,7 +36,7 @@ enum Step {
     Apply(usize),
     Remove(usize),
     Flush,
-    Clear,
+    CollectGarbage,
     Crash,
 }
 
@@ -56,51 +56,53 @@ struct Model {
 }
 
 impl Model {
-    fn has(&self, key: &[u8]) -> bool {
+    fn contains(&self, key: &[u8]) -> bool {
         key >= &self.start[..] && (self.end.is_empty() || key < &self.end[..])
     }
 
-    fn has_range(&self, first: &[u8], end: &[u8]) -> bool {
+    fn contains_range(&self, first: &[u8], end: &[u8]) -> bool {
         let reaches_end = self.end.is_empty() || (!end.is_empty() && end <= &self.end[..]);
         (self.start.is_empty() || first >= &self.start[..]) && reaches_end
     }
 
-    fn is_meant(&self, pieces: &[Piece], system: bool) -> bool {
+    fn is_routed_correctly(&self, operations: &[Operation], system: bool) -> bool {
         system == self.system
-            && pieces.iter().all(|piece| match piece {
-                Piece::Put(key) | Piece::Delete(key) => self.has(key),
-                Piece::Range(first, end) => self.has_range(first, end),
+            && operations.iter().all(|operation| match operation {
+                Operation::Put(key) | Operation::Delete(key) => self.contains(key),
+                Operation::DeleteRange(first, end) => self.contains_range(first, end),
             })
     }
 
     /// Applies `batch` as the next record of the log, and queues its expected reply.
-    fn write(&mut self, batch: &Batch, pieces: &[Piece]) {
+    fn write(&mut self, batch: &Batch, operations: &[Operation]) {
         let first = self.next_revision;
-        self.next_revision += pieces.len() as u64;
-        let here = self.is_meant(pieces, batch.system);
+        self.next_revision += operations.len() as u64;
+        let routed_correctly = self.is_routed_correctly(operations, batch.system);
         if batch.session > 0 {
-            let Some(answers) = self.sessions.get_mut(&batch.session) else {
+            let Some(first_revisions) = self.sessions.get_mut(&batch.session) else {
                 return self.expected.push((1, 0, 0));
             };
-            let (last, next) = (answers.len() as u64, batch.sequence);
+            let (last, next) = (first_revisions.len() as u64, batch.sequence);
             match next.cmp(&(last + 1)) {
                 std::cmp::Ordering::Less => {
-                    let known = answers[next as usize - 1];
-                    return self.expected.push((0, known, last));
+                    let original_revision = first_revisions[next as usize - 1];
+                    return self.expected.push((0, original_revision, last));
                 }
                 std::cmp::Ordering::Greater => return self.expected.push((2, 0, last)),
-                std::cmp::Ordering::Equal if !here => return self.expected.push((5, 0, last)),
-                std::cmp::Ordering::Equal => answers.push(first),
+                std::cmp::Ordering::Equal if !routed_correctly => {
+                    return self.expected.push((5, 0, last));
+                }
+                std::cmp::Ordering::Equal => first_revisions.push(first),
             }
-        } else if !here {
+        } else if !routed_correctly {
             return self.expected.push((5, 0, 0));
         }
         self.expected.push((0, first, batch.sequence));
-        for (revision, piece) in (first..).zip(pieces) {
-            match piece {
-                Piece::Put(key) => _ = self.entries.insert(key.clone(), revision),
-                Piece::Delete(key) => _ = self.entries.remove(key),
-                Piece::Range(first, end) => self
+        for (revision, operation) in (first..).zip(operations) {
+            match operation {
+                Operation::Put(key) => _ = self.entries.insert(key.clone(), revision),
+                Operation::Delete(key) => _ = self.entries.remove(key),
+                Operation::DeleteRange(first, end) => self
                     .entries
                     .retain(|key, _| key < first || (!end.is_empty() && key >= end)),
             }
@@ -110,11 +112,11 @@ impl Model {
     /// Splits at `key` and returns the child, or `None` if the split is invalid.
     fn split(&mut self, key: &Key) -> Option<Model> {
         let whole = self.start.is_empty() && self.end.is_empty() && !self.system;
-        let inside = !key.is_empty() && self.has(key) && *key > self.start;
+        let inside = !key.is_empty() && self.contains(key) && *key > self.start;
         if !(inside || key.is_empty() && whole) {
             return None;
         }
-        let off = Model {
+        let split_off = Model {
             start: key.clone(),
             end: self.end.clone(),
             system: self.system,
@@ -123,26 +125,30 @@ impl Model {
             ..Model::default()
         };
         (self.end, self.system) = (key.clone(), self.system || key.is_empty());
-        Some(off)
+        Some(split_off)
     }
 }
 
-struct World {
-    shards: Shards,
+struct Harness {
+    shards: ShardedStore,
     models: BTreeMap<u32, Model>,
     sessions: Vec<u64>,
     /// All group ids that were ever assigned, including those of removed groups.
-    used: Vec<u32>,
+    used_group_ids: Vec<u32>,
 }
 
-impl World {
-    fn group(&self, at: usize) -> u32 {
-        *self.models.keys().nth(at % self.models.len()).unwrap()
+impl Harness {
+    fn group(&self, selector: usize) -> u32 {
+        *self
+            .models
+            .keys()
+            .nth(selector % self.models.len())
+            .unwrap()
     }
 
     /// Appends a record to the group's log without applying it.
     fn record(&mut self, group: u32, batch: &Batch) {
-        let journal = self.shards.journals.get_mut(&group).unwrap();
+        let journal = self.shards.logs.get_mut(&group).unwrap();
         let record = journal.log.record(std::slice::from_ref(batch));
         journal.records.push(record);
     }
@@ -150,12 +156,12 @@ impl World {
     fn apply(&mut self, group: u32) {
         let model = self.models.get_mut(&group).unwrap();
         let expected = std::mem::take(&mut model.expected);
-        let told = self.shards.catch_up(group).into_iter();
-        let told = told.flat_map(|(_, replies)| replies);
-        let told: Vec<_> = told
+        let actual = self.shards.catch_up(group).into_iter();
+        let actual = actual.flat_map(|(_, replies)| replies);
+        let actual: Vec<_> = actual
             .map(|reply| (reply.status, reply.first_revision, reply.last_sequence))
             .collect();
-        assert_eq!(told, expected, "group {group}");
+        assert_eq!(actual, expected, "group {group}");
         self.check(group);
     }
 
@@ -169,41 +175,47 @@ impl World {
         assert_eq!(found, model.entries, "group {group}");
         let (scope, _) = self.shards.store().place(group).unwrap();
         let bounds = (scope.start, scope.end, scope.system);
-        let wanted = (model.start.clone(), model.end.clone(), model.system);
-        assert_eq!(bounds, wanted, "group {group}");
+        let expected = (model.start.clone(), model.end.clone(), model.system);
+        assert_eq!(bounds, expected, "group {group}");
     }
 
-    fn all(&self) -> Vec<u32> {
+    fn group_ids(&self) -> Vec<u32> {
         self.models.keys().copied().collect()
     }
 
-    fn act(&mut self, step: &Step) {
+    fn run_step(&mut self, step: &Step) {
         match step {
             Step::Write {
                 group,
-                of,
-                pieces,
+                session,
+                operations,
                 system,
             } => {
                 let group = self.group(*group);
                 let model = self.models.get_mut(&group).unwrap();
                 let mut batch = Batch::new();
-                if let Some((at, ahead)) = of.filter(|_| !self.sessions.is_empty()) {
-                    let id = self.sessions[at % self.sessions.len()];
+                if let Some((selector, sequence_offset)) =
+                    session.filter(|_| !self.sessions.is_empty())
+                {
+                    let id = self.sessions[selector % self.sessions.len()];
                     let last = model.sessions.get(&id).map_or(0, Vec::len) as i64;
-                    batch = Batch::of(id, (last + 1 + ahead).max(1) as u64, 0);
+                    batch = Batch::in_session(id, (last + 1 + sequence_offset).max(1) as u64, 0);
                 }
                 batch.system = *system ^ model.system;
-                let batch = pieces.iter().fold(batch, |batch, piece| match piece {
-                    Piece::Put(key) => batch.put(key, b"value"),
-                    Piece::Delete(key) => batch.delete(key),
-                    Piece::Range(first, end) => batch.delete_range(first, end, -1, false),
-                });
-                model.write(&batch, pieces);
+                let batch = operations
+                    .iter()
+                    .fold(batch, |batch, operation| match operation {
+                        Operation::Put(key) => batch.put(key, b"value"),
+                        Operation::Delete(key) => batch.delete(key),
+                        Operation::DeleteRange(first, end) => {
+                            batch.delete_range(first, end, -1, false)
+                        }
+                    });
+                model.write(&batch, operations);
                 self.record(group, &batch);
             }
-            Step::Register(at) => {
-                let group = self.group(*at);
+            Step::Register(selector) => {
+                let group = self.group(*selector);
                 let model = self.models.get_mut(&group).unwrap();
                 let id = model.next_revision;
                 model.next_revision += 1;
@@ -217,24 +229,30 @@ impl World {
                 };
                 self.record(group, &batch);
             }
-            Step::Split(at, other, key) => self.split(self.group(*at), *other, key),
-            Step::Apply(at) => self.apply(self.group(*at)),
-            Step::Remove(at) => {
-                let group = self.group(*at);
+            Step::Split(selector, child_id, key) => {
+                self.split(self.group(*selector), *child_id, key)
+            }
+            Step::Apply(selector) => self.apply(self.group(*selector)),
+            Step::Remove(selector) => {
+                let group = self.group(*selector);
                 if group != GROUP {
                     self.apply(group);
                     self.shards.store().remove(group, 1).unwrap();
                     self.shards.store().finish_removal(group).unwrap();
-                    self.shards.journals.remove(&group);
+                    self.shards.logs.remove(&group);
                     self.models.remove(&group);
                 }
             }
             Step::Flush => self.shards.store().flush().unwrap(),
-            Step::Clear => self.shards.store().clear_left().unwrap(),
+            Step::CollectGarbage => self.shards.store().collect_garbage().unwrap(),
             Step::Crash => {
-                self.all().into_iter().for_each(|group| self.apply(group));
+                self.group_ids()
+                    .into_iter()
+                    .for_each(|group| self.apply(group));
                 self.shards.crash();
-                self.all().into_iter().for_each(|group| self.check(group));
+                self.group_ids()
+                    .into_iter()
+                    .for_each(|group| self.check(group));
             }
         }
     }
@@ -242,30 +260,30 @@ impl World {
     /// Splits `group` at `key`. A child id that belongs to another live group is replaced by a
     /// fresh one, because two splits never create the same group. The id of a removed group is
     /// kept: it simulates a split that is applied after its child was removed.
-    fn split(&mut self, group: u32, other: u32, key: &Key) {
-        let is_taken = other != group && self.models.contains_key(&other);
-        let other = match is_taken {
-            true => 10 + self.used.len() as u32,
-            false => other,
+    fn split(&mut self, group: u32, child_id: u32, key: &Key) {
+        let is_taken = child_id != group && self.models.contains_key(&child_id);
+        let child_id = match is_taken {
+            true => 10 + self.used_group_ids.len() as u32,
+            false => child_id,
         };
         let payload = Split {
-            group: other,
+            group: child_id,
             key: key.clone(),
             conf: Vec::new(),
         };
         let model = self.models.get_mut(&group).unwrap();
-        let off = (other != group).then(|| model.split(key)).flatten();
-        let born = off.filter(|_| !self.used.contains(&other));
-        let journal = self.shards.journals.get_mut(&group).unwrap();
-        let record = journal.log.seal(KIND_SPLIT, &payload.encode(), 0);
+        let split_off = (child_id != group).then(|| model.split(key)).flatten();
+        let child_model = split_off.filter(|_| !self.used_group_ids.contains(&child_id));
+        let journal = self.shards.logs.get_mut(&group).unwrap();
+        let record = journal.log.raw_record(KIND_SPLIT, &payload.encode(), 0);
         journal.records.push(record);
         self.apply(group);
-        let births = self.shards.adopt();
-        assert_eq!(births.len(), usize::from(born.is_some()));
-        if let Some(born) = born {
-            self.used.push(other);
-            self.models.insert(other, born);
-            self.check(other);
+        let children = self.shards.adopt_children();
+        assert_eq!(children.len(), usize::from(child_model.is_some()));
+        if let Some(child_model) = child_model {
+            self.used_group_ids.push(child_id);
+            self.models.insert(child_id, child_model);
+            self.check(child_id);
         }
     }
 }
@@ -278,30 +296,30 @@ fn bound() -> impl Strategy<Value = Key> {
     prop::collection::vec(prop::sample::select(&b"acegi"[..]), 0..2)
 }
 
-fn piece() -> impl Strategy<Value = Piece> {
+fn operation() -> impl Strategy<Value = Operation> {
     prop_oneof![
-        5 => key().prop_map(Piece::Put),
-        2 => key().prop_map(Piece::Delete),
-        1 => (bound(), bound()).prop_map(|(first, end)| Piece::Range(first, end)),
+        5 => key().prop_map(Operation::Put),
+        2 => key().prop_map(Operation::Delete),
+        1 => (bound(), bound()).prop_map(|(first, end)| Operation::DeleteRange(first, end)),
     ]
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let of = prop::option::weighted(0.5, (0usize..4, -1i64..2));
+    let session = prop::option::weighted(0.5, (0usize..4, -1i64..2));
     let write = (
         0usize..6,
-        of,
-        prop::collection::vec(piece(), 1..3),
+        session,
+        prop::collection::vec(operation(), 1..3),
         prop::bool::weighted(0.05),
     );
     prop_oneof![
-        20 => write.prop_map(|(group, of, pieces, system)| Step::Write { group, of, pieces, system }),
+        20 => write.prop_map(|(group, session, operations, system)| Step::Write { group, session, operations, system }),
         2 => (0usize..6).prop_map(Step::Register),
-        3 => (0usize..6, 1u32..7, bound()).prop_map(|(at, other, key)| Step::Split(at, other, key)),
+        3 => (0usize..6, 1u32..7, bound()).prop_map(|(selector, child_id, key)| Step::Split(selector, child_id, key)),
         4 => (0usize..6).prop_map(Step::Apply),
         1 => (0usize..6).prop_map(Step::Remove),
         1 => Just(Step::Flush),
-        1 => Just(Step::Clear),
+        1 => Just(Step::CollectGarbage),
         1 => Just(Step::Crash),
     ]
 }
@@ -310,20 +328,20 @@ proptest! {
     #![proptest_config(seeds::config(250))]
 
     #[test]
-    fn any_history_of_groups(steps in prop::collection::vec(step(), 1..60)) {
+    fn random_splits_removals_and_crashes_match_the_model(steps in prop::collection::vec(step(), 1..60)) {
         let model = Model {
             next_revision: 1,
             ..Model::default()
         };
-        let mut world = World {
-            shards: Shards::new(),
+        let mut harness = Harness {
+            shards: ShardedStore::new(),
             models: BTreeMap::from([(GROUP, model)]),
             sessions: Vec::new(),
-            used: vec![GROUP],
+            used_group_ids: vec![GROUP],
         };
         for step in &steps {
-            world.act(step);
+            harness.run_step(step);
         }
-        world.act(&Step::Crash);
+        harness.run_step(&Step::Crash);
     }
 }

@@ -1,22 +1,22 @@
 //! Transactions: conditions, operations that see each other's writes, and rollback when one
 //! operation fails.
 
-use crate::support::batches::{Batch, Entry, Row};
-use crate::support::stores::Machine;
+use crate::support::batches::{Batch, CommandResult, Entry};
+use crate::support::stores::TestStore;
 
-fn failed(position: u16, entry: Option<Entry>) -> Row {
-    Row {
+fn failed_condition(position: u16, entry: Option<Entry>) -> CommandResult {
+    CommandResult {
         status: 1,
         count: position,
-        of_condition: true,
+        is_condition: true,
         entry,
-        ..Row::default()
+        ..CommandResult::default()
     }
 }
 
 #[test]
-fn compare_and_swap_reports_what_is_there() {
-    let mut m = Machine::new();
+fn a_failed_compare_and_swap_returns_the_current_entry() {
+    let mut db = TestStore::new();
     let swap = |revision| {
         Batch::new()
             .transact(2)
@@ -24,36 +24,36 @@ fn compare_and_swap_reports_what_is_there() {
             .put(b"k", b"v")
     };
     assert_eq!(
-        m.one(swap(1)).rows,
+        db.apply_one(swap(1)).results,
         [
-            Row {
+            CommandResult {
                 count: 1,
-                ..Row::status(1)
+                ..CommandResult::status(1)
             },
-            failed(0, None)
+            failed_condition(0, None)
         ]
     );
-    let reply = m.one(swap(0));
+    let reply = db.apply_one(swap(0));
     assert_eq!((reply.status, reply.first_revision, reply.count), (0, 2, 1));
-    assert_eq!(reply.rows, [Row::default()]);
+    assert_eq!(reply.results, [CommandResult::default()]);
     assert_eq!(
-        m.one(swap(0)).rows,
+        db.apply_one(swap(0)).results,
         [
-            Row {
+            CommandResult {
                 count: 1,
-                ..Row::status(1)
+                ..CommandResult::status(1)
             },
-            failed(0, Entry::of(2, b"v"))
+            failed_condition(0, Entry::some(2, b"v"))
         ]
     );
-    assert_eq!(m.one(swap(2)).rows, [Row::default()]);
-    assert_eq!(m.get(b"k"), Some((4, b"v".to_vec())));
+    assert_eq!(db.apply_one(swap(2)).results, [CommandResult::default()]);
+    assert_eq!(db.get(b"k"), Some((4, b"v".to_vec())));
 }
 
 #[test]
 fn every_failed_condition_is_reported() {
-    let mut m = Machine::new();
-    m.one(Batch::new().put(b"a", b"1"));
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"a", b"1"));
     let batch = Batch::new()
         .put(b"b", b"2")
         .transact(7)
@@ -65,27 +65,27 @@ fn every_failed_condition_is_reported() {
         .exists(b"c")
         .put(b"d", b"never")
         .put(b"e", b"3");
-    let rows = m.one(batch).rows;
-    let wanted = [
-        Row::default(),
-        Row {
+    let results = db.apply_one(batch).results;
+    let expected = [
+        CommandResult::default(),
+        CommandResult {
             count: 4,
-            ..Row::status(1)
+            ..CommandResult::status(1)
         },
-        failed(1, Entry::of(1, b"1")),
-        failed(3, Entry::of(2, b"2")),
-        failed(4, None),
-        failed(5, None),
-        Row::default(),
+        failed_condition(1, Entry::some(1, b"1")),
+        failed_condition(3, Entry::some(2, b"2")),
+        failed_condition(4, None),
+        failed_condition(5, None),
+        CommandResult::default(),
     ];
-    assert_eq!(rows, wanted);
-    assert_eq!(m.get(b"d"), None);
-    assert_eq!(m.get(b"e").unwrap().0, 4);
+    assert_eq!(results, expected);
+    assert_eq!(db.get(b"d"), None);
+    assert_eq!(db.get(b"e").unwrap().0, 4);
 }
 
 #[test]
 fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
-    let mut m = Machine::new();
+    let mut db = TestStore::new();
     let batch = Batch::new()
         .transact(6)
         .absent(b"n")
@@ -94,9 +94,9 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
         .append(b"s", b"a")
         .append(b"s", b"b")
         .delete(b"x");
-    assert_eq!(m.one(batch).rows, [Row::default()]);
+    assert_eq!(db.apply_one(batch).results, [CommandResult::default()]);
     assert_eq!(
-        m.entries(),
+        db.entries(),
         [
             (b"n".to_vec(), 1, b"5".to_vec()),
             (b"s".to_vec(), 1, b"ab".to_vec())
@@ -106,8 +106,8 @@ fn operations_of_a_transaction_see_each_other_and_share_a_revision() {
 
 #[test]
 fn a_failing_operation_undoes_the_whole_transaction() {
-    let mut m = Machine::new();
-    m.one(Batch::new().put(b"s", b"text").append(b"t", b"12"));
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"s", b"text").append(b"t", b"12"));
     let batch = Batch::new()
         .append(b"t", b"34")
         .transact(5)
@@ -117,31 +117,31 @@ fn a_failing_operation_undoes_the_whole_transaction() {
         .put(b"s", b"again")
         .increment(b"s", 1)
         .append(b"t", b"56");
-    let rows = m.one(batch).rows;
+    let results = db.apply_one(batch).results;
     assert_eq!(
-        rows,
+        results,
         [
-            Row::number(4),
-            Row {
+            CommandResult::number(4),
+            CommandResult {
                 number: 4,
-                ..Row::status(2)
+                ..CommandResult::status(2)
             },
-            Row::number(6)
+            CommandResult::number(6)
         ]
     );
-    assert_eq!(m.value(b"t"), Some(b"123456".to_vec()));
-    assert_eq!(m.get(b"u"), None);
-    assert_eq!(m.get(b"s"), Some((1, b"text".to_vec())));
-    let over = Batch::new()
+    assert_eq!(db.value(b"t"), Some(b"123456".to_vec()));
+    assert_eq!(db.get(b"u"), None);
+    assert_eq!(db.get(b"s"), Some((1, b"text".to_vec())));
+    let overflowing = Batch::new()
         .transact(2)
         .put(b"n", b"9007199254740991")
         .increment(b"n", 1);
     assert_eq!(
-        m.one(over).rows,
-        [Row {
+        db.apply_one(overflowing).results,
+        [CommandResult {
             number: 1,
-            ..Row::status(3)
+            ..CommandResult::status(3)
         }]
     );
-    assert_eq!(m.get(b"n"), None);
+    assert_eq!(db.get(b"n"), None);
 }

@@ -9,7 +9,7 @@ use flatbuffers::FlatBufferBuilder;
 pub use super::replies::*;
 
 /// The log time at index 0. Each record advances it by one millisecond.
-pub const TIME: u64 = 1_000;
+pub const START_TIME: u64 = 1_000;
 pub const GROUP: u32 = 1;
 /// The default session secret.
 pub const SECRET: u64 = 0x0807_0605_0403_0201;
@@ -32,7 +32,7 @@ impl Batch {
         Batch::default()
     }
 
-    pub fn of(session: u64, sequence: u64, acknowledged: u64) -> Batch {
+    pub fn in_session(session: u64, sequence: u64, acknowledged: u64) -> Batch {
         Batch {
             session,
             sequence,
@@ -147,14 +147,14 @@ impl Batch {
 
     /// Returns the number of revisions that the batch uses. A transaction uses one.
     pub fn count(&self) -> u32 {
-        let mut parts = 0;
+        let mut remaining_parts = 0;
         let mut count = 0;
         for header in &self.headers {
-            if parts > 0 {
-                parts -= 1;
+            if remaining_parts > 0 {
+                remaining_parts -= 1;
                 continue;
             }
-            parts = header.parts();
+            remaining_parts = header.parts();
             count += 1;
         }
         count
@@ -163,16 +163,16 @@ impl Batch {
 
 /// Builds consecutive log records for one group.
 #[derive(Clone, Copy)]
-pub struct Log {
+pub struct LogBuilder {
     pub group: u32,
     pub index: u64,
     pub term: u64,
     pub next_revision: u64,
 }
 
-impl Default for Log {
-    fn default() -> Log {
-        Log {
+impl Default for LogBuilder {
+    fn default() -> LogBuilder {
+        LogBuilder {
             group: GROUP,
             index: 0,
             term: 1,
@@ -181,7 +181,7 @@ impl Default for Log {
     }
 }
 
-impl Log {
+impl LogBuilder {
     /// Builds the next record from `batches`.
     pub fn record(&mut self, batches: &[Batch]) -> Vec<u8> {
         let mut payload = Vec::new();
@@ -189,18 +189,18 @@ impl Log {
             push_batch(&mut payload, &batch.encode());
         }
         let count = batches.iter().map(Batch::count).sum();
-        self.seal(KIND_COMMANDS, &payload, count)
+        self.raw_record(KIND_COMMANDS, &payload, count)
     }
 
     /// Builds the next record from an arbitrary kind and payload.
-    pub fn seal(&mut self, kind: u8, payload: &[u8], count: u32) -> Vec<u8> {
+    pub fn raw_record(&mut self, kind: u8, payload: &[u8], count: u32) -> Vec<u8> {
         self.index += 1;
         let header = Header {
             kind,
             group: self.group,
             index: self.index,
             term: self.term,
-            time: TIME + self.index,
+            time: START_TIME + self.index,
             first_revision: self.next_revision,
             count,
         };
@@ -210,11 +210,11 @@ impl Log {
 }
 
 /// Iterates over the records in `bytes`. Panics if one is invalid.
-pub fn views(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
+pub fn parse_records(bytes: &[u8]) -> impl Iterator<Item = RecordView<'_>> {
     record::records(bytes).map(|record| record.expect("a valid record"))
 }
 
-pub fn read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
+pub fn encode_read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
     let mut builder = FlatBufferBuilder::new();
     let data = builder.create_vector(&keys.concat());
     let lengths: Vec<u32> = keys.iter().map(|key| key.len() as u32).collect();
@@ -232,7 +232,7 @@ pub fn read_batch(keys: &[&[u8]], no_values: bool) -> Vec<u8> {
 
 /// A builder for a scan request. By default it scans all keys in ascending order.
 #[derive(Clone, Debug)]
-pub struct Scan {
+pub struct ScanRequest {
     pub first: Vec<u8>,
     pub end: Vec<u8>,
     pub reverse: bool,
@@ -243,9 +243,9 @@ pub struct Scan {
     pub system: bool,
 }
 
-impl Default for Scan {
-    fn default() -> Scan {
-        Scan {
+impl Default for ScanRequest {
+    fn default() -> ScanRequest {
+        ScanRequest {
             first: Vec::new(),
             end: Vec::new(),
             reverse: false,
@@ -258,7 +258,7 @@ impl Default for Scan {
     }
 }
 
-impl Scan {
+impl ScanRequest {
     pub fn encode(&self) -> Vec<u8> {
         let mut builder = FlatBufferBuilder::new();
         let first = builder.create_vector(&self.first);

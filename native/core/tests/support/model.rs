@@ -7,7 +7,7 @@ use std::ops::Bound;
 use eraft_core::command::{flag, kind};
 use eraft_core::store::StoreLimits;
 
-use super::batches::{Batch, Entry, Reply, Row};
+use super::batches::{Batch, CommandResult, Entry, Reply};
 
 pub type Entries = BTreeMap<Vec<u8>, (u64, Vec<u8>)>;
 
@@ -38,36 +38,36 @@ struct Command {
 
 impl Model {
     pub fn apply_batch(&mut self, batch: &Batch, revision: u64) -> Reply {
-        let plain = Reply {
+        let success = Reply {
             status: 0,
             first_revision: revision,
             count: batch.count(),
             last_sequence: 0,
-            rows: vec![],
+            results: vec![],
         };
-        let refused = |status, last_sequence| Reply {
+        let rejected = |status, last_sequence| Reply {
             status,
             first_revision: 0,
             last_sequence,
-            ..plain.clone()
+            ..success.clone()
         };
         if batch.headers[0].kind() == kind::REGISTER {
             self.register(revision);
-            return plain;
+            return success;
         }
         if batch.session == 0 {
             return Reply {
-                rows: self.execute_commands(batch, revision),
-                ..plain
+                results: self.execute_commands(batch, revision),
+                ..success
             };
         }
         let Some(session) = self.sessions.get_mut(&batch.session) else {
-            return refused(1, 0);
+            return rejected(1, 0);
         };
         session.last_used = revision;
         let last_sequence = session.sequence;
         if batch.sequence <= session.acknowledged {
-            return refused(3, last_sequence);
+            return rejected(3, last_sequence);
         }
         if batch.sequence <= last_sequence {
             return Reply {
@@ -76,12 +76,12 @@ impl Model {
             };
         }
         if batch.sequence > last_sequence + 1 {
-            return refused(2, last_sequence);
+            return rejected(2, last_sequence);
         }
         let reply = Reply {
             last_sequence: batch.sequence,
-            rows: self.execute_commands(batch, revision),
-            ..plain
+            results: self.execute_commands(batch, revision),
+            ..success
         };
         let session = self.sessions.get_mut(&batch.session).unwrap();
         session.sequence = batch.sequence;
@@ -111,79 +111,79 @@ impl Model {
 
     /// Executes the batch and returns its command results. A batch of only plain puts and deletes
     /// has none.
-    fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<Row> {
+    fn execute_commands(&mut self, batch: &Batch, first_revision: u64) -> Vec<CommandResult> {
         let commands = decode(batch);
-        let mut rows = Vec::new();
+        let mut results = Vec::new();
         let mut revision = first_revision;
-        let mut at = 0;
-        while let Some(command) = commands.get(at) {
-            let parts = &commands[at + 1..at + 1 + command.parts as usize];
-            at += 1 + parts.len();
+        let mut offset = 0;
+        while let Some(command) = commands.get(offset) {
+            let parts = &commands[offset + 1..offset + 1 + command.parts as usize];
+            offset += 1 + parts.len();
             match command.kind {
-                kind::TRANSACT => rows.extend(self.transact(parts, revision)),
-                kind::DELETE_RANGE => rows.push(self.delete_range(command)),
+                kind::TRANSACT => results.extend(self.transact(parts, revision)),
+                kind::DELETE_RANGE => results.push(self.delete_range(command)),
                 _ => {
                     let before = entry(&self.entries, &command.key);
-                    let mut row = operate(&mut self.entries, command, revision);
-                    row.entry = before.filter(|_| command.flags & flag::PREVIOUS != 0);
-                    rows.push(row);
+                    let mut result = execute_operation(&mut self.entries, command, revision);
+                    result.entry = before.filter(|_| command.flags & flag::PREVIOUS != 0);
+                    results.push(result);
                 }
             }
             revision += 1;
         }
-        let plain = |command: &Command| {
+        let is_plain_write = |command: &Command| {
             matches!(command.kind, kind::PUT | kind::DELETE) && command.flags == 0
         };
-        if commands.iter().all(plain) {
+        if commands.iter().all(is_plain_write) {
             vec![]
         } else {
-            rows
+            results
         }
     }
 
-    fn transact(&mut self, parts: &[Command], revision: u64) -> Vec<Row> {
+    fn transact(&mut self, parts: &[Command], revision: u64) -> Vec<CommandResult> {
         let conditions = parts
             .iter()
             .filter(|part| part.kind >= kind::REVISION_IS)
             .count();
         let (conditions, operations) = parts.split_at(conditions);
-        let failed: Vec<Row> = conditions
+        let failed: Vec<CommandResult> = conditions
             .iter()
             .enumerate()
-            .filter(|(_, condition)| !holds(&self.entries, condition))
-            .map(|(position, condition)| Row {
+            .filter(|(_, condition)| !condition_holds(&self.entries, condition))
+            .map(|(position, condition)| CommandResult {
                 status: 1,
                 count: position as u16,
-                of_condition: true,
+                is_condition: true,
                 entry: entry(&self.entries, &condition.key),
                 number: 0,
             })
             .collect();
         if !failed.is_empty() {
-            let head = Row {
+            let summary = CommandResult {
                 count: failed.len() as u16,
-                ..Row::status(1)
+                ..CommandResult::status(1)
             };
-            return [vec![head], failed].concat();
+            return [vec![summary], failed].concat();
         }
         let mut after = self.entries.clone();
         for (position, operation) in operations.iter().enumerate() {
-            let row = operate(&mut after, operation, revision);
-            if row.status != 0 {
-                return vec![Row {
+            let result = execute_operation(&mut after, operation, revision);
+            if result.status != 0 {
+                return vec![CommandResult {
                     number: position as i64,
-                    ..Row::status(row.status)
+                    ..CommandResult::status(result.status)
                 }];
             }
         }
         self.entries = after;
-        vec![Row::default()]
+        vec![CommandResult::default()]
     }
 
-    fn delete_range(&mut self, command: &Command) -> Row {
-        let mut keys = range(&self.entries, &command.key, &command.value);
+    fn delete_range(&mut self, command: &Command) -> CommandResult {
+        let mut keys = keys_in_range(&self.entries, &command.key, &command.value);
         if command.number == -1 && keys.len() > self.limits.delete_range_keys_max {
-            return Row::status(3);
+            return CommandResult::status(3);
         }
         if command.flags & flag::FROM_END != 0 {
             keys.reverse();
@@ -192,12 +192,12 @@ impl Model {
         for key in &keys {
             self.entries.remove(key);
         }
-        Row::number(keys.len() as i64)
+        CommandResult::number(keys.len() as i64)
     }
 }
 
 /// Returns the keys in `first..end`. An empty `end` means no upper bound.
-pub fn range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
+pub fn keys_in_range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
     let from_first = entries.range::<[u8], _>((Bound::Included(first), Bound::Unbounded));
     from_first
         .map(|(key, _)| key.clone())
@@ -208,10 +208,10 @@ pub fn range(entries: &Entries, first: &[u8], end: &[u8]) -> Vec<Vec<u8>> {
 fn entry(entries: &Entries, key: &[u8]) -> Option<Entry> {
     entries
         .get(key)
-        .and_then(|(revision, value)| Entry::of(*revision, value))
+        .and_then(|(revision, value)| Entry::some(*revision, value))
 }
 
-fn holds(entries: &Entries, condition: &Command) -> bool {
+fn condition_holds(entries: &Entries, condition: &Command) -> bool {
     let found = entries.get(&condition.key);
     match condition.kind {
         kind::REVISION_IS => found.map_or(0, |(revision, _)| *revision) as i64 == condition.number,
@@ -221,7 +221,7 @@ fn holds(entries: &Entries, condition: &Command) -> bool {
     }
 }
 
-fn operate(entries: &mut Entries, command: &Command, revision: u64) -> Row {
+fn execute_operation(entries: &mut Entries, command: &Command, revision: u64) -> CommandResult {
     let old = entries.get(&command.key).map(|(_, value)| value.clone());
     let (value, number) = match command.kind {
         kind::PUT => (command.value.clone(), 0),
@@ -237,21 +237,21 @@ fn operate(entries: &mut Entries, command: &Command, revision: u64) -> Row {
                 .ok()
                 .filter(|number| number.to_string() == text)
             else {
-                return Row::status(2);
+                return CommandResult::status(2);
             };
             let sum = i128::from(number) + i128::from(command.number);
             if sum.abs() >= 1 << 53 {
-                return Row::status(3);
+                return CommandResult::status(3);
             }
             (sum.to_string().into_bytes(), sum as i64)
         }
         _ => {
             entries.remove(&command.key);
-            return Row::default();
+            return CommandResult::default();
         }
     };
     entries.insert(command.key.clone(), (revision, value));
-    Row::number(number)
+    CommandResult::number(number)
 }
 
 fn decode(batch: &Batch) -> Vec<Command> {

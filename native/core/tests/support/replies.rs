@@ -9,16 +9,16 @@ pub struct Reply {
     pub first_revision: u64,
     pub count: u32,
     pub last_sequence: u64,
-    pub rows: Vec<Row>,
+    pub results: Vec<CommandResult>,
 }
 
 /// The decoded result of one command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Row {
+pub struct CommandResult {
     pub status: u8,
     pub count: u16,
     pub number: i64,
-    pub of_condition: bool,
+    pub is_condition: bool,
     pub entry: Option<Entry>,
 }
 
@@ -31,7 +31,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn of(revision: u64, value: &[u8]) -> Option<Entry> {
+    pub fn some(revision: u64, value: &[u8]) -> Option<Entry> {
         Some(Entry {
             key: Vec::new(),
             revision,
@@ -40,37 +40,37 @@ impl Entry {
     }
 }
 
-impl Row {
-    pub fn number(number: i64) -> Row {
-        Row {
+impl CommandResult {
+    pub fn number(number: i64) -> CommandResult {
+        CommandResult {
             number,
-            ..Row::default()
+            ..CommandResult::default()
         }
     }
 
-    pub fn status(status: u8) -> Row {
-        Row {
+    pub fn status(status: u8) -> CommandResult {
+        CommandResult {
             status,
-            ..Row::default()
+            ..CommandResult::default()
         }
     }
 
-    pub fn entry(entry: Option<Entry>) -> Row {
-        Row {
+    pub fn entry(entry: Option<Entry>) -> CommandResult {
+        CommandResult {
             entry,
-            ..Row::default()
+            ..CommandResult::default()
         }
     }
 }
 
-pub fn reply(bytes: &[u8]) -> Reply {
+pub fn decode_reply(bytes: &[u8]) -> Reply {
     let batch = flatbuffers::root::<fbs::ResultBatch>(bytes).expect("a ResultBatch");
     let mut data = batch.data().map_or(&[][..], |data| data.bytes());
-    let rows = batch
+    let results = batch
         .results()
         .into_iter()
         .flatten()
-        .map(|row| row_of(row, &mut data))
+        .map(|result| decode_command_result(result, &mut data))
         .collect();
     assert!(data.is_empty(), "unexpected data after the last result");
     Reply {
@@ -78,23 +78,30 @@ pub fn reply(bytes: &[u8]) -> Reply {
         first_revision: batch.first_revision(),
         count: batch.count(),
         last_sequence: batch.last_sequence(),
-        rows,
+        results,
     }
 }
 
-fn row_of(row: &fbs::CommandResult, data: &mut &[u8]) -> Row {
-    let present = row.flags() & 1 != 0;
-    let left_out = row.flags() & 4 != 0;
-    let value = take(data, if left_out { 0 } else { row.value_length() });
-    Row {
-        status: row.status(),
-        count: row.count(),
-        number: row.number(),
-        of_condition: row.flags() & 2 != 0,
+fn decode_command_result(result: &fbs::CommandResult, data: &mut &[u8]) -> CommandResult {
+    let present = result.flags() & 1 != 0;
+    let value_omitted = result.flags() & 4 != 0;
+    let value = take(
+        data,
+        if value_omitted {
+            0
+        } else {
+            result.value_length()
+        },
+    );
+    CommandResult {
+        status: result.status(),
+        count: result.count(),
+        number: result.number(),
+        is_condition: result.flags() & 2 != 0,
         entry: present.then(|| Entry {
             key: Vec::new(),
-            revision: row.revision(),
-            value: (!left_out).then_some(value),
+            revision: result.revision(),
+            value: (!value_omitted).then_some(value),
         }),
     }
 }
@@ -106,50 +113,57 @@ fn take(data: &mut &[u8], length: u32) -> Vec<u8> {
 }
 
 /// Decodes the output of `apply` into the log index and the replies of each record.
-pub fn replies(mut slab: &[u8]) -> Vec<(u64, Vec<Reply>)> {
+pub fn decode_replies(mut remaining: &[u8]) -> Vec<(u64, Vec<Reply>)> {
     let mut records = Vec::new();
-    while !slab.is_empty() {
-        let number = |at: usize| u64::from_le_bytes(slab[at..at + 8].try_into().unwrap());
-        let small = |at: usize| u32::from_le_bytes(slab[at..at + 4].try_into().unwrap());
-        let (index, batches, bytes) = (number(0), small(16), small(20) as usize);
-        let mut of_record = &slab[24..24 + bytes];
+    while !remaining.is_empty() {
+        let u64_at = |at: usize| u64::from_le_bytes(remaining[at..at + 8].try_into().unwrap());
+        let u32_at = |at: usize| u32::from_le_bytes(remaining[at..at + 4].try_into().unwrap());
+        let (index, batches, bytes) = (u64_at(0), u32_at(16), u32_at(20) as usize);
+        let mut payload = &remaining[24..24 + bytes];
         let mut found = Vec::new();
         for _ in 0..batches {
-            let length = u32::from_le_bytes(of_record[..4].try_into().unwrap()) as usize;
-            assert_eq!(of_record[4..8], [0; 4]);
-            found.push(reply(&of_record[8..8 + length]));
-            of_record = &of_record[8 + length.next_multiple_of(8)..];
+            let length = u32::from_le_bytes(payload[..4].try_into().unwrap()) as usize;
+            assert_eq!(payload[4..8], [0; 4]);
+            found.push(decode_reply(&payload[8..8 + length]));
+            payload = &payload[8 + length.next_multiple_of(8)..];
         }
-        assert!(of_record.is_empty());
+        assert!(payload.is_empty());
         records.push((index, found));
-        slab = &slab[24 + bytes..];
+        remaining = &remaining[24 + bytes..];
     }
     records
 }
 
 /// Returns the revision of the read, and the entry of each key.
-pub fn read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
+pub fn decode_read_result(bytes: &[u8]) -> (u64, Vec<Option<Entry>>) {
     let result = flatbuffers::root::<fbs::ReadResult>(bytes).expect("a ReadResult");
     let mut data = result.data().map_or(&[][..], |data| data.bytes());
     let entries = result
         .entries()
         .into_iter()
         .flatten()
-        .map(|entry| entry_of(entry, &mut data))
+        .map(|entry| decode_entry(entry, &mut data))
         .collect();
     assert!(data.is_empty(), "unexpected data after the last entry");
     (result.revision(), entries)
 }
 
-fn entry_of(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
+fn decode_entry(entry: &fbs::EntryHeader, data: &mut &[u8]) -> Option<Entry> {
     let flags = entry.key_length_and_flags();
-    let left_out = flags & 1 << 30 != 0;
+    let value_omitted = flags & 1 << 30 != 0;
     let key = take(data, flags & ((1 << 30) - 1));
-    let value = take(data, if left_out { 0 } else { entry.value_length() });
+    let value = take(
+        data,
+        if value_omitted {
+            0
+        } else {
+            entry.value_length()
+        },
+    );
     (flags & 1 << 31 != 0).then(|| Entry {
         key,
         revision: entry.revision(),
-        value: (!left_out).then_some(value),
+        value: (!value_omitted).then_some(value),
     })
 }
 
@@ -167,14 +181,14 @@ impl Page {
     }
 }
 
-pub fn scan_page(bytes: &[u8]) -> Page {
+pub fn decode_scan_page(bytes: &[u8]) -> Page {
     let page = flatbuffers::root::<fbs::ScanPage>(bytes).expect("a ScanPage");
     let mut data = page.data().map_or(&[][..], |data| data.bytes());
     let entries = page
         .entries()
         .into_iter()
         .flatten()
-        .map(|entry| entry_of(entry, &mut data).expect("present"))
+        .map(|entry| decode_entry(entry, &mut data).expect("present"))
         .collect();
     assert!(data.is_empty(), "unexpected data after the last entry");
     Page {

@@ -5,38 +5,39 @@ use std::path::Path;
 
 use eraft_core::command::Split;
 use eraft_core::record::KIND_SPLIT;
-use eraft_core::store::{Birth, MemoryDisk, Store, StoreError, StoreLimits, Tier};
+use eraft_core::store::{MemoryDisk, ReadTier, SplitChild, Store, StoreError, StoreLimits};
 
 use super::batches::{
-    Batch, Entry, GROUP, Log, Page, Reply, Scan, read_batch, read_result, replies, scan_page, views,
+    Batch, Entry, GROUP, LogBuilder, Page, Reply, ScanRequest, decode_read_result, decode_replies,
+    decode_scan_page, encode_read_batch, parse_records,
 };
 use super::stores::{IDENTITY, PATH, WITH_RESULTS, options};
 
 /// The log of one group. `records` holds the entries after index `base`.
-pub struct Journal {
+pub struct GroupLog {
     pub base: u64,
-    pub log: Log,
+    pub log: LogBuilder,
     pub records: Vec<Vec<u8>>,
 }
 
-pub struct Shards {
+pub struct ShardedStore {
     pub disk: MemoryDisk,
     pub store: Option<Store>,
-    pub journals: BTreeMap<u32, Journal>,
+    pub logs: BTreeMap<u32, GroupLog>,
 }
 
-impl Shards {
-    pub fn new() -> Shards {
+impl ShardedStore {
+    pub fn new() -> ShardedStore {
         let disk = MemoryDisk::new().unwrap();
-        let journal = Journal {
+        let group_log = GroupLog {
             base: 0,
-            log: Log::default(),
+            log: LogBuilder::default(),
             records: Vec::new(),
         };
-        let mut shards = Shards {
+        let mut shards = ShardedStore {
             disk,
             store: None,
-            journals: BTreeMap::from([(GROUP, journal)]),
+            logs: BTreeMap::from([(GROUP, group_log)]),
         };
         shards.open();
         shards
@@ -53,67 +54,67 @@ impl Shards {
 
     /// Applies one record with these batches, and returns their replies.
     pub fn apply(&mut self, group: u32, batches: &[Batch]) -> Vec<Reply> {
-        let journal = self.journals.get_mut(&group).expect("a group");
-        let record = journal.log.record(batches);
-        journal.records.push(record);
+        let group_log = self.logs.get_mut(&group).expect("a group");
+        let record = group_log.log.record(batches);
+        group_log.records.push(record);
         self.catch_up(group).pop().expect("one record").1
     }
 
-    pub fn one(&mut self, group: u32, batch: Batch) -> Reply {
+    pub fn apply_one(&mut self, group: u32, batch: Batch) -> Reply {
         self.apply(group, &[batch]).pop().unwrap()
     }
 
     /// Applies a split, and returns the child groups that it created.
-    pub fn split(&mut self, group: u32, other: u32, key: &[u8]) -> Vec<Birth> {
+    pub fn split(&mut self, group: u32, child_id: u32, key: &[u8]) -> Vec<SplitChild> {
         let split = Split {
-            group: other,
+            group: child_id,
             key: key.to_vec(),
             conf: b"members".to_vec(),
         };
-        self.split_as(group, &split.encode())
+        self.split_with_payload(group, &split.encode())
     }
 
-    pub fn split_as(&mut self, group: u32, payload: &[u8]) -> Vec<Birth> {
-        let journal = self.journals.get_mut(&group).expect("a group");
-        let record = journal.log.seal(KIND_SPLIT, payload, 0);
-        journal.records.push(record);
+    pub fn split_with_payload(&mut self, group: u32, payload: &[u8]) -> Vec<SplitChild> {
+        let group_log = self.logs.get_mut(&group).expect("a group");
+        let record = group_log.log.raw_record(KIND_SPLIT, payload, 0);
+        group_log.records.push(record);
         self.catch_up(group);
-        self.adopt()
+        self.adopt_children()
     }
 
     /// Creates a log for each child group that was created since the last call, and returns those
     /// children.
-    pub fn adopt(&mut self) -> Vec<Birth> {
-        let births = self.store().take_births();
-        for birth in &births {
-            let log = Log {
-                group: birth.group,
-                index: birth.applied.index,
-                term: birth.applied.term,
-                next_revision: birth.applied.revision + 1,
+    pub fn adopt_children(&mut self) -> Vec<SplitChild> {
+        let children = self.store().take_split_children();
+        for child in &children {
+            let log = LogBuilder {
+                group: child.group,
+                index: child.applied.index,
+                term: child.applied.term,
+                next_revision: child.applied.revision + 1,
             };
-            let journal = Journal {
+            let group_log = GroupLog {
                 base: log.index,
                 log,
                 records: Vec::new(),
             };
             // A child that was lost in a crash is created again by replay, and keeps its log.
-            self.journals.entry(birth.group).or_insert(journal);
+            self.logs.entry(child.group).or_insert(group_log);
         }
-        births
+        children
     }
 
     /// Applies all unapplied records of the group, and returns their replies.
     pub fn catch_up(&mut self, group: u32) -> Vec<(u64, Vec<Reply>)> {
-        let journal = &self.journals[&group];
+        let group_log = &self.logs[&group];
         let mut results = Vec::new();
         loop {
-            let applied = self.store().applied(group).index.max(journal.base);
-            let bytes = journal.records[(applied - journal.base) as usize..].concat();
+            let applied = self.store().applied(group).index.max(group_log.base);
+            let bytes = group_log.records[(applied - group_log.base) as usize..].concat();
             if bytes.is_empty() {
-                return replies(&results);
+                return decode_replies(&results);
             }
-            let records = &mut views(&bytes);
+            let records = &mut parse_records(&bytes);
             let store = self.store();
             store
                 .apply(group, records, WITH_RESULTS, &mut results)
@@ -126,31 +127,30 @@ impl Shards {
     pub fn crash(&mut self) {
         drop(self.store.take());
         self.open();
-        let mut waiting: Vec<u32> = self.journals.keys().copied().collect();
+        let mut waiting: Vec<u32> = self.logs.keys().copied().collect();
         while !waiting.is_empty() {
             let before = waiting.len();
             waiting.retain(|group| {
-                let is_here =
-                    self.journals[group].base == 0 || self.store().place(*group).is_some();
-                if is_here {
+                let exists = self.logs[group].base == 0 || self.store().place(*group).is_some();
+                if exists {
                     self.catch_up(*group);
                 }
-                !is_here
+                !exists
             });
             assert!(
                 waiting.len() < before,
                 "no split recreates the groups {waiting:?}"
             );
         }
-        self.store().take_births();
+        self.store().take_split_children();
     }
 
     pub fn read(&self, group: u32, keys: &[&[u8]]) -> Result<Vec<Option<Entry>>, StoreError> {
         let mut out = Vec::new();
-        let view = self.store().view(group).unwrap();
-        let batch = read_batch(keys, false);
-        self.store().read(&view, &batch, Tier::All, &mut out)?;
-        Ok(read_result(&out).1)
+        let view = self.store().read_snapshot(group).unwrap();
+        let batch = encode_read_batch(keys, false);
+        self.store().read(&view, &batch, ReadTier::All, &mut out)?;
+        Ok(decode_read_result(&out).1)
     }
 
     pub fn value(&self, group: u32, key: &[u8]) -> Option<Vec<u8>> {
@@ -158,10 +158,10 @@ impl Shards {
         entry.and_then(|entry| entry.value)
     }
 
-    pub fn scan(&self, group: u32, scan: &Scan) -> Result<Page, StoreError> {
+    pub fn scan(&self, group: u32, scan: &ScanRequest) -> Result<Page, StoreError> {
         let mut out = Vec::new();
         self.store().scan(group, &scan.encode(), 0, &mut out)?;
-        Ok(scan_page(&out))
+        Ok(decode_scan_page(&out))
     }
 
     /// Returns all entries of the group, as (key, revision, value).
@@ -169,11 +169,11 @@ impl Shards {
         let (scope, _) = self.store().place(group).expect("a state");
         let page = self.scan(
             group,
-            &Scan {
+            &ScanRequest {
                 first: scope.start,
                 end: scope.end,
                 system: scope.system,
-                ..Scan::default()
+                ..ScanRequest::default()
             },
         );
         let entries = page.unwrap().entries.into_iter();

@@ -1,53 +1,56 @@
 //! Helpers that create snapshots and move them between engines, as the multi-Raft layer does.
 
-use eraft_core::engine::{Attachment, EngineError, ErrorCode, SnapshotInfo};
-use eraft_core::snapshot::Received;
+use eraft_core::engine::{EngineError, EngineHandle, ErrorCode, SnapshotInfo};
+use eraft_core::snapshot::Announcement;
 
-use super::batches::{GROUP, Log};
+use super::batches::{GROUP, LogBuilder};
 use super::engines::*;
 
 /// Steps the engine until it is idle, and returns the status and bytes of the response with `tag`.
-pub fn answer(held: &Attachment, tag: u32) -> (u32, Vec<u8>) {
-    settle(held);
-    let found = take_answers(held)
+pub fn await_response(handle: &EngineHandle, tag: u32) -> (u32, Vec<u8>) {
+    run_until_idle(handle);
+    let found = take_responses(handle)
         .into_iter()
         .find(|response| response.0 == tag);
     let (_, status, bytes) =
-        found.unwrap_or_else(|| panic!("no response with tag {tag}: {:?}", held.failure()));
+        found.unwrap_or_else(|| panic!("no response with tag {tag}: {:?}", handle.failure()));
     (status, bytes)
 }
 
 /// Returns the bytes of the response with `tag`. Panics if it is an error.
-pub fn good(held: &Attachment, tag: u32) -> Vec<u8> {
-    let (status, bytes) = answer(held, tag);
+pub fn expect_ok(handle: &EngineHandle, tag: u32) -> Vec<u8> {
+    let (status, bytes) = await_response(handle, tag);
     assert_eq!(status, 0, "{}", String::from_utf8_lossy(&bytes));
     bytes
 }
 
 /// Returns the error code of the response with `tag`. Panics if it is a success.
-pub fn refused(held: &Attachment, tag: u32) -> ErrorCode {
-    let (status, _) = answer(held, tag);
+pub fn expect_error(handle: &EngineHandle, tag: u32) -> ErrorCode {
+    let (status, _) = await_response(handle, tag);
     assert_ne!(status, 0, "expected an error");
     ErrorCode::from_wire(status as u16)
 }
 
-pub fn number(bytes: &[u8]) -> u32 {
+pub fn decode_u32(bytes: &[u8]) -> u32 {
     u32::from_le_bytes(bytes.try_into().expect("a number"))
 }
 
 /// Creates a snapshot of the applied state of `GROUP`.
-pub fn create(held: &Attachment) -> SnapshotInfo {
-    create_of(held, GROUP)
+pub fn create_snapshot(handle: &EngineHandle) -> SnapshotInfo {
+    create_snapshot_of(handle, GROUP)
 }
 
-pub fn create_of(held: &Attachment, group: u32) -> SnapshotInfo {
-    held.create_snapshot(group, 1000).unwrap();
-    assert!(good(held, 1000).is_empty());
-    held.latest_snapshot(group).unwrap().expect("a snapshot was created")
+pub fn create_snapshot_of(handle: &EngineHandle, group: u32) -> SnapshotInfo {
+    handle.create_snapshot(group, 1000).unwrap();
+    assert!(expect_ok(handle, 1000).is_empty());
+    handle
+        .latest_snapshot(group)
+        .unwrap()
+        .expect("a snapshot was created")
 }
 
-pub fn announced(info: &SnapshotInfo) -> Received {
-    Received {
+pub fn announcement(info: &SnapshotInfo) -> Announcement {
+    Announcement {
         index: info.index,
         term: info.term,
         id: info.id,
@@ -56,70 +59,73 @@ pub fn announced(info: &SnapshotInfo) -> Received {
     }
 }
 
-pub fn part(held: &Attachment, info: &SnapshotInfo, number: u32) -> Vec<u8> {
-    held.read_snapshot(&info.id, number, 1001).unwrap();
-    good(held, 1001)
+pub fn read_part(handle: &EngineHandle, info: &SnapshotInfo, part_number: u32) -> Vec<u8> {
+    handle.read_snapshot(&info.id, part_number, 1001).unwrap();
+    expect_ok(handle, 1001)
 }
 
-pub fn parts(held: &Attachment, info: &SnapshotInfo) -> Vec<Vec<u8>> {
-    (0..info.parts).map(|at| part(held, info, at)).collect()
+pub fn read_parts(handle: &EngineHandle, info: &SnapshotInfo) -> Vec<Vec<u8>> {
+    (0..info.parts)
+        .map(|i| read_part(handle, info, i))
+        .collect()
 }
 
 /// Announces the snapshot to `to`, and sends all parts that it does not have yet.
-pub fn send(parts: &[Vec<u8>], info: &SnapshotInfo, to: &Attachment) {
-    to.receive_snapshot(info.group, announced(info), 1002)
+pub fn send_snapshot(parts: &[Vec<u8>], info: &SnapshotInfo, to: &EngineHandle) {
+    to.receive_snapshot(info.group, announcement(info), 1002)
         .unwrap();
-    let mut next = number(&good(to, 1002));
+    let mut next = decode_u32(&expect_ok(to, 1002));
     while next < info.parts {
         to.receive_part(info.group, next, &parts[next as usize], 1003)
             .unwrap();
-        let wanted = number(&good(to, 1003));
-        assert_eq!(wanted, next + 1);
-        next = wanted;
+        let requested = decode_u32(&expect_ok(to, 1003));
+        assert_eq!(requested, next + 1);
+        next = requested;
     }
 }
 
-pub fn install(held: &Attachment, info: &SnapshotInfo) {
-    held.install_snapshot(info.group, info.index, info.term, None, 1004)
+pub fn install_snapshot(handle: &EngineHandle, info: &SnapshotInfo) {
+    handle
+        .install_snapshot(info.group, info.index, info.term, None, 1004)
         .unwrap();
-    assert!(good(held, 1004).is_empty());
+    assert!(expect_ok(handle, 1004).is_empty());
 }
 
 /// Returns the applied index and a digest of the group's state. The digest is equal on all replicas
 /// at that index.
-pub fn digest(held: &Attachment) -> (u64, String) {
-    held.digest(GROUP).unwrap()
+pub fn digest(handle: &EngineHandle) -> (u64, String) {
+    handle.digest(GROUP).unwrap()
 }
 
 /// Submits and applies `entries` entries. Each writes one small value and one value of `bytes`
 /// bytes.
-pub fn fill(held: &Attachment, log: &mut Log, first: u64, entries: u64, bytes: usize) {
+pub fn fill(handle: &EngineHandle, log: &mut LogBuilder, first: u64, entries: u64, bytes: usize) {
     for n in first..first + entries {
         let noise: Vec<u8> = (0..bytes)
-            .map(|at| (n * 31 + at as u64 * at as u64 / 7) as u8)
+            .map(|i| (n * 31 + i as u64 * i as u64 / 7) as u8)
             .collect();
         submit(
-            held,
+            handle,
             log,
             &[put(n, n).put(format!("large-{n}").as_bytes(), &noise)],
         )
         .unwrap();
-        settle(held);
+        run_until_idle(handle);
     }
-    held.apply(GROUP, log.index, false).unwrap();
-    settle(held);
+    handle.apply(GROUP, log.index, false).unwrap();
+    run_until_idle(handle);
 }
 
 /// Returns the response with `tag`, or the engine failure that prevented it.
-pub fn try_answer(held: &Attachment, tag: u32) -> Result<Vec<u8>, EngineError> {
+pub fn try_await_response(handle: &EngineHandle, tag: u32) -> Result<Vec<u8>, EngineError> {
     // A task that hit resource exhaustion pauses, and resumes when the engine is stepped again.
     let mut found = None;
     for _ in 0..3 {
-        while held.step()? {}
-        let answers = take_answers(held);
-        found = found.or(answers.into_iter().find(|response| response.0 == tag));
+        while handle.step()? {}
+        let responses = take_responses(handle);
+        found = found.or(responses.into_iter().find(|response| response.0 == tag));
     }
-    match (found, held.failure()) {
+    match (found, handle.failure()) {
         (Some((_, 0, bytes)), _) => Ok(bytes),
         (_, Some(failure)) => Err(failure),
         (Some((_, status, bytes)), None) => {

@@ -3,11 +3,12 @@
 use std::path::Path;
 
 use eraft_core::store::{
-    Applied, ApplyMode, MemoryDisk, Store, StoreError, StoreLimits, StoreOptions, Tier,
+    AppliedPosition, ApplyMode, MemoryDisk, ReadTier, Store, StoreError, StoreLimits, StoreOptions,
 };
 
 use super::batches::{
-    Batch, Entry, GROUP, Log, Page, Reply, Scan, read_batch, read_result, replies, scan_page, views,
+    Batch, Entry, GROUP, LogBuilder, Page, Reply, ScanRequest, decode_read_result, decode_replies,
+    decode_scan_page, encode_read_batch, parse_records,
 };
 
 pub const PATH: &str = "/store";
@@ -16,7 +17,7 @@ pub const WITH_RESULTS: ApplyMode = ApplyMode {
     results: true,
     no_slowdown: false,
 };
-pub const BLIND: ApplyMode = ApplyMode {
+pub const WITHOUT_RESULTS: ApplyMode = ApplyMode {
     results: false,
     no_slowdown: false,
 };
@@ -26,7 +27,7 @@ pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
     StoreOptions {
         cache_bytes: 1 << 20,
         memtable_bytes: 4 << 20,
-        memory: Some(disk.clone()),
+        memory_disk: Some(disk.clone()),
         limits,
         ..StoreOptions::default()
     }
@@ -34,28 +35,28 @@ pub fn options(disk: &MemoryDisk, limits: StoreLimits) -> StoreOptions {
 
 /// A store that can simulate a crash: flushed state survives, and the remaining records are
 /// replayed from the log.
-pub struct Machine {
+pub struct TestStore {
     pub disk: MemoryDisk,
     pub limits: StoreLimits,
     pub store: Option<Store>,
-    pub log: Log,
+    pub log: LogBuilder,
     /// All records of the log.
     pub records: Vec<Vec<u8>>,
 }
 
-impl Machine {
-    pub fn new() -> Machine {
-        Machine::with(StoreLimits::default())
+impl TestStore {
+    pub fn new() -> TestStore {
+        TestStore::with_limits(StoreLimits::default())
     }
 
-    pub fn with(limits: StoreLimits) -> Machine {
+    pub fn with_limits(limits: StoreLimits) -> TestStore {
         let disk = MemoryDisk::new().unwrap();
         let store = Store::open(Path::new(PATH), IDENTITY, options(&disk, limits)).unwrap();
-        Machine {
+        TestStore {
             disk,
             limits,
             store: Some(store),
-            log: Log::default(),
+            log: LogBuilder::default(),
             records: Vec::new(),
         }
     }
@@ -75,7 +76,7 @@ impl Machine {
     }
 
     /// Applies a record with a single batch, and returns its reply.
-    pub fn one(&mut self, batch: Batch) -> Reply {
+    pub fn apply_one(&mut self, batch: Batch) -> Reply {
         self.apply(&[batch]).pop().unwrap()
     }
 
@@ -85,11 +86,16 @@ impl Machine {
         let bytes = self.records[position..].concat();
         let applied = self
             .store()
-            .apply(GROUP, &mut views(&bytes), WITH_RESULTS, &mut results)
+            .apply(
+                GROUP,
+                &mut parse_records(&bytes),
+                WITH_RESULTS,
+                &mut results,
+            )
             .unwrap();
         assert_eq!(applied.index, self.log.index);
         assert_eq!(applied, self.store().applied(GROUP));
-        replies(&results)
+        decode_replies(&results)
     }
 
     /// Closes the store without a flush and reopens it, as after a crash.
@@ -97,7 +103,7 @@ impl Machine {
         drop(self.store.take());
         let store =
             Store::open(Path::new(PATH), IDENTITY, options(&self.disk, self.limits)).unwrap();
-        assert_eq!(store.applied(GROUP).index, store.flushed(GROUP));
+        assert_eq!(store.applied(GROUP).index, store.flushed_index(GROUP));
         self.store = Some(store);
     }
 
@@ -124,33 +130,33 @@ impl Machine {
 
     pub fn read(&self, keys: &[&[u8]]) -> (u64, Vec<Option<Entry>>) {
         let mut out = Vec::new();
-        let view = self.store().view(GROUP).unwrap();
-        let batch = read_batch(keys, false);
-        let mut look = |tier| self.store().read(&view, &batch, tier, &mut out).unwrap();
-        assert!(look(Tier::Memory) || look(Tier::All));
-        read_result(&out)
+        let view = self.store().read_snapshot(GROUP).unwrap();
+        let batch = encode_read_batch(keys, false);
+        let mut read_from = |tier| self.store().read(&view, &batch, tier, &mut out).unwrap();
+        assert!(read_from(ReadTier::Memory) || read_from(ReadTier::All));
+        decode_read_result(&out)
     }
 
     /// Returns one page. The page is empty if the store has applied nothing.
-    pub fn scan(&self, scan: &Scan) -> Page {
+    pub fn scan(&self, scan: &ScanRequest) -> Page {
         match self.applied().index {
             0 => Page::default(),
             _ => self.try_scan(scan, 0).unwrap(),
         }
     }
 
-    pub fn try_scan(&self, scan: &Scan, now_ms: u64) -> Result<Page, StoreError> {
+    pub fn try_scan(&self, scan: &ScanRequest, now_ms: u64) -> Result<Page, StoreError> {
         let mut out = Vec::new();
         self.store().scan(GROUP, &scan.encode(), now_ms, &mut out)?;
-        Ok(scan_page(&out))
+        Ok(decode_scan_page(&out))
     }
 
     /// Returns all entries in key order, as (key, revision, value).
     pub fn entries(&self) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
-        let page = self.scan(&Scan {
+        let page = self.scan(&ScanRequest {
             limit: 16_384,
             page_bytes: 4 << 20,
-            ..Scan::default()
+            ..ScanRequest::default()
         });
         assert!(!page.more);
         page.entries
@@ -159,7 +165,7 @@ impl Machine {
             .collect()
     }
 
-    pub fn applied(&self) -> Applied {
+    pub fn applied(&self) -> AppliedPosition {
         self.store().applied(GROUP)
     }
 }

@@ -8,7 +8,7 @@ use eraft_core::record::{self, records, records_trusted};
 use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
 
-use crate::support::logs::*;
+use crate::support::wals::*;
 
 fn indexes(bytes: &[u8]) -> Vec<u64> {
     records(bytes)
@@ -17,7 +17,7 @@ fn indexes(bytes: &[u8]) -> Vec<u64> {
 }
 
 #[test]
-fn a_fresh_log_is_empty_and_a_closed_one_comes_back() {
+fn a_new_wal_is_empty_and_a_closed_one_is_recovered() {
     let fs = MemoryFileSystem::new();
     let (wal, groups) = open(&fs, 1).unwrap();
     assert_eq!(groups, []);
@@ -31,10 +31,10 @@ fn a_fresh_log_is_empty_and_a_closed_one_comes_back() {
         },
     )];
     batch.confs = vec![(1, 1, b"three members".to_vec())];
-    let ticket = wal.submit(batch).unwrap();
-    assert_eq!(wal.durable(), ticket - 1);
-    settle(&wal);
-    assert_eq!((wal.durable(), wal.durable_votes()), (ticket, ticket));
+    let seq = wal.submit(batch).unwrap();
+    assert_eq!(wal.durable_seq(), seq - 1);
+    run_until_idle(&wal);
+    assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (seq, seq));
     wal.close().unwrap();
     assert_eq!(wal.submit(entries(1, 4..=4, 2)), Err(WalError::Closed));
     drop(wal);
@@ -59,22 +59,22 @@ fn a_fresh_log_is_empty_and_a_closed_one_comes_back() {
 }
 
 #[test]
-fn a_read_across_the_end_of_what_is_durable_gives_all_that_was_asked_for() {
+fn a_read_can_span_durable_and_queued_records() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=30, 1)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     wal.submit(entries(1, 31..=33, 1)).unwrap();
     let mut out = Vec::new();
     let first = wal.read_tail(1, 20, 33, usize::MAX, &mut out);
     assert_eq!(first, TailRead::Missing, "entry 20 was evicted from memory");
-    let asked: Vec<u64> = (20..=33).collect();
-    assert_eq!(indexes(&wal.read(1, 20, 33, usize::MAX).unwrap()), asked);
+    let expected: Vec<u64> = (20..=33).collect();
+    assert_eq!(indexes(&wal.read(1, 20, 33, usize::MAX).unwrap()), expected);
     assert_eq!(indexes(&wal.read(1, 29, 33, 500).unwrap()), [29, 30, 31]);
 }
 
 #[test]
-fn records_are_read_before_they_are_durable_and_after_they_left_memory() {
+fn records_are_readable_before_they_are_durable_and_after_eviction() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     let mut out = Vec::new();
@@ -84,7 +84,7 @@ fn records_are_read_before_they_are_durable_and_after_they_left_memory() {
         let read = wal.read_tail(1, index, u64::MAX, usize::MAX, &mut out);
         assert_eq!(read, TailRead::Read { last: index });
         assert_eq!(indexes(&wal.read(1, 1, u64::MAX, 1).unwrap()), [1]);
-        settle(&wal);
+        run_until_idle(&wal);
         assert!(wal.status().tail_bytes <= 2048);
     }
     assert_eq!(
@@ -121,25 +121,28 @@ fn records_are_read_before_they_are_durable_and_after_they_left_memory() {
 }
 
 #[test]
-fn a_large_batch_takes_several_frames_and_one_ticket() {
+fn a_large_batch_takes_several_frames_but_one_sequence_number() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let before = wal.status().sync_count;
-    let ticket = wal.submit(entries(1, 1..=100, 1)).unwrap();
-    step_until_durable(&wal, ticket);
+    let seq = wal.submit(entries(1, 1..=100, 1)).unwrap();
+    step_until_durable(&wal, seq);
     let syncs = wal.status().sync_count - before;
-    assert!(syncs >= 16, "100 records of 160 bytes need at least 16 frames of 1024 bytes: {syncs}");
+    assert!(
+        syncs >= 16,
+        "100 records of 160 bytes need at least 16 frames of 1024 bytes: {syncs}"
+    );
     assert_eq!(
         wal.read(1, 1, 100, usize::MAX).unwrap(),
         entries(1, 1..=100, 1).records
     );
     // Several small submissions share one frame.
     let before = wal.status().sync_count;
-    let tickets: Vec<u64> = (101..=106)
+    let seqs: Vec<u64> = (101..=106)
         .map(|index| wal.submit(entries(1, index..=index, 1)).unwrap())
         .collect();
-    step_until_durable(&wal, tickets[5]);
+    step_until_durable(&wal, seqs[5]);
     assert_eq!(wal.status().sync_count - before, 1);
 }
 
@@ -156,7 +159,7 @@ fn later_records_replace_a_suffix() {
         model.apply(&batch);
         wal.submit(batch).unwrap(); // The second batch replaces records that are still queued.
     }
-    settle(&wal);
+    run_until_idle(&wal);
     let batch = entries(1, 10..=12, 4); // This batch replaces records that are on disk.
     model.apply(&batch);
     wal.submit(batch).unwrap();
@@ -164,7 +167,7 @@ fn later_records_replace_a_suffix() {
         wal.read(1, 13, 13, 1),
         Err(WalError::OutOfRange { last_index: 12, .. })
     ));
-    settle(&wal);
+    run_until_idle(&wal);
     drop(wal);
     let (wal, groups) = open(&fs, 2).unwrap();
     model.matches(&wal, &groups).unwrap();
@@ -172,7 +175,7 @@ fn later_records_replace_a_suffix() {
 }
 
 #[test]
-fn whole_segments_go_when_every_group_agrees() {
+fn a_segment_is_deleted_only_when_no_group_needs_it() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     let mut model = Model::default();
@@ -181,19 +184,19 @@ fn whole_segments_go_when_every_group_agrees() {
             model.apply(&batch);
             wal.submit(batch).unwrap();
         }
-        settle(&wal);
+        run_until_idle(&wal);
     }
     let full = wal.status();
     assert!(full.segments > 8);
-    wal.truncate(1, 150);
-    settle(&wal);
+    wal.compact(1, 150);
+    run_until_idle(&wal);
     assert_eq!(
         wal.status().segments,
         full.segments,
         "group 2 still needs every segment"
     );
-    wal.truncate(2, 100);
-    settle(&wal);
+    wal.compact(2, 100);
+    run_until_idle(&wal);
     let status = wal.status();
     assert!(status.segments < full.segments && status.bytes < full.bytes);
     let first = status.groups[1].first_index;
@@ -208,7 +211,7 @@ fn whole_segments_go_when_every_group_agrees() {
     );
     assert!(matches!(
         wal.submit(entries(1, first - 1..=first, 1)),
-        Err(WalError::Invalid { .. })
+        Err(WalError::InvalidBatch { .. })
     ));
     drop(wal);
     let (wal, groups) = open(&fs, 2).unwrap();
@@ -217,12 +220,12 @@ fn whole_segments_go_when_every_group_agrees() {
     assert_eq!(groups[1].compacted_term, 1);
     // All segments but the last can be deleted, and an idle group's vote survives that.
     wal.submit(hard_state(2, 7, 3, 200)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     for index in 201..=400 {
         wal.submit(entries(1, index..=index, 1)).unwrap();
-        wal.truncate(1, index - 1);
-        wal.truncate(2, 200);
-        settle(&wal);
+        wal.compact(1, index - 1);
+        wal.compact(2, 200);
+        run_until_idle(&wal);
         assert!(wal.status().segments <= 3 && files(&fs).len() <= 4);
     }
     drop(wal);
@@ -243,20 +246,20 @@ fn whole_segments_go_when_every_group_agrees() {
 }
 
 #[test]
-fn wrong_batches_are_refused_whole() {
+fn an_invalid_batch_is_rejected_entirely() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=5, 3)).unwrap();
     wal.submit(hard_state(1, 3, 2, 4)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let gap = [entry(1, 6, 3, 8), entry(1, 8, 3, 8)].concat();
     let mut truncated = entry(1, 6, 3, 8);
     truncated.pop();
-    let two = |first: Batch, second: Batch| Batch {
+    let with_hard_states = |first: Batch, second: Batch| Batch {
         hard_states: second.hard_states,
         ..first
     };
-    let wrong = [
+    let invalid = [
         entries(1, 7..=7, 3),
         entries(2, 2..=2, 1),
         entries(1, 0..=0, 3),
@@ -275,34 +278,37 @@ fn wrong_batches_are_refused_whole() {
         },
         hard_state(1, 2, 2, 4),
         hard_state(1, 3, 1, 4),
-        two(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
+        with_hard_states(entries(1, 6..=6, 3), hard_state(1, 3, 2, 7)),
         Batch {
             confs: vec![(1, 1, vec![0; 1024])],
             ..Batch::default()
         },
     ];
-    for (number, batch) in wrong.into_iter().enumerate() {
-        let answer = wal.submit(batch);
+    for (case, batch) in invalid.into_iter().enumerate() {
+        let outcome = wal.submit(batch);
         assert!(
-            matches!(answer, Err(WalError::Invalid { .. })),
-            "{number}: {answer:?}"
+            matches!(outcome, Err(WalError::InvalidBatch { .. })),
+            "{case}: {outcome:?}"
         );
     }
     assert!(!wal.step(), "nothing was queued");
-    let ticket = wal.submit(Batch::default()).unwrap();
+    let seq = wal.submit(Batch::default()).unwrap();
     assert_eq!(
-        ticket,
-        wal.durable(),
+        seq,
+        wal.durable_seq(),
         "an empty batch returns the previous sequence number"
     );
     assert_eq!(
-        wal.submit(two(entries(1, 6..=6, 3), hard_state(1, 3, 2, 6))),
-        Ok(ticket + 1)
+        wal.submit(with_hard_states(
+            entries(1, 6..=6, 3),
+            hard_state(1, 3, 2, 6)
+        )),
+        Ok(seq + 1)
     );
 }
 
 #[test]
-fn wrong_options_are_refused() {
+fn invalid_options_are_rejected() {
     let fs = MemoryFileSystem::new();
     for (segment_bytes, frame_bytes_max) in [(0, 1), (5000, 1), (2 << 30, 1), (8192, 0)] {
         let options = WalOptions {
@@ -312,20 +318,20 @@ fn wrong_options_are_refused() {
         };
         assert!(matches!(
             open_with(&fs, options),
-            Err(WalError::Options { .. })
+            Err(WalError::InvalidOptions { .. })
         ));
     }
-    assert!(fs.operations() == 0, "the disk was not accessed");
+    assert!(fs.operation_count() == 0, "the disk was not accessed");
 }
 
 #[test]
-fn segments_may_have_another_size_next_time() {
+fn the_segment_size_can_change_between_restarts() {
     let fs = MemoryFileSystem::new();
     let mut model = Model::default();
-    for (life, segment_bytes) in [8192, 4096, 16384, 8192].into_iter().enumerate() {
+    for (run, segment_bytes) in [8192, 4096, 16384, 8192].into_iter().enumerate() {
         let options = WalOptions {
             segment_bytes,
-            ..options(life as u64)
+            ..options(run as u64)
         };
         let (wal, groups) = open_with(&fs, options).unwrap();
         model.matches(&wal, &groups).unwrap();
@@ -333,14 +339,14 @@ fn segments_may_have_another_size_next_time() {
         let batch = entries(1, first..=first + 90, 1);
         model.apply(&batch);
         wal.submit(batch).unwrap();
-        settle(&wal);
+        run_until_idle(&wal);
     }
     let (wal, groups) = open(&fs, 9).unwrap();
     model.matches(&wal, &groups).unwrap();
 }
 
 #[test]
-fn the_largest_record_goes_through() {
+fn records_of_the_maximum_size_are_written_and_recovered() {
     let fs = MemoryFileSystem::new();
     let options = WalOptions {
         segment_bytes: 16 << 20,
@@ -352,24 +358,24 @@ fn the_largest_record_goes_through() {
     for index in 1..=5 {
         records.extend(entry(1, index, 1, record::RECORD_PAYLOAD_BYTES_MAX));
     }
-    let ticket = wal
+    let seq = wal
         .submit(Batch {
             records: records.clone(),
             ..Batch::default()
         })
         .unwrap();
-    step_until_durable(&wal, ticket);
+    step_until_durable(&wal, seq);
     drop(wal);
     let (wal, _) = open_with(&fs, options).unwrap();
     assert!(wal.read(1, 1, 5, usize::MAX).unwrap() == records);
 }
 
 #[test]
-fn the_mark_is_written_once() {
+fn an_idle_wal_writes_its_sync_mark_only_once() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=1, 1)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let syncs = wal.status().sync_count;
     assert!(!wal.step() && !wal.step());
     assert_eq!(wal.status().sync_count, syncs);

@@ -4,17 +4,17 @@ use std::io::IoSlice;
 use std::path::Path;
 
 use eraft_core::record::{RECORD_HEADER_BYTES, RECORD_PAYLOAD_BYTES_MAX};
-use eraft_core::sys::{FileSystem, MemoryFileSystem, Open};
+use eraft_core::sys::{FileSystem, MemoryFileSystem, OpenMode};
 use eraft_core::wal::{GroupState, HardState, layout};
 
-use crate::support::logs::*;
+use crate::support::wals::*;
 
 const SALT: u64 = 0x5a17;
 
 /// Builds a structure field by field, at the offsets that the specification lists.
-struct Bytes(Vec<u8>);
+struct BytesBuilder(Vec<u8>);
 
-impl Bytes {
+impl BytesBuilder {
     fn new(length: usize) -> Self {
         Self(vec![0; length])
     }
@@ -29,7 +29,7 @@ impl Bytes {
     fn u64(self, offset: usize, value: u64) -> Self {
         self.put(offset, value.to_le_bytes())
     }
-    fn checked(self) -> Vec<u8> {
+    fn with_checksum(self) -> Vec<u8> {
         let checksum = crc32c::crc32c(&self.0[4..]);
         self.u32(0, checksum).0
     }
@@ -45,7 +45,7 @@ fn frame(
     (group, first, last): (u32, u64, u64),
 ) -> (Vec<u8>, u32) {
     let body = [items, &records.concat()].concat();
-    let header = Bytes::new(80)
+    let header = BytesBuilder::new(80)
         .put(4, b"eFRM")
         .u64(8, SALT)
         .u64(16, 1)
@@ -58,37 +58,37 @@ fn frame(
         .u32(64, items.len() as u32)
         .u32(68, previous)
         .put(72, [kind, 4])
-        .checked();
-    let sums: Vec<u8> = records
+        .with_checksum();
+    let record_checksums: Vec<u8> = records
         .iter()
         .flat_map(|record| record[..4].to_vec())
         .collect();
-    let commit = crc32c::crc32c(&[&header, items, &sums].concat());
-    let trailer = Bytes::new(8).u32(0, commit).put(4, b"eEND").0;
+    let commit = crc32c::crc32c(&[&header, items, &record_checksums].concat());
+    let trailer = BytesBuilder::new(8).u32(0, commit).put(4, b"eEND").0;
     ([header, body, trailer].concat(), commit)
 }
 
 /// Builds segment 1: an empty checkpoint, a batch with a hard state, a configuration and records,
 /// and a sync mark.
-fn by_hand() -> Vec<u8> {
-    let header = Bytes::new(64)
+fn reference_segment() -> Vec<u8> {
+    let header = BytesBuilder::new(64)
         .put(4, b"eSEG")
         .u32(8, 4)
         .u64(16, 1)
         .u64(24, SALT)
         .u64(32, SEGMENT_BYTES)
         .u64(40, 1)
-        .checked();
-    let oldest = Bytes::new(16).put(0, [4]).u64(8, 1).0;
+        .with_checksum();
+    let oldest = BytesBuilder::new(16).put(0, [4]).u64(8, 1).0;
     let (checkpoint, commit) = frame(2, 1, 0, &oldest, &[], (0, 0, 0));
-    let hard_state = Bytes::new(32)
+    let hard_state = BytesBuilder::new(32)
         .put(0, [1])
         .u32(4, 6)
         .u64(8, 9)
         .u64(16, 1)
         .u32(24, 3)
         .0;
-    let conf = Bytes::new(32)
+    let conf = BytesBuilder::new(32)
         .put(0, [2])
         .u32(4, 6)
         .u64(8, 2)
@@ -105,12 +105,13 @@ fn by_hand() -> Vec<u8> {
 }
 
 #[test]
-fn a_log_built_by_hand_opens() {
+fn a_segment_built_from_the_specification_opens() {
     let fs = MemoryFileSystem::new();
     fs.create_dir(Path::new(DIR)).unwrap();
     let path = Path::new(DIR).join("0000000000000001.log");
-    let file = fs.open(&path, Open::Create).unwrap();
-    file.write_at(0, &[IoSlice::new(&by_hand())]).unwrap();
+    let file = fs.open(&path, OpenMode::Create).unwrap();
+    file.write_at(0, &[IoSlice::new(&reference_segment())])
+        .unwrap();
     let (_, groups) = open(&fs, 1).unwrap();
     let expected = GroupState {
         group: 6,
@@ -131,7 +132,7 @@ fn a_log_built_by_hand_opens() {
 }
 
 #[test]
-fn the_log_writes_those_bytes() {
+fn the_wal_writes_exactly_the_specified_bytes() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, SALT).unwrap();
     let mut batch = hard_state(6, 9, 3, 1);
@@ -139,23 +140,28 @@ fn the_log_writes_those_bytes() {
     batch.records = [entry(6, 1, 8, 10), entry(6, 2, 9, 20)].concat();
     wal.submit(batch).unwrap();
     wal.close().unwrap();
-    assert!(files(&fs)["0000000000000001.log"] == by_hand());
+    assert!(files(&fs)["0000000000000001.log"] == reference_segment());
 }
 
 #[test]
-fn the_document_has_the_sizes_of_the_code() {
+fn the_documented_sizes_match_the_code() {
     let text = include_str!("../../../../docs/log-format.md");
-    let says = |line: String| assert!(text.contains(&line), "docs/log-format.md does not contain: {line}");
-    says(format!(
+    let assert_documented = |line: String| {
+        assert!(
+            text.contains(&line),
+            "docs/log-format.md does not contain: {line}"
+        )
+    };
+    assert_documented(format!(
         "| segment header | {} |",
         layout::SEGMENT_HEADER_BYTES
     ));
-    says(format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES));
-    says(format!(
+    assert_documented(format!("take {} bytes", layout::FRAME_OVERHEAD_BYTES));
+    assert_documented(format!(
         "{} items, then records",
         layout::FRAME_HEADER_BYTES
     ));
-    says(format!("{RECORD_HEADER_BYTES} payload, then zeros"));
-    says(format!("at most {} MiB", RECORD_PAYLOAD_BYTES_MAX >> 20));
-    says(format!("version u32         {}", layout::FORMAT_VERSION));
+    assert_documented(format!("{RECORD_HEADER_BYTES} payload, then zeros"));
+    assert_documented(format!("at most {} MiB", RECORD_PAYLOAD_BYTES_MAX >> 20));
+    assert_documented(format!("version u32         {}", layout::FORMAT_VERSION));
 }

@@ -1,17 +1,17 @@
 //! The write-ahead log: format, recovery, repair and disk faults.
 
 mod basics;
+mod corruption;
 mod crash;
-mod damage;
-mod engine_faults;
-mod forget;
+mod disk_full;
 mod format;
-mod full;
-mod moved;
-mod moved_full;
+mod raft_engine_cases;
 mod rebase;
 mod record;
+mod remove_group;
 mod repair;
+mod rewrite;
+mod rewrite_disk_full;
 mod sizes;
 mod threads;
 mod votes;

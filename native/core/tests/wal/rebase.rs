@@ -4,17 +4,17 @@
 use std::io::IoSlice;
 use std::path::Path;
 
-use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, Open};
+use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, OpenMode};
 use eraft_core::wal::*;
 use proptest::prelude::*;
 
-use crate::support::driver::{Action, Driver, Random, power_loss_at_every_operation};
-use crate::support::logs::*;
 use crate::support::seeds;
+use crate::support::wal_driver::{Action, Prng, WalDriver, power_loss_at_every_operation};
+use crate::support::wals::*;
 
-fn script(seed: u64, length: usize) -> Vec<Action> {
-    let mut random = Random(seed);
-    (0..length).map(|_| random.action_or_base()).collect()
+fn random_actions(seed: u64, length: usize) -> Vec<Action> {
+    let mut prng = Prng(seed);
+    (0..length).map(|_| prng.action_or_rebase()).collect()
 }
 
 fn state_of(states: &[GroupState], group: u32) -> &GroupState {
@@ -23,26 +23,28 @@ fn state_of(states: &[GroupState], group: u32) -> &GroupState {
 }
 
 #[test]
-fn a_crash_at_every_operation() {
-    let actions = script(5, 160);
-    let undisturbed = MemoryFileSystem::new();
-    Driver::new(undisturbed.clone()).run(&actions);
-    let operations = undisturbed.operations();
+fn rebases_survive_a_power_loss_at_any_operation() {
+    let actions = random_actions(5, 160);
+    let fault_free = MemoryFileSystem::new();
+    WalDriver::new(fault_free.clone()).run(&actions);
+    let operations = fault_free.operation_count();
     assert!(operations > 400, "{operations}");
     power_loss_at_every_operation(operations, |driver, operation| {
         driver.run(&actions);
         driver.crash_while_recovering(operation);
-        for action in script(operation, 8) {
-            driver.act(&action).unwrap();
+        for action in random_actions(operation, 8) {
+            driver.perform(&action).unwrap();
         }
-        driver.act(&Action::PowerLoss { seed: operation }).unwrap();
+        driver
+            .perform(&Action::PowerLoss { seed: operation })
+            .unwrap();
     });
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
     let rebase = (1u32..4, -20i64..20, any::<bool>());
     prop_oneof![
-        8 => any::<u64>().prop_map(|seed| Random(seed).action()),
+        8 => any::<u64>().prop_map(|seed| Prng(seed).action()),
         3 => rebase.prop_map(|(group, offset, keep)| Action::Rebase { group, offset, keep }),
         1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
         1 => Just(Action::Kill),
@@ -55,16 +57,16 @@ proptest! {
 
     /// Proptest prints the smallest failing list of actions.
     #[test]
-    fn any_history_with_bases(actions in prop::collection::vec(any_action(), 1..60)) {
-        let mut driver = Driver::new(MemoryFileSystem::new());
+    fn random_actions_with_rebases_match_the_model(actions in prop::collection::vec(any_action(), 1..60)) {
+        let mut driver = WalDriver::new(MemoryFileSystem::new());
         driver.open().unwrap();
         for action in &actions {
-            driver.act(action).unwrap();
+            driver.perform(action).unwrap();
         }
-        driver.act(&Action::Reopen).unwrap();
+        driver.perform(&Action::Reopen).unwrap();
         // A second recovery gives the same result.
-        driver.act(&Action::Reopen).unwrap();
-        driver.act(&Action::Kill).unwrap();
+        driver.perform(&Action::Reopen).unwrap();
+        driver.perform(&Action::Kill).unwrap();
     }
 }
 
@@ -80,8 +82,8 @@ fn small_log() -> (MemoryFileSystem, Model) {
     let (wal, _) = open_with(&fs, options).unwrap();
     let submit = |model: &mut Model, batch: Batch| {
         model.apply(&batch);
-        let ticket = wal.submit(batch).unwrap();
-        step_until_durable(&wal, ticket);
+        let seq = wal.submit(batch).unwrap();
+        step_until_durable(&wal, seq);
     };
     let rebase = |model: &mut Model, group: u32, index: u64, term: u64| {
         let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
@@ -93,10 +95,10 @@ fn small_log() -> (MemoryFileSystem, Model) {
         };
         let conf = Some((index, b"conf".to_vec()));
         model.rebase(group, base, conf.clone());
-        let ticket = wal
+        let seq = wal
             .rebase(group, index, term, time, next_revision, conf)
             .unwrap();
-        step_until_durable(&wal, ticket);
+        step_until_durable(&wal, seq);
     };
     for index in 1..=12 {
         submit(&mut model, entries(1, index..=index, 1));
@@ -109,44 +111,44 @@ fn small_log() -> (MemoryFileSystem, Model) {
     rebase(&mut model, 3, 7, 4);
     submit(&mut model, entries(1, 21..=23, 5));
     submit(&mut model, entries(2, 13..=15, 2));
-    settle(&wal);
+    run_until_idle(&wal);
     wal.close().unwrap();
     (fs, model)
 }
 
 #[test]
-fn a_flipped_bit_in_every_byte_is_found() {
+fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
     let (fs, model) = small_log();
-    let (mut whole, mut refused) = (0, 0);
+    let (mut intact, mut rejected) = (0, 0);
     for (name, bytes) in files(&fs).iter().filter(|(name, _)| name.ends_with(".log")) {
         let path = Path::new(DIR).join(name);
         for position in 0..bytes.len() {
-            let damaged = fs.copy();
-            damaged.rot(&path, position as u64, 1 << (position % 8));
+            let corrupted = fs.clean_copy();
+            corrupted.flip_bits(&path, position as u64, 1 << (position % 8));
             let options = WalOptions {
                 segment_bytes: 4096,
                 ..options(78)
             };
-            match open_with(&damaged, options) {
+            match open_with(&corrupted, options) {
                 Ok((wal, groups)) => {
                     model.matches(&wal, &groups).unwrap();
                     assert!(model.has_votes(&groups), "{name} {position}");
-                    whole += 1;
+                    intact += 1;
                 }
-                Err(WalError::Damaged { .. }) => refused += 1,
+                Err(WalError::Corrupted { .. }) => rejected += 1,
                 Err(error) => panic!("{name} {position}: {error}"),
             }
         }
     }
     assert!(
-        refused > 2000 && whole > 100,
-        "{refused} flips detected, {whole} harmless"
+        rejected > 2000 && intact > 100,
+        "{rejected} flips detected, {intact} harmless"
     );
 }
 
 /// Entries, a rebase that discards them, and later entries are all queued before the first write.
 #[test]
-fn what_is_queued_keeps_its_order() {
+fn a_rebase_keeps_its_order_among_queued_entries() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=6, 1)).unwrap();
@@ -168,7 +170,7 @@ fn what_is_queued_keeps_its_order() {
         wal.read(1, 10, 11, 1000).unwrap(),
         entries(1, 10..=11, 4).records
     );
-    settle(&wal);
+    run_until_idle(&wal);
     let durable = wal.durable_group(1).unwrap();
     assert_eq!(
         (durable.first_index, durable.last_index, durable.last_term),
@@ -197,7 +199,7 @@ fn what_is_queued_keeps_its_order() {
 }
 
 #[test]
-fn the_suffix_stays_if_the_log_holds_the_base() {
+fn a_rebase_keeps_the_suffix_only_if_the_log_contains_the_base() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=10, 2)).unwrap();
@@ -208,7 +210,7 @@ fn the_suffix_stays_if_the_log_holds_the_base() {
     .unwrap();
     wal.rebase(1, 6, 2, 0, 0, Some((6, b"older".to_vec())))
         .unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let (_, states) = open(&fs, 2).unwrap();
     let group = state_of(&states, 1);
     assert_eq!(
@@ -226,7 +228,7 @@ fn the_suffix_stays_if_the_log_holds_the_base() {
     let (wal, _) = open(&fs, 3).unwrap();
     wal.rebase(1, 7, 3, 44, 99, Some((7, b"newer".to_vec())))
         .unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let (_, states) = open(&fs, 4).unwrap();
     let group = state_of(&states, 1);
     assert_eq!(
@@ -242,30 +244,30 @@ fn the_suffix_stays_if_the_log_holds_the_base() {
 }
 
 #[test]
-fn a_base_that_cannot_be_is_refused_and_changes_nothing() {
+fn an_invalid_rebase_is_rejected_without_effect() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=10, 2)).unwrap();
     wal.submit(hard_state(1, 2, 0, 8)).unwrap();
-    settle(&wal);
-    wal.truncate(1, 5);
-    let refused = |index, term| {
+    run_until_idle(&wal);
+    wal.compact(1, 5);
+    let assert_rejected = |index, term| {
         let outcome = wal.rebase(1, index, term, 0, 0, None);
         assert!(
-            matches!(outcome, Err(WalError::Invalid { .. })),
+            matches!(outcome, Err(WalError::InvalidBatch { .. })),
             "{index}, {term}: {outcome:?}"
         );
     };
-    refused(0, 0);
-    refused(4, 2); // Below the truncation point.
-    refused(5, 1); // At the truncation point, with a different term.
-    refused(8, 3); // Conflicts with a committed entry.
+    assert_rejected(0, 0);
+    assert_rejected(4, 2); // Below the truncation point.
+    assert_rejected(5, 1); // At the truncation point, with a different term.
+    assert_rejected(8, 3); // Conflicts with a committed entry.
     assert_eq!(wal.status().groups[0].last_index, 10);
     wal.rebase(1, 9, 2, 0, 0, None).unwrap();
     wal.rebase(1, 9, 2, 0, 0, None)
         .expect("repeating a rebase succeeds");
-    refused(8, 2);
-    settle(&wal);
+    assert_rejected(8, 2);
+    run_until_idle(&wal);
     assert_eq!(
         wal.durable_group(1).map(|group| group.first_index),
         Some(10)
@@ -280,9 +282,9 @@ fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=6, 1)).unwrap();
     wal.rebase(1, 9, 3, 0, 0, None).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     wal.submit(hard_state(1, 5, 2, 4)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     let (_, states) = open(&fs, 2).unwrap();
     let expected = HardState {
         term: 5,
@@ -294,20 +296,20 @@ fn a_later_hard_state_keeps_the_commit_index_of_the_base() {
 
 /// Segments are deleted and rotated while a rebase is queued after unwritten entries.
 #[test]
-fn a_log_that_is_cut_while_a_base_waits_can_be_recovered_at_any_time() {
+fn truncation_with_a_queued_rebase_survives_a_power_loss_at_any_operation() {
     let run = |fs: &MemoryFileSystem| -> Option<()> {
         let (wal, _) = open(fs, 1).ok()?;
-        let ticket = wal.submit(entries(1, 1..=150, 1)).ok()?;
-        while wal.durable() < ticket && wal.step() {}
-        wal.truncate(1, 140);
+        let seq = wal.submit(entries(1, 1..=150, 1)).ok()?;
+        while wal.durable_seq() < seq && wal.step() {}
+        wal.compact(1, 140);
         wal.submit(entries(1, 151..=300, 1)).ok()?;
         wal.rebase(1, 400, 2, 7, 9, None).ok()?;
-        settle(&wal);
+        run_until_idle(&wal);
         wal.failure().is_none().then_some(())
     };
-    let undisturbed = MemoryFileSystem::new();
-    run(&undisturbed).expect("the run without faults succeeds");
-    for operation in 1..=undisturbed.operations() {
+    let fault_free = MemoryFileSystem::new();
+    run(&fault_free).expect("the run without faults succeeds");
+    for operation in 1..=fault_free.operation_count() {
         let fs = MemoryFileSystem::new();
         fs.fail_at(operation, Fault::PowerLoss);
         assert_eq!(run(&fs), None);
@@ -324,25 +326,25 @@ fn a_log_that_is_cut_while_a_base_waits_can_be_recovered_at_any_time() {
 
 /// Old segments are deleted even if their entries have higher indexes than the base.
 #[test]
-fn what_a_base_has_replaced_takes_no_space() {
+fn entries_discarded_by_a_rebase_use_no_space() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
-    let ticket = wal.submit(entries(1, 1..=400, 1)).unwrap();
-    step_until_durable(&wal, ticket);
+    let seq = wal.submit(entries(1, 1..=400, 1)).unwrap();
+    step_until_durable(&wal, seq);
     let before = wal.status().segments;
     assert!(before > 5, "{before}");
     wal.rebase(1, 50, 2, 0, 0, None).unwrap();
-    settle(&wal);
-    let ticket = wal.submit(entries(1, 51..=52, 2)).unwrap();
-    step_until_durable(&wal, ticket);
-    settle(&wal);
+    run_until_idle(&wal);
+    let seq = wal.submit(entries(1, 51..=52, 2)).unwrap();
+    step_until_durable(&wal, seq);
+    run_until_idle(&wal);
     assert!(wal.status().segments <= 2, "{}", wal.status().segments);
     let (_, states) = open(&fs.crash(3), 2).unwrap();
     assert_eq!((states[0].compacted_index, states[0].last_index), (50, 52));
 }
 
 #[test]
-fn a_log_of_the_first_format_opens() {
+fn a_segment_of_format_version_1_opens() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=3, 1)).unwrap();
@@ -352,7 +354,7 @@ fn a_log_of_the_first_format_opens() {
     header[8] = 1;
     let checksum = crc32c::crc32c(&header[4..]);
     header[..4].copy_from_slice(&checksum.to_le_bytes());
-    let file = fs.open(&path, Open::Write).unwrap();
+    let file = fs.open(&path, OpenMode::Write).unwrap();
     file.write_at(0, &[IoSlice::new(&header)]).unwrap();
     let (_, states) = open(&fs, 2).unwrap();
     assert_eq!(states[0].last_index, 3);

@@ -15,22 +15,22 @@ fn header(index: u64) -> Header {
 }
 
 #[test]
-fn a_sealed_record_is_read_back() {
+fn a_built_record_parses_to_the_same_header_and_payload() {
     for length in [0, 1, 7, 8, 9, 63, 4096] {
         let payload: Vec<u8> = (0..length).map(|i| i as u8).collect();
         let mut bytes = build(&payload, &header(9));
-        assert_eq!(bytes.len(), padded(length));
+        assert_eq!(bytes.len(), padded_size(length));
         bytes.extend_from_slice(b"what follows");
-        let view = parse(&bytes).unwrap();
-        assert_eq!(view.header(), header(9));
-        assert_eq!(view.payload(), payload);
-        assert_eq!(view.bytes().len(), padded(length));
-        assert_eq!(view.header().next_revision(), 94);
+        let parsed = parse(&bytes).unwrap();
+        assert_eq!(parsed.header(), header(9));
+        assert_eq!(parsed.payload(), payload);
+        assert_eq!(parsed.bytes().len(), padded_size(length));
+        assert_eq!(parsed.header().next_revision(), 94);
     }
 }
 
 #[test]
-fn the_layout_is_frozen() {
+fn the_byte_layout_is_unchanged() {
     let bytes = build(
         b"abc",
         &Header {
@@ -59,20 +59,23 @@ fn the_layout_is_frozen() {
 }
 
 #[test]
-fn every_flipped_bit_and_every_cut_is_refused() {
+fn any_flipped_bit_or_truncation_is_rejected() {
     let bytes = build(b"thirteen byte", &header(1));
     for position in 0..bytes.len() * 8 {
-        let mut damaged = bytes.clone();
-        damaged[position / 8] ^= 1 << (position % 8);
-        assert!(parse(&damaged).is_err(), "bit {position}");
+        let mut corrupted = bytes.clone();
+        corrupted[position / 8] ^= 1 << (position % 8);
+        assert!(parse(&corrupted).is_err(), "bit {position}");
     }
     for length in 0..bytes.len() {
-        assert!(parse(&bytes[..length]).is_err(), "truncated to {length} bytes");
+        assert!(
+            parse(&bytes[..length]).is_err(),
+            "truncated to {length} bytes"
+        );
     }
 }
 
 #[test]
-fn a_newer_version_is_told_from_damage() {
+fn a_newer_version_is_distinguished_from_corruption() {
     let mut bytes = build(b"", &header(1));
     bytes[8] = 2;
     assert!(matches!(parse(&bytes), Err(RecordError::Checksum { .. })));
@@ -86,7 +89,7 @@ fn a_newer_version_is_told_from_damage() {
 }
 
 #[test]
-fn records_end_after_the_first_error() {
+fn iteration_stops_after_the_first_invalid_record() {
     let mut bytes = [
         build(b"a", &header(1)),
         build(b"b", &header(2)),

@@ -4,69 +4,69 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, Open, read_file};
+use eraft_core::sys::{Fault, FileSystem, MemoryFileSystem, OpenMode, read_file};
 use eraft_core::wal::*;
 
-use crate::support::damaged::*;
-use crate::support::logs::*;
+use crate::support::wal_corruption::*;
+use crate::support::wals::*;
 
 /// Returns a WAL with three groups in several segments, some of them recycled. One group is
 /// rebased. The WAL was closed cleanly, so a sync mark follows its last frame.
-fn lived() -> Lived {
+fn wal_with_history() -> RecordedWal {
     let fs = MemoryFileSystem::new();
-    let (wal, _) = open_with(&fs, small(77, &[])).unwrap();
-    let mut log = Lived {
+    let (wal, _) = open_with(&fs, small_options(77, &[])).unwrap();
+    let mut recorded = RecordedWal {
         fs: fs.clone(),
         history: vec![Model::default()],
-        wanted: BTreeMap::new(),
-        moved: false,
+        truncated: BTreeMap::new(),
+        has_rewrites: false,
     };
     for index in 1..=30u64 {
         let mut batch = entries(1, index..=index, 1 + index / 8);
         if index % 8 == 3 {
             batch.hard_states = hard_state(1, 1 + index / 8, 2, index - 1).hard_states;
         }
-        log.submit(&wal, batch);
-        wal.truncate(1, index.saturating_sub(14));
-        log.wanted.insert(1, index.saturating_sub(14));
+        recorded.submit(&wal, batch);
+        wal.compact(1, index.saturating_sub(14));
+        recorded.truncated.insert(1, index.saturating_sub(14));
     }
-    log.submit(&wal, entries(2, 1..=4, 3));
-    log.submit(&wal, entries(2, 3..=5, 4));
-    log.submit(&wal, hard_state(2, 5, 2, 4));
+    recorded.submit(&wal, entries(2, 1..=4, 3));
+    recorded.submit(&wal, entries(2, 3..=5, 4));
+    recorded.submit(&wal, hard_state(2, 5, 2, 4));
     let conf = (1, 9, b"configuration".to_vec());
-    log.submit(
+    recorded.submit(
         &wal,
         Batch {
             confs: vec![conf],
             ..Batch::default()
         },
     );
-    log.submit(&wal, entries(3, 1..=6, 1));
+    recorded.submit(&wal, entries(3, 1..=6, 1));
     let base = Base {
         index: 8,
         term: 2,
         time: 5,
         next_revision: 90,
     };
-    let mut model = log.now().clone();
+    let mut model = recorded.latest().clone();
     model.rebase(3, base, None);
-    log.history.push(model);
-    let ticket = wal.rebase(3, 8, 2, 5, 90, None).unwrap();
-    step_until_durable(&wal, ticket);
-    log.submit(&wal, entries(1, 31..=33, 9));
-    log.submit(&wal, hard_state(1, 11, 3, 31));
-    log.submit(&wal, entries(1, 33..=34, 11));
-    settle(&wal);
+    recorded.history.push(model);
+    let seq = wal.rebase(3, 8, 2, 5, 90, None).unwrap();
+    step_until_durable(&wal, seq);
+    recorded.submit(&wal, entries(1, 31..=33, 9));
+    recorded.submit(&wal, hard_state(1, 11, 3, 31));
+    recorded.submit(&wal, entries(1, 33..=34, 11));
+    run_until_idle(&wal);
     let status = wal.status();
     assert!(status.segments >= 3 && status.groups[0].first_index > 1);
     wal.close().unwrap();
-    log
+    recorded
 }
 
 #[test]
-fn a_flipped_bit_in_every_byte() {
-    let log = lived();
-    let counts = flip_every_byte(&log);
+fn a_flipped_bit_in_any_byte_is_repairable() {
+    let recorded = wal_with_history();
+    let counts = flip_every_byte(&recorded);
     let count = |outcome| counts.get(&outcome).copied().unwrap_or(0);
     println!("{counts:?}");
     assert!(count(None) > 100 && count(Some(true)) > 3000, "{counts:?}");
@@ -74,122 +74,151 @@ fn a_flipped_bit_in_every_byte() {
 }
 
 #[test]
-fn a_cut_at_every_byte() {
-    let log = lived();
-    for (name, length) in logs_of(&log.fs) {
-        for cut in 0..length {
-            let damaged = log.fs.copy();
-            let file = damaged
-                .open(&Path::new(DIR).join(&name), Open::Write)
+fn a_segment_truncated_at_any_byte_is_repairable() {
+    let recorded = wal_with_history();
+    for (name, length) in segment_files(&recorded.fs) {
+        for new_length in 0..length {
+            let corrupted = recorded.fs.clean_copy();
+            let file = corrupted
+                .open(&Path::new(DIR).join(&name), OpenMode::Write)
                 .unwrap();
-            file.set_len(cut as u64).unwrap();
+            file.set_len(new_length as u64).unwrap();
             file.sync().unwrap();
-            repair(&log, &damaged, &format!("{name} truncated to {cut} bytes"));
+            check_repair(
+                &recorded,
+                &corrupted,
+                &format!("{name} truncated to {new_length} bytes"),
+            );
         }
     }
 }
 
 #[test]
-fn a_missing_or_exchanged_segment() {
-    let log = lived();
-    let logs = logs_of(&log.fs);
-    let path = |at: usize| Path::new(DIR).join(&logs[at].0);
-    for missing in 0..logs.len() {
-        let damaged = log.fs.copy();
-        damaged.remove(&path(missing)).unwrap();
-        damaged.sync_dir(Path::new(DIR)).unwrap();
-        let known = repair(&log, &damaged, &format!("without segment {missing}"));
-        assert_eq!(known, Some(missing + 1 < logs.len()), "segment {missing}");
+fn a_missing_or_swapped_segment_is_repairable() {
+    let recorded = wal_with_history();
+    let segments = segment_files(&recorded.fs);
+    let path = |i: usize| Path::new(DIR).join(&segments[i].0);
+    for missing in 0..segments.len() {
+        let corrupted = recorded.fs.clean_copy();
+        corrupted.remove(&path(missing)).unwrap();
+        corrupted.sync_dir(Path::new(DIR)).unwrap();
+        let known = check_repair(&recorded, &corrupted, &format!("without segment {missing}"));
+        assert_eq!(
+            known,
+            Some(missing + 1 < segments.len()),
+            "segment {missing}"
+        );
     }
-    for right in 1..logs.len() {
-        let damaged = log.fs.copy();
-        let aside = Path::new(DIR).join("aside");
-        damaged.rename(&path(0), &aside).unwrap();
-        damaged.rename(&path(right), &path(0)).unwrap();
-        damaged.rename(&aside, &path(right)).unwrap();
-        damaged.sync_dir(Path::new(DIR)).unwrap();
-        repair(&log, &damaged, &format!("segment {right} swapped with segment 0"));
+    for right in 1..segments.len() {
+        let corrupted = recorded.fs.clean_copy();
+        let temporary = Path::new(DIR).join("aside");
+        corrupted.rename(&path(0), &temporary).unwrap();
+        corrupted.rename(&path(right), &path(0)).unwrap();
+        corrupted.rename(&temporary, &path(right)).unwrap();
+        corrupted.sync_dir(Path::new(DIR)).unwrap();
+        check_repair(
+            &recorded,
+            &corrupted,
+            &format!("segment {right} swapped with segment 0"),
+        );
     }
 }
 
 /// Covers both the open in repair mode and the `set_repaired` calls.
 #[test]
-fn a_crash_at_every_operation_of_a_repair() {
-    let log = lived();
-    let logs = logs_of(&log.fs);
-    let places = logs.iter().flat_map(|(name, length)| {
+fn a_repair_survives_a_power_loss_at_any_operation() {
+    let recorded = wal_with_history();
+    let segments = segment_files(&recorded.fs);
+    let locations = segments.iter().flat_map(|(name, length)| {
         let positions = (70..*length as u64).step_by(411);
         positions.map(move |position| (Path::new(DIR).join(name), position))
     });
-    for (path, position) in places {
-        let damaged = log.fs.copy();
-        damaged.rot(&path, position, 2);
+    for (path, position) in locations {
+        let corrupted = recorded.fs.clean_copy();
+        corrupted.flip_bits(&path, position, 2);
         let run = |fs: &MemoryFileSystem, salt| {
-            let (wal, states) = open_with(fs, small(salt, &GROUPS))?;
+            let (wal, states) = open_with(fs, small_options(salt, &GROUPS))?;
             let repaired = GROUPS.map(|group| wal.set_repaired(group));
             repaired.into_iter().collect::<Result<Vec<()>, _>>()?;
             Ok::<_, WalError>(states)
         };
-        let undisturbed = damaged.copy();
-        let expected = run(&undisturbed, 79).unwrap();
+        let fault_free = corrupted.clean_copy();
+        let expected = run(&fault_free, 79).unwrap();
         if expected.iter().all(|state| state.damage.is_none()) {
             continue;
         }
-        for operation in 1..=undisturbed.operations() {
-            let what = format!("{} byte {position}, operation {operation}", path.display());
-            let fs = damaged.copy();
+        for operation in 1..=fault_free.operation_count() {
+            let context = format!("{} byte {position}, operation {operation}", path.display());
+            let fs = corrupted.clean_copy();
             fs.fail_at(operation, Fault::PowerLoss);
             assert!(
-                run(&fs, 80).is_err() || operation == undisturbed.operations(),
-                "{what}"
+                run(&fs, 80).is_err() || operation == fault_free.operation_count(),
+                "{context}"
             );
             let fs = fs.crash(operation);
-            let (wal, states) =
-                open_with(&fs, small(81, &GROUPS)).unwrap_or_else(|e| panic!("{what}: {e}"));
-            assert_eq!(without_damage(&states), without_damage(&expected), "{what}");
+            let (wal, states) = open_with(&fs, small_options(81, &GROUPS))
+                .unwrap_or_else(|e| panic!("{context}: {e}"));
+            assert_eq!(
+                without_corruption(&states),
+                without_corruption(&expected),
+                "{context}"
+            );
             if states.iter().any(|state| state.damage.is_none()) {
                 continue; // A `set_repaired` call became durable.
             }
-            assert_eq!(states, expected, "{what}");
-            check(&log, &readable(&damaged), (&wal, &states), &what);
-            nothing_is_destroyed(&files(&damaged), &fs, &what);
+            assert_eq!(states, expected, "{context}");
+            check_recovery(
+                &recorded,
+                &readable_records(&corrupted),
+                (&wal, &states),
+                &context,
+            );
+            assert_segments_preserved(&files(&corrupted), &fs, &context);
         }
     }
 }
 
 #[test]
-fn a_second_damage_before_the_first_is_repaired() {
-    let log = lived();
-    let name = &logs_of(&log.fs)[1].0;
-    let fs = log.fs.copy();
-    fs.rot(&Path::new(DIR).join(name), 2000, 1);
-    let (wal, first) = open_with(&fs, small(79, &GROUPS)).unwrap();
+fn a_second_corruption_during_a_repair_is_reported_together_with_the_first() {
+    let recorded = wal_with_history();
+    let name = &segment_files(&recorded.fs)[1].0;
+    let fs = recorded.fs.clean_copy();
+    fs.flip_bits(&Path::new(DIR).join(name), 2000, 1);
+    let (wal, first) = open_with(&fs, small_options(79, &GROUPS)).unwrap();
     wal.set_repaired(3).unwrap();
     drop(wal);
-    let (wal, states) = open_with(&fs.crash(4), small(82, &[])).unwrap();
-    let damaged: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
-    assert_eq!(damaged, [true, true, false], "each group has its own repair state");
+    let (wal, states) = open_with(&fs.crash(4), small_options(82, &[])).unwrap();
+    let corrupted: Vec<bool> = states.iter().map(|state| state.damage.is_some()).collect();
+    assert_eq!(
+        corrupted,
+        [true, true, false],
+        "each group has its own repair state"
+    );
     drop(wal);
-    let (wal, _) = open_with(&fs, small(83, &[])).unwrap();
+    let (wal, _) = open_with(&fs, small_options(83, &[])).unwrap();
     let last = first[0].last_index;
-    let ticket = wal.submit(entries(1, last + 1..=last + 1, 20)).unwrap();
-    step_until_durable(&wal, ticket);
-    let ticket = wal.submit(hard_state(1, 21, 1, 0)).unwrap();
-    step_until_durable(&wal, ticket);
-    settle(&wal);
+    let seq = wal.submit(entries(1, last + 1..=last + 1, 20)).unwrap();
+    step_until_durable(&wal, seq);
+    let seq = wal.submit(hard_state(1, 21, 1, 0)).unwrap();
+    step_until_durable(&wal, seq);
+    run_until_idle(&wal);
     wal.close().unwrap();
-    let newest = logs_of(&fs).pop().unwrap().0;
+    let newest = segment_files(&fs).pop().unwrap().0;
     let bytes = read_file(&fs, &Path::new(DIR).join(&newest)).unwrap();
     let record = entry(1, last + 1, 20, 100);
-    let place = bytes
+    let record_offset = bytes
         .windows(record.len())
         .position(|window| window == record);
-    fs.rot(&Path::new(DIR).join(newest), place.unwrap() as u64 + 70, 1);
+    fs.flip_bits(
+        &Path::new(DIR).join(newest),
+        record_offset.unwrap() as u64 + 70,
+        1,
+    );
     assert!(matches!(
-        open_with(&fs, small(80, &[])),
-        Err(WalError::Damaged { .. })
+        open_with(&fs, small_options(80, &[])),
+        Err(WalError::Corrupted { .. })
     ));
-    let (_, second) = open_with(&fs, small(81, &GROUPS)).unwrap();
+    let (_, second) = open_with(&fs, small_options(81, &GROUPS)).unwrap();
     let (first, second) = (&first[0], &second[0]);
     assert_eq!(second.last_index, last);
     assert_eq!(vote(second.hard_state), (21, 1));
@@ -197,10 +226,10 @@ fn a_second_damage_before_the_first_is_repaired() {
         first.damage.as_ref().unwrap(),
         second.damage.as_ref().unwrap(),
     );
-    assert_eq!(after.maybe_index, before.maybe_index.max(last + 1));
+    assert_eq!(after.highest_index, before.highest_index.max(last + 1));
     assert!(after.description.contains(&before.description), "{after:?}");
-    let aside = files(&fs)
+    let quarantined = files(&fs)
         .into_keys()
         .filter(|name| name.ends_with(".damaged"));
-    assert!(aside.count() >= 2);
+    assert!(quarantined.count() >= 2);
 }

@@ -10,8 +10,8 @@ use std::time::Instant;
 use eraft_core::sys::{self, *};
 use eraft_core::wal::*;
 
-use crate::support::logs::*;
 use crate::support::waiting::wait_until;
+use crate::support::wals::*;
 
 /// Opens a WAL with threads. The returned channel receives one message per notification.
 fn start(
@@ -25,14 +25,14 @@ fn start(
     let options = WalOptions {
         segment_bytes: 1 << 16,
         segment_bytes_first: None,
-        short_log_bytes: 0,
+        growth_threshold_bytes: 0,
         tail_bytes: 1 << 14,
         frame_bytes_max: 1 << 14,
         threads: true,
         direct_io,
-        poll: std::time::Duration::from_micros(500),
+        busy_poll: std::time::Duration::from_micros(500),
         salt,
-        repair: Vec::new(),
+        repair_groups: Vec::new(),
         clock_micros: Arc::new(move || started.elapsed().as_micros() as u64),
     };
     let notify = move || _ = sender.send(());
@@ -40,38 +40,41 @@ fn start(
     (wal, groups, receiver)
 }
 
-fn wait_for(wal: &Wal, ticket: u64, notified: &Receiver<()>) {
-    while wal.durable() < ticket {
+fn wait_for(wal: &Wal, seq: u64, notified: &Receiver<()>) {
+    while wal.durable_seq() < seq {
         assert_eq!(wal.failure(), None);
         notified.recv().unwrap();
     }
 }
 
 #[test]
-fn a_real_log_lives_several_lives() {
+fn a_wal_on_real_files_survives_several_restarts() {
     for direct_io in [false, true] {
-        let folder = tempfile::tempdir().unwrap();
-        let dir = folder.path().join("log");
+        let temp_dir = tempfile::tempdir().unwrap();
+        let dir = temp_dir.path().join("log");
         let mut model = Model::default();
-        for life in 1..=4 {
-            let (wal, groups, notified) = start(Arc::new(RealFileSystem), &dir, life, direct_io);
+        for run in 1..=4 {
+            let (wal, groups, notified) = start(Arc::new(RealFileSystem), &dir, run, direct_io);
             model.matches(&wal, &groups).unwrap();
-            let mut ticket = 0;
+            let mut seq = 0;
             for _ in 0..400 {
-                let (one, two) = (model.last(1) + 1, model.last(2) + 1);
-                for batch in [entries(1, one..=one + 3, life), entries(2, two..=two, life)] {
+                let (next_1, next_2) = (model.last(1) + 1, model.last(2) + 1);
+                for batch in [
+                    entries(1, next_1..=next_1 + 3, run),
+                    entries(2, next_2..=next_2, run),
+                ] {
                     model.apply(&batch);
-                    ticket = wal.submit(batch).unwrap();
+                    seq = wal.submit(batch).unwrap();
                 }
             }
-            wait_for(&wal, ticket, &notified);
+            wait_for(&wal, seq, &notified);
             let last = model.last(1);
             let read = wal.read(1, last - 99, last, usize::MAX).unwrap();
-            assert_eq!(read, entries(1, last - 99..=last, life).records);
+            assert_eq!(read, entries(1, last - 99..=last, run).records);
             assert!(wal.status().tail_bytes <= 1 << 14);
-            wal.truncate(1, last - 200);
-            wal.truncate(2, model.last(2) - 50);
-            match life {
+            wal.compact(1, last - 200);
+            wal.compact(2, model.last(2) - 50);
+            match run {
                 2 => drop(wal),
                 _ => wal.close().unwrap(),
             }
@@ -85,23 +88,23 @@ fn a_real_log_lives_several_lives() {
 
 /// Group commit: many submissions need only a few syncs.
 #[test]
-fn group_commit() {
+fn submissions_during_a_sync_share_the_next_sync() {
     let fs = SlowSync::default();
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
     let before = wal.status().sync_count;
     let gate = fs.gate.lock();
-    let mut ticket = wal.submit(entries(1, 1..=1, 1)).unwrap();
+    let mut seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
     wait_until(|| wal.status().sync_pending_micros > 0);
     for index in 2..=60 {
-        ticket = wal.submit(entries(1, index..=index, 1)).unwrap();
+        seq = wal.submit(entries(1, index..=index, 1)).unwrap();
     }
     assert_eq!(
-        wal.durable(),
+        wal.durable_seq(),
         0,
         "nothing is acknowledged while its sync runs"
     );
     drop(gate);
-    wait_for(&wal, ticket, &notified);
+    wait_for(&wal, seq, &notified);
     // One sync for the first submission, one for all the others, and possibly one for a sync mark.
     assert!(wal.status().sync_count - before <= 3, "{:?}", wal.status());
     wal.close().unwrap();
@@ -110,37 +113,37 @@ fn group_commit() {
 /// With the sync mark, corruption of the last frame is detected instead of being treated as a torn
 /// write.
 #[test]
-fn idleness_covers_the_last_frame() {
+fn an_idle_wal_writes_a_sync_mark_after_the_last_frame() {
     let fs = MemoryFileSystem::new();
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
     let syncs = wal.status().sync_count;
-    let ticket = wal.submit(entries(1, 1..=1, 1)).unwrap();
-    wait_for(&wal, ticket, &notified);
+    let seq = wal.submit(entries(1, 1..=1, 1)).unwrap();
+    wait_for(&wal, seq, &notified);
     wait_until(|| wal.status().sync_count >= syncs + 2);
     drop(wal);
     let path = Path::new(DIR).join("0000000000000001.log");
     let bytes = sys::read_file(&fs, &path).unwrap();
     let record = entry(1, 1, 1, 100);
-    let place = bytes
+    let record_offset = bytes
         .windows(record.len())
         .position(|window| window == record)
         .unwrap();
-    fs.open(&path, Open::Write)
+    fs.open(&path, OpenMode::Write)
         .unwrap()
-        .write_at(place as u64, &[IoSlice::new(&[9; 8])])
+        .write_at(record_offset as u64, &[IoSlice::new(&[9; 8])])
         .unwrap();
     assert!(matches!(
         open(&fs, 2).map(|_| ()),
-        Err(WalError::Damaged { .. })
+        Err(WalError::Corrupted { .. })
     ));
 }
 
 #[test]
-fn a_failure_in_a_thread_reaches_everyone() {
+fn a_failure_in_a_background_thread_is_reported_to_all_callers() {
     let fs = MemoryFileSystem::new();
     let (wal, _, notified) = start(Arc::new(fs.clone()), Path::new(DIR), 1, false);
     // Fails all following operations, because either of the two threads may run first.
-    (1..200).for_each(|next| fs.fail_at(fs.operations() + next, Fault::Error));
+    (1..200).for_each(|next| fs.fail_at(fs.operation_count() + next, Fault::Error));
     let _ = wal.submit(entries(1, 1..=1, 1));
     while wal.failure().is_none() {
         notified.recv().unwrap();
@@ -151,22 +154,26 @@ fn a_failure_in_a_thread_reaches_everyone() {
         Err(wal.failure().unwrap())
     );
     assert_eq!(wal.close(), Err(wal.failure().unwrap()));
-    assert_eq!(wal.durable(), 0);
+    assert_eq!(wal.durable_seq(), 0);
 }
 
 #[test]
-fn the_real_file_system_keeps_the_traits_promises() {
-    let folder = tempfile::tempdir().unwrap();
-    file_system_suite(&RealFileSystem, folder.path());
+fn the_real_and_in_memory_file_systems_satisfy_the_same_contract() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    file_system_suite(&RealFileSystem, temp_dir.path());
     let memory = MemoryFileSystem::new();
     file_system_suite(&memory, Path::new("/somewhere"));
     // The real file system also creates owner-only files, and does not follow symlinks.
     use std::os::unix::fs::{PermissionsExt, symlink};
     let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-    let dir = folder.path().join("a/b");
+    let dir = temp_dir.path().join("a/b");
     assert_eq!((mode(&dir), mode(&dir.join("moved"))), (0o700, 0o600));
     symlink(dir.join("moved"), dir.join("link")).unwrap();
-    assert!(RealFileSystem.open(&dir.join("link"), Open::Read).is_err());
+    assert!(
+        RealFileSystem
+            .open(&dir.join("link"), OpenMode::Read)
+            .is_err()
+    );
     assert!(
         !RealFileSystem
             .list(&dir)
@@ -183,16 +190,16 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     fs.create_dir(&dir).unwrap();
     assert_eq!(fs.list(&dir).unwrap(), [""; 0]);
     let path = dir.join("file");
-    assert!(fs.open(&path, Open::Write).is_err());
-    let file = fs.open(&path, Open::Create).unwrap();
+    assert!(fs.open(&path, OpenMode::Write).is_err());
+    let file = fs.open(&path, OpenMode::Create).unwrap();
     assert!(file.is_empty().unwrap());
-    assert!(fs.open(&path, Open::Create).is_err());
-    let mut parts = [
+    assert!(fs.open(&path, OpenMode::Create).is_err());
+    let mut slices = [
         IoSlice::new(b""),
         IoSlice::new(b"hello "),
         IoSlice::new(b"world"),
     ];
-    write_all_at(&*file, 2, &mut parts).unwrap();
+    write_all_at(&*file, 2, &mut slices).unwrap();
     file.sync().unwrap();
     assert_eq!(read_file(fs, &path).unwrap(), b"\0\0hello world");
     file.set_len(4).unwrap();
@@ -211,11 +218,11 @@ fn file_system_suite(fs: &dyn FileSystem, root: &Path) {
     fs.rename(&path, &dir.join("moved")).unwrap();
     fs.sync_dir(&dir).unwrap();
     assert_eq!(fs.list(&dir).unwrap(), ["moved"]);
-    let reader = fs.open(&dir.join("moved"), Open::Read).unwrap();
+    let reader = fs.open(&dir.join("moved"), OpenMode::Read).unwrap();
     assert!(write_all_at(&*reader, 0, &mut [IoSlice::new(b"x")]).is_err());
     let many: Vec<Vec<u8>> = (0..3000u32).map(|i| i.to_le_bytes().to_vec()).collect();
-    let mut parts: Vec<IoSlice<'_>> = many.iter().map(|bytes| IoSlice::new(bytes)).collect();
-    write_all_at(&*file, 0, &mut parts).unwrap();
+    let mut slices: Vec<IoSlice<'_>> = many.iter().map(|bytes| IoSlice::new(bytes)).collect();
+    write_all_at(&*file, 0, &mut slices).unwrap();
     assert_eq!(read_file(fs, &dir.join("moved")).unwrap(), many.concat());
     for text in [&b"first"[..], b"second, longer"] {
         write_file_durably(fs, &dir.join("small"), text).unwrap();
@@ -247,10 +254,10 @@ impl FileSystem for SlowSync {
     fn create_dir(&self, path: &Path) -> std::io::Result<()> {
         self.disk.create_dir(path)
     }
-    fn list(&self, folder: &Path) -> std::io::Result<Vec<String>> {
-        self.disk.list(folder)
+    fn list(&self, dir: &Path) -> std::io::Result<Vec<String>> {
+        self.disk.list(dir)
     }
-    fn open(&self, path: &Path, mode: Open) -> std::io::Result<Arc<dyn File>> {
+    fn open(&self, path: &Path, mode: OpenMode) -> std::io::Result<Arc<dyn File>> {
         Ok(Arc::new(SlowFile(
             self.disk.open(path, mode)?,
             self.gate.clone(),
@@ -265,8 +272,8 @@ impl FileSystem for SlowSync {
     fn id(&self, path: &Path) -> std::io::Result<(u64, u64)> {
         self.disk.id(path)
     }
-    fn sync_dir(&self, folder: &Path) -> std::io::Result<()> {
-        self.disk.sync_dir(folder)
+    fn sync_dir(&self, dir: &Path) -> std::io::Result<()> {
+        self.disk.sync_dir(dir)
     }
     fn lock(&self, path: &Path, text: &str) -> std::io::Result<Box<dyn Lock>> {
         self.disk.lock(path, text)
@@ -280,8 +287,8 @@ impl File for SlowFile {
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> std::io::Result<usize> {
         self.0.read_at(offset, buffer)
     }
-    fn write_at(&self, offset: u64, parts: &[IoSlice<'_>]) -> std::io::Result<usize> {
-        self.0.write_at(offset, parts)
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> std::io::Result<usize> {
+        self.0.write_at(offset, slices)
     }
     fn set_len(&self, bytes: u64) -> std::io::Result<()> {
         self.0.set_len(bytes)
@@ -296,16 +303,16 @@ impl File for SlowFile {
 }
 
 #[test]
-fn what_is_queued_is_written_even_if_nobody_asks_for_it() {
-    let folder = tempfile::tempdir().unwrap();
-    let dir = folder.path().join("log");
+fn queued_records_are_written_without_an_explicit_wakeup() {
+    let temp_dir = tempfile::tempdir().unwrap();
+    let dir = temp_dir.path().join("log");
     let (wal, _, notified) = start(Arc::new(RealFileSystem), &dir, 1, false);
     for index in 1..=5 {
-        let ticket = wal.queue(entries(1, index..=index, 1)).unwrap();
-        wait_for(&wal, ticket, &notified);
+        let seq = wal.enqueue(entries(1, index..=index, 1)).unwrap();
+        wait_for(&wal, seq, &notified);
     }
-    let ticket = wal.queue(entries(1, 6..=6, 1)).unwrap();
-    wal.write();
-    wait_for(&wal, ticket, &notified);
+    let seq = wal.enqueue(entries(1, 6..=6, 1)).unwrap();
+    wal.wake_writer();
+    wait_for(&wal, seq, &notified);
     wal.close().unwrap();
 }

@@ -7,18 +7,18 @@ use eraft_core::sys::MemoryFileSystem;
 use eraft_core::wal::*;
 use parking_lot::Mutex;
 
-use crate::support::logs::*;
+use crate::support::wals::*;
 
 #[test]
-fn a_vote_overtakes_what_is_queued() {
+fn a_vote_overtakes_queued_records() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
-    settle(&wal);
-    let slow = wal.submit(entries(1, 1..=100, 1)).unwrap();
+    run_until_idle(&wal);
+    let records_seq = wal.submit(entries(1, 1..=100, 1)).unwrap();
     let vote = wal.submit(hard_state(1, 9, 2, 0)).unwrap();
     assert!(wal.step());
-    assert!(wal.durable() < slow);
-    assert_eq!(wal.durable_votes(), vote);
+    assert!(wal.durable_seq() < records_seq);
+    assert_eq!(wal.durable_votes_seq(), vote);
     drop(wal);
     let (_, groups) = open(&fs.crash(3), 2).unwrap();
     assert_eq!(
@@ -35,17 +35,17 @@ fn a_vote_overtakes_what_is_queued() {
 /// Entries 1 to 10 are on disk. Their replacements and the new commit index are still queued. The
 /// vote that overtakes them must not mark the old entries as committed.
 #[test]
-fn early_vote_carries_the_old_commit() {
+fn a_vote_that_overtakes_records_carries_the_old_commit_index() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     wal.submit(entries(1, 1..=10, 1)).unwrap();
     wal.submit(hard_state(1, 1, 1, 2)).unwrap();
-    settle(&wal);
+    run_until_idle(&wal);
     wal.submit(entries(2, 1..=50, 1)).unwrap(); // Fills the next frames.
     wal.submit(entries(1, 3..=10, 2)).unwrap();
     let commit = wal.submit(hard_state(1, 2, 1, 10)).unwrap();
     assert!(wal.step());
-    assert!(wal.durable() < commit && wal.durable_votes() == commit);
+    assert!(wal.durable_seq() < commit && wal.durable_votes_seq() == commit);
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
@@ -72,17 +72,17 @@ fn early_vote_carries_the_old_commit() {
 /// Several votes of one group are queued before each frame, and that frame makes all of them
 /// durable.
 #[test]
-fn votes_in_quick_succession() {
+fn the_latest_of_several_queued_votes_is_recovered() {
     let fs = MemoryFileSystem::new();
     let (wal, _) = open(&fs, 1).unwrap();
     for term in 1..=20 {
-        let ticket = wal.submit(hard_state(1, term, 1 + term % 3, 0)).unwrap();
+        let seq = wal.submit(hard_state(1, term, 1 + term % 3, 0)).unwrap();
         if term % 3 == 0 {
             assert!(wal.step());
-            assert_eq!((wal.durable(), wal.durable_votes()), (ticket, ticket));
+            assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (seq, seq));
         }
     }
-    settle(&wal);
+    run_until_idle(&wal);
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
@@ -97,13 +97,13 @@ fn votes_in_quick_succession() {
 /// A vote arrives while a frame with an older vote of the same group is being synced. It must not
 /// be reported as durable before the next frame.
 #[test]
-fn a_vote_during_a_sync() {
+fn a_vote_submitted_during_a_sync_becomes_durable_with_the_next_frame() {
     type Hook = Box<dyn FnOnce() + Send>;
     let hook: Arc<Mutex<Option<Hook>>> = Arc::default();
-    let during = hook.clone();
+    let clock_hook = hook.clone();
     // The WAL reads the clock around each sync, so the hook runs after the frame was built.
     let clock = move || {
-        let hook = during.lock().take();
+        let hook = clock_hook.lock().take();
         hook.into_iter().for_each(|hook| hook());
         0
     };
@@ -120,9 +120,12 @@ fn a_vote_during_a_sync() {
         submitter.submit(hard_state(1, 2, 3, 0)).unwrap();
     }));
     assert!(wal.step());
-    assert_eq!((wal.durable(), wal.durable_votes()), (first, first));
+    assert_eq!((wal.durable_seq(), wal.durable_votes_seq()), (first, first));
     assert!(wal.step());
-    assert_eq!((wal.durable(), wal.durable_votes()), (first, first + 2));
+    assert_eq!(
+        (wal.durable_seq(), wal.durable_votes_seq()),
+        (first, first + 2)
+    );
     let (_, groups) = open(&fs.crash(1), 2).unwrap();
     assert_eq!(
         groups[0].hard_state,
@@ -142,8 +145,8 @@ fn an_idle_group_keeps_its_vote() {
     wal.submit(hard_state(5, 4, 3, 0)).unwrap();
     for index in 1..=300 {
         wal.submit(entries(1, index..=index, 1)).unwrap();
-        wal.truncate(1, index - 1);
-        settle(&wal);
+        wal.compact(1, index - 1);
+        run_until_idle(&wal);
     }
     assert!(files(&fs).keys().next().unwrap().as_str() > "0000000000000005.log");
     let (_, groups) = open(&fs.crash(1), 2).unwrap();

@@ -33,7 +33,7 @@ import * as flatbuffers from 'flatbuffers';
  *        read, and written.
  * users: with `system`, also before the first split. No key; the value replaces the row `users`, if number is its revision (0 = there is
  *        none). The result's number is 1 then. A system scan that begins at `users` reads that row alone.
- * 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Loans".
+ * 33 lend, 34 borrow, 35 release, 36 return, 37 forget: between nodes, each alone in a batch. docs/log-format.md, "Transaction locks".
  */
 export class CommandHeader {
   bb: flatbuffers.ByteBuffer|null = null;

@@ -29,7 +29,7 @@
 //!          `applied`.
 //! Assumes: the store writes sealed apply batches in order; `Store::write` writes everything that
 //!          was executed before the call.
-//! Tested:  tests/engine/evaluate.rs.
+//! Tested:  tests/engine/execute.rs.
 
 mod queue;
 mod steps;
@@ -39,37 +39,37 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub(crate) use self::queue::ApplyQueue;
-use self::queue::{Due, Job};
-use self::steps::{End, evaluate_some, write_all};
+use self::queue::{ExecuteJob, PendingWrite};
+use self::steps::{StepOutcome, execute_step, write_all};
 pub(crate) use self::thread::{run, step};
+use super::completions::CompletionQueues;
 use super::core::{Core, Group};
 use super::error::EngineError;
-use super::queues::Queues;
 
 /// Limit on the total size of all groups' open apply batches. At the limit, execution waits until
 /// the largest batch is written. Excluded groups do not count: they cannot be written now and must
 /// not block the others.
-const OPEN_BYTES_MAX: usize = 16 * 1024 * 1024;
+const UNWRITTEN_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Executing is much cheaper than writing, so its inline limit is this many times
 /// `inline_bytes_max`.
-const EVALUATE_INLINE_FACTOR: usize = 8;
+const EXECUTE_INLINE_FACTOR: usize = 8;
 
 /// Executes the group's entries up to index `to` and queues their results. Returns true if this
 /// finished inline, and false if it was queued for the apply thread.
 ///
 /// @throws ERAFT_BAD_REQUEST if `to` is not yet durable on this node (safety rule 4: applied index
 ///   <= min(commit index, durable index))
-pub(crate) fn evaluate(
+pub(crate) fn execute(
     core: &Core,
     group: u32,
     to: u64,
-    owner: &Arc<Queues>,
+    completions: &Arc<CompletionQueues>,
 ) -> Result<bool, EngineError> {
-    let mut job = accept(core, group, to, true, owner)?;
-    let done = evaluate_inline(core, &mut job);
+    let mut job = new_job(core, group, to, true, completions)?;
+    let done = try_execute_inline(core, &mut job);
     if !done {
-        core.applying.push(job);
-        core.applying.interrupt();
+        core.apply_queue.push(job);
+        core.apply_queue.interrupt();
     }
     Ok(done)
 }
@@ -87,25 +87,26 @@ pub(crate) fn apply(
     core: &Core,
     group: u32,
     to: u64,
-    results: bool,
+    want_results: bool,
     is_urgent: bool,
-    owner: &Arc<Queues>,
+    completions: &Arc<CompletionQueues>,
 ) -> Result<bool, EngineError> {
-    let mut job = accept(core, group, to, results, owner)?;
+    let mut job = new_job(core, group, to, want_results, completions)?;
     if to <= job.group.applied.load(Ordering::Acquire) {
         return Ok(true);
     }
-    let is_evaluated = to <= job.group.evaluated.load(Ordering::Acquire);
-    if is_evaluated || (results || is_urgent) && evaluate_inline(core, &mut job) {
+    let is_executed = to <= job.group.executed.load(Ordering::Acquire);
+    if is_executed || (want_results || is_urgent) && try_execute_inline(core, &mut job) {
         if is_urgent {
-            return Ok(write_soon(core, &job.group, owner));
+            return Ok(write_urgently(core, &job.group, completions));
         }
-        core.applying.push_due(Due::new(&job.group, owner));
+        core.apply_queue
+            .push_write(PendingWrite::new(&job.group, completions));
     } else {
-        job.write = true;
-        core.applying.push(job);
+        job.write_after = true;
+        core.apply_queue.push(job);
         if is_urgent {
-            core.applying.interrupt();
+            core.apply_queue.interrupt();
         }
     }
     Ok(false)
@@ -115,58 +116,63 @@ pub(crate) fn apply(
 /// visible now, and false if the write was queued for the apply thread.
 ///
 /// This gives read-your-writes consistency to reads that do not wait for a specific index.
-pub(crate) fn show(core: &Core, group: u32, owner: &Arc<Queues>) -> bool {
+pub(crate) fn expose_acknowledged_writes(
+    core: &Core,
+    group: u32,
+    completions: &Arc<CompletionQueues>,
+) -> bool {
     let group = core.group(group);
-    let answered = group.answered.load(Ordering::Acquire);
-    answered <= group.applied.load(Ordering::Acquire) || write_soon(core, &group, owner)
+    let acknowledged = group.acknowledged.load(Ordering::Acquire);
+    acknowledged <= group.applied.load(Ordering::Acquire)
+        || write_urgently(core, &group, completions)
 }
 
-fn accept(
+fn new_job(
     core: &Core,
     group: u32,
     to: u64,
-    results: bool,
-    owner: &Arc<Queues>,
-) -> Result<Job, EngineError> {
+    want_results: bool,
+    completions: &Arc<CompletionQueues>,
+) -> Result<ExecuteJob, EngineError> {
     let group = core.group(group);
-    let durable = group.durable_index(core.wal.durable());
+    let durable = group.durable_index(core.wal.durable_seq());
     if to > durable {
         return Err(EngineError::bad_request(format!(
             "cannot apply group {} up to index {to}: the log is durable only up to index {durable}",
             group.id
         )));
     }
-    Ok(Job {
+    Ok(ExecuteJob {
         group,
         to,
-        owner: owner.clone(),
-        results,
-        write: false,
+        completions: completions.clone(),
+        want_results,
+        write_after: false,
         attempts: 0,
     })
 }
 
 /// Tries to execute the job on the caller's thread. Returns false if the job must go to the apply
 /// thread, which also retries and classifies any error.
-fn evaluate_inline(core: &Core, job: &mut Job) -> bool {
-    let Some(_right) = core.applying.evaluate_if_idle(job.group.id) else {
+fn try_execute_inline(core: &Core, job: &mut ExecuteJob) -> bool {
+    let Some(_permit) = core.apply_queue.try_execute_permit(job.group.id) else {
         return false;
     };
-    if job.to <= job.group.evaluated.load(Ordering::Acquire) {
+    if job.to <= job.group.executed.load(Ordering::Acquire) {
         return true;
     }
-    fits_inline(core, job) && matches!(evaluate_some(core, job, true), Ok(End::Done))
+    fits_inline(core, job) && matches!(execute_step(core, job, true), Ok(StepOutcome::Done))
 }
 
 /// Returns true if the job's remaining entries are in memory and within the inline limit, and there
 /// is capacity for their results and their apply batch.
-fn fits_inline(core: &Core, job: &Job) -> bool {
+fn fits_inline(core: &Core, job: &ExecuteJob) -> bool {
     let group = job.group.id;
-    if !job.owner.results_room() || group_to_write(core).is_some() {
+    if !job.completions.has_results_capacity() || group_to_write_first(core).is_some() {
         return false;
     }
-    let from = job.group.evaluated.load(Ordering::Acquire) + 1;
-    let bytes_max = core.options.inline_bytes_max * EVALUATE_INLINE_FACTOR;
+    let from = job.group.executed.load(Ordering::Acquire) + 1;
+    let bytes_max = core.options.inline_bytes_max * EXECUTE_INLINE_FACTOR;
     let Some((chunks, last)) = core.wal.tail_chunks(group, from, job.to, bytes_max) else {
         return false;
     };
@@ -176,26 +182,27 @@ fn fits_inline(core: &Core, job: &Job) -> bool {
 
 /// Returns the group that must be written before execution continues, if the open apply batches
 /// have reached `UNWRITTEN_BYTES_MAX`.
-fn group_to_write(core: &Core) -> Option<u32> {
-    let excluded = core.applying.excluded();
-    let is_full = core.store.open_bytes_without(&excluded) >= OPEN_BYTES_MAX;
+fn group_to_write_first(core: &Core) -> Option<u32> {
+    let excluded = core.apply_queue.excluded();
+    let is_full = core.store.open_bytes_excluding(&excluded) >= UNWRITTEN_BYTES_MAX;
     is_full
-        .then(|| core.store.fullest_without(&excluded))
+        .then(|| core.store.largest_group_excluding(&excluded))
         .flatten()
 }
 
 /// Writes the group's apply batch inline if it is small and the apply queue is idle, and returns
 /// true. Otherwise queues an urgent write and returns false.
-fn write_soon(core: &Core, group: &Arc<Group>, owner: &Arc<Queues>) -> bool {
-    let done = write_inline(core, group);
+fn write_urgently(core: &Core, group: &Arc<Group>, completions: &Arc<CompletionQueues>) -> bool {
+    let done = try_write_inline(core, group);
     if !done {
-        core.applying.push_urgent(Due::new(group, owner));
+        core.apply_queue
+            .push_urgent_write(PendingWrite::new(group, completions));
     }
     done
 }
 
-fn write_inline(core: &Core, group: &Arc<Group>) -> bool {
-    let Some(_right) = core.applying.write_if_idle(group.id) else {
+fn try_write_inline(core: &Core, group: &Arc<Group>) -> bool {
+    let Some(_permit) = core.apply_queue.try_write_permit(group.id) else {
         return false;
     };
     core.store.open_bytes(group.id) <= core.options.inline_bytes_max

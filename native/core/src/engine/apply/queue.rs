@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::{Condvar, Mutex};
 
+use crate::engine::completions::CompletionQueues;
 use crate::engine::core::Group;
-use crate::engine::queues::Queues;
 
 /// Maximum number of execute jobs that may run ahead of a pending write in order to share it.
-const JOINED_MAX: usize = 1024;
+const JOBS_PER_WRITE_MAX: usize = 1024;
 
 #[derive(Default)]
 pub(crate) struct ApplyQueue {
@@ -23,13 +23,13 @@ pub(crate) struct ApplyQueue {
 #[derive(Default)]
 struct State {
     /// Jobs to execute: in order within a group, round-robin across groups.
-    jobs: VecDeque<Job>,
-    evaluating: Vec<u32>,
+    jobs: VecDeque<ExecuteJob>,
+    executing: Vec<u32>,
     /// Groups whose apply batches are waiting to be written.
-    due: VecDeque<Due>,
+    pending_writes: VecDeque<PendingWrite>,
     /// The number of jobs executed since the last write. Set to `JOBS_PER_WRITE_MAX` to make the
     /// next write run immediately.
-    joined: usize,
+    jobs_since_write: usize,
     writing: Vec<u32>,
     /// True from a wake-up of the apply thread until it has drained the queue. While false, queued
     /// work waits for the next `interrupt`.
@@ -40,40 +40,40 @@ struct State {
 }
 
 /// A request to execute a group's entries up to index `to`.
-pub(super) struct Job {
+pub(super) struct ExecuteJob {
     pub group: Arc<Group>,
     pub to: u64,
-    pub owner: Arc<Queues>,
-    pub results: bool,
+    pub completions: Arc<CompletionQueues>,
+    pub want_results: bool,
     /// Whether to write the entries after executing them.
-    pub write: bool,
+    pub write_after: bool,
     pub attempts: u32,
 }
 
 /// A request to write everything that the group has executed so far.
-pub(super) struct Due {
+pub(super) struct PendingWrite {
     pub group: Arc<Group>,
-    pub owner: Arc<Queues>,
+    pub completions: Arc<CompletionQueues>,
     pub attempts: u32,
 }
 
 pub(super) enum Work<'a> {
     /// Contains each group at most once.
-    Write(Vec<Due>, Right<'a>),
-    Evaluate(Job, Right<'a>),
+    Write(Vec<PendingWrite>, Permit<'a>),
+    Execute(ExecuteJob, Permit<'a>),
 }
 
 /// The permission to execute a group or to write. Released on drop, also during a panic.
-pub(super) struct Right<'a> {
+pub(super) struct Permit<'a> {
     queue: &'a ApplyQueue,
-    end: fn(&mut State, u32),
+    release: fn(&mut State, u32),
     group: u32,
 }
 
-impl Drop for Right<'_> {
+impl Drop for Permit<'_> {
     fn drop(&mut self) {
         let mut state = self.queue.state.lock();
-        (self.end)(&mut state, self.group);
+        (self.release)(&mut state, self.group);
         if state.is_awake {
             self.queue.wake.notify_all(); // the apply thread may be waiting for this permit
         }
@@ -90,16 +90,16 @@ impl ApplyQueue {
     pub fn clear(&self) {
         let mut state = self.state.lock();
         state.jobs.clear();
-        state.due.clear();
+        state.pending_writes.clear();
     }
 
-    pub(super) fn push(&self, job: Job) {
+    pub(super) fn push(&self, job: ExecuteJob) {
         let mut state = self.state.lock();
         let mut others = state.jobs.iter_mut().rev();
         match others.find(|other| other.group.id == job.group.id) {
-            Some(last) if last.is_continued_by(&job) => {
+            Some(last) if last.can_merge_with(&job) => {
                 last.to = last.to.max(job.to);
-                last.write |= job.write;
+                last.write_after |= job.write_after;
             }
             _ => state.jobs.push_back(job),
         }
@@ -107,52 +107,58 @@ impl ApplyQueue {
 
     /// Requeues a partly executed job: ahead of its group's other jobs, or at the back if there are
     /// none.
-    pub(super) fn push_rest(&self, job: Job) {
+    pub(super) fn push_remainder(&self, job: ExecuteJob) {
         let jobs = &mut self.state.lock().jobs;
         let next = jobs.iter().position(|other| other.group.id == job.group.id);
         jobs.insert(next.unwrap_or(jobs.len()), job);
     }
 
-    pub(super) fn push_due(&self, due: Due) {
+    pub(super) fn push_write(&self, write: PendingWrite) {
         let mut state = self.state.lock();
-        if !state.due.iter().any(|other| other.is_met_with(&due)) {
-            state.due.push_back(due);
+        if !state
+            .pending_writes
+            .iter()
+            .any(|other| other.is_duplicate_of(&write))
+        {
+            state.pending_writes.push_back(write);
         }
     }
 
     /// Queues a write that runs before any further jobs, because a caller is waiting for it or for
     /// the memory that it frees.
-    pub(super) fn push_urgent(&self, due: Due) {
-        self.push_due(due);
-        self.state.lock().joined = JOINED_MAX;
+    pub(super) fn push_urgent_write(&self, write: PendingWrite) {
+        self.push_write(write);
+        self.state.lock().jobs_since_write = JOBS_PER_WRITE_MAX;
         self.interrupt();
     }
 
     /// Requeues writes that have failed `attempts` times, ahead of all other work. No job runs
     /// first, because the store rejects entries that read from RocksDB until the write succeeds.
-    pub(super) fn push_failed(&self, failed: Vec<Due>, attempts: u32) {
+    pub(super) fn push_failed_writes(&self, failed: Vec<PendingWrite>, attempts: u32) {
         let state = &mut *self.state.lock();
-        for each in failed.into_iter().rev() {
-            state.due.push_front(Due { attempts, ..each });
+        for write in failed.into_iter().rev() {
+            state
+                .pending_writes
+                .push_front(PendingWrite { attempts, ..write });
         }
-        state.joined = JOINED_MAX;
+        state.jobs_since_write = JOBS_PER_WRITE_MAX;
     }
 
     /// Returns a permit to execute inline, unless the group is executing, queued or excluded. A
     /// write may run concurrently.
-    pub(super) fn evaluate_if_idle(&self, group: u32) -> Option<Right<'_>> {
+    pub(super) fn try_execute_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
         let queued = state.jobs.iter().any(|job| job.group.id == group);
-        let busy = queued || state.evaluating.contains(&group) || state.is_excluded(group);
-        (!busy).then(|| self.evaluate(state, group))
+        let busy = queued || state.executing.contains(&group) || state.is_excluded(group);
+        (!busy).then(|| self.grant_execute(state, group))
     }
 
     /// Returns a permit to write inline, if no other work is running or ready to run.
-    pub(super) fn write_if_idle(&self, group: u32) -> Option<Right<'_>> {
+    pub(super) fn try_write_permit(&self, group: u32) -> Option<Permit<'_>> {
         let state = &mut *self.state.lock();
-        let busy = !state.evaluating.is_empty() || state.is_writing() || state.is_excluded(group);
-        let idle = !busy && state.next_due().or(state.next_job()).is_none();
-        idle.then(|| self.write(state, vec![group]))
+        let busy = !state.executing.is_empty() || state.is_writing() || state.is_excluded(group);
+        let idle = !busy && state.next_write().or(state.next_job()).is_none();
+        idle.then(|| self.grant_write(state, vec![group]))
     }
 
     /// Takes the oldest runnable work together with its permit. Writes have priority, because they
@@ -161,29 +167,33 @@ impl ApplyQueue {
     pub(super) fn take_work(&self) -> Option<Work<'_>> {
         let state = &mut *self.state.lock();
         if !state.has_work() {
-            state.is_awake = !state.jobs.is_empty() || !state.due.is_empty();
+            state.is_awake = !state.jobs.is_empty() || !state.pending_writes.is_empty();
             return None;
         }
-        if !state.may_join() {
-            let due = state.take_due();
-            let right = self.write(state, due.iter().map(|due| due.group.id).collect());
-            return Some(Work::Write(due, right));
+        if !state.should_execute_next() {
+            let write = state.take_pending_writes();
+            let permit =
+                self.grant_write(state, write.iter().map(|write| write.group.id).collect());
+            return Some(Work::Write(write, permit));
         }
         let at = state.next_job()?;
-        state.joined += 1;
+        state.jobs_since_write += 1;
         let job = state.jobs.remove(at)?;
-        let right = self.evaluate(state, job.group.id);
-        Some(Work::Evaluate(job, right))
+        let permit = self.grant_execute(state, job.group.id);
+        Some(Work::Execute(job, permit))
     }
 
     /// Suspends the group until `readmit`; later requests stay queued. Returns false, and does
     /// nothing, if the group has running or queued work or is already excluded.
     pub(crate) fn exclude(&self, group: u32) -> bool {
         let state = &mut *self.state.lock();
-        let busy = state.evaluating.contains(&group)
+        let busy = state.executing.contains(&group)
             || state.writing.contains(&group)
             || state.jobs.iter().any(|job| job.group.id == group)
-            || state.due.iter().any(|due| due.group.id == group)
+            || state
+                .pending_writes
+                .iter()
+                .any(|write| write.group.id == group)
             || state.is_excluded(group);
         if !busy {
             state.excluded.push(group);
@@ -203,30 +213,30 @@ impl ApplyQueue {
     }
 
     /// Discards the queued work of an excluded group that has been removed, and ends its exclusion.
-    pub(crate) fn forget(&self, group: u32) {
+    pub(crate) fn remove_group(&self, group: u32) {
         let mut state = self.state.lock();
         state.jobs.retain(|job| job.group.id != group);
-        state.due.retain(|due| due.group.id != group);
+        state.pending_writes.retain(|write| write.group.id != group);
         drop(state);
         self.readmit(group);
     }
 
-    fn evaluate(&self, state: &mut State, group: u32) -> Right<'_> {
-        state.evaluating.push(group);
-        let end = |state: &mut State, group| state.evaluating.retain(|other| *other != group);
-        Right {
+    fn grant_execute(&self, state: &mut State, group: u32) -> Permit<'_> {
+        state.executing.push(group);
+        let release = |state: &mut State, group| state.executing.retain(|other| *other != group);
+        Permit {
             queue: self,
-            end,
+            release,
             group,
         }
     }
 
-    fn write(&self, state: &mut State, groups: Vec<u32>) -> Right<'_> {
+    fn grant_write(&self, state: &mut State, groups: Vec<u32>) -> Permit<'_> {
         state.writing = groups;
-        let end = |state: &mut State, _| state.writing.clear();
-        Right {
+        let release = |state: &mut State, _| state.writing.clear();
+        Permit {
             queue: self,
-            end,
+            release,
             group: 0,
         }
     }
@@ -240,10 +250,10 @@ impl ApplyQueue {
     }
 
     /// Sleeps for `duration` even if new work arrives, because an immediate retry would fail again.
-    pub(super) fn pause(&self, pause: Duration, stopped: impl Fn() -> bool) {
-        let until = Instant::now() + pause;
+    pub(super) fn back_off(&self, back_off: Duration, stopped: impl Fn() -> bool) {
+        let deadline = Instant::now() + back_off;
         let mut state = self.state.lock();
-        while !stopped() && !self.wake.wait_until(&mut state, until).timed_out() {}
+        while !stopped() && !self.wake.wait_until(&mut state, deadline).timed_out() {}
     }
 }
 
@@ -257,70 +267,71 @@ impl State {
     }
 
     /// Returns true if the next job should run before the next write.
-    fn may_join(&self) -> bool {
+    fn should_execute_next(&self) -> bool {
         let next = self.next_job().map(|at| &self.jobs[at]);
-        let joins = next.is_some_and(|job| job.write) && self.joined < JOINED_MAX;
-        self.next_due().is_none() || joins
+        let shares_write =
+            next.is_some_and(|job| job.write_after) && self.jobs_since_write < JOBS_PER_WRITE_MAX;
+        self.next_write().is_none() || shares_write
     }
 
     /// Takes all writes that can run now, one per group. A second request for the same group, from
     /// another handle, stays queued for the next write.
-    fn take_due(&mut self) -> Vec<Due> {
-        self.joined = 0;
-        let mut taken: Vec<Due> = Vec::new();
-        let all = std::mem::take(&mut self.due);
-        for due in all {
-            let again = taken.iter().any(|other| other.group.id == due.group.id);
-            if again || self.is_excluded(due.group.id) {
-                self.due.push_back(due);
+    fn take_pending_writes(&mut self) -> Vec<PendingWrite> {
+        self.jobs_since_write = 0;
+        let mut taken: Vec<PendingWrite> = Vec::new();
+        let all = std::mem::take(&mut self.pending_writes);
+        for write in all {
+            let is_duplicate = taken.iter().any(|other| other.group.id == write.group.id);
+            if is_duplicate || self.is_excluded(write.group.id) {
+                self.pending_writes.push_back(write);
             } else {
-                taken.push(due);
+                taken.push(write);
             }
         }
         taken
     }
 
-    fn next_due(&self) -> Option<usize> {
-        let mut due = self.due.iter();
-        due.position(|due| !self.is_excluded(due.group.id))
+    fn next_write(&self) -> Option<usize> {
+        let mut write = self.pending_writes.iter();
+        write.position(|write| !self.is_excluded(write.group.id))
     }
 
     fn next_job(&self) -> Option<usize> {
         let mut jobs = self.jobs.iter();
         jobs.position(|job| {
-            !self.is_excluded(job.group.id) && !self.evaluating.contains(&job.group.id)
+            !self.is_excluded(job.group.id) && !self.executing.contains(&job.group.id)
         })
     }
 
     /// Returns true if the apply thread can make progress. It does not execute during an inline
     /// write, because the store would reject entries that read from RocksDB.
     fn has_work(&self) -> bool {
-        !self.is_writing() && self.next_due().or(self.next_job()).is_some()
+        !self.is_writing() && self.next_write().or(self.next_job()).is_some()
     }
 }
 
-impl Job {
+impl ExecuteJob {
     /// Returns true if `next`, a later job of the same group, can be merged into this one.
-    fn is_continued_by(&self, next: &Job) -> bool {
-        self.results == next.results && Arc::ptr_eq(&self.owner, &next.owner)
+    fn can_merge_with(&self, next: &ExecuteJob) -> bool {
+        self.want_results == next.want_results && Arc::ptr_eq(&self.completions, &next.completions)
     }
 
-    pub(super) fn due(&self) -> Due {
-        Due::new(&self.group, &self.owner)
+    pub(super) fn pending_write(&self) -> PendingWrite {
+        PendingWrite::new(&self.group, &self.completions)
     }
 }
 
-impl Due {
-    pub(super) fn new(group: &Arc<Group>, owner: &Arc<Queues>) -> Due {
-        Due {
+impl PendingWrite {
+    pub(super) fn new(group: &Arc<Group>, completions: &Arc<CompletionQueues>) -> PendingWrite {
+        PendingWrite {
             group: group.clone(),
-            owner: owner.clone(),
+            completions: completions.clone(),
             attempts: 0,
         }
     }
 
     /// Returns true if both requests are for the same group and handle.
-    fn is_met_with(&self, other: &Due) -> bool {
-        self.group.id == other.group.id && Arc::ptr_eq(&self.owner, &other.owner)
+    fn is_duplicate_of(&self, other: &PendingWrite) -> bool {
+        self.group.id == other.group.id && Arc::ptr_eq(&self.completions, &other.completions)
     }
 }

@@ -3,79 +3,80 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use super::queue::{Due, Job};
-use crate::engine::births;
+use super::queue::{ExecuteJob, PendingWrite};
 use crate::engine::cause::Cause;
 use crate::engine::core::{Core, Group};
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::panics::caught;
+use crate::engine::split;
+use crate::panics::catch_panic;
 use crate::record::{self, RecordView};
-use crate::store::{Applied, ApplyMode, StoreError};
+use crate::store::{AppliedPosition, ApplyMode, StoreError};
 use crate::wal::WalError;
 
 /// Maximum log bytes executed in one call. Bounds how long other threads wait for the store's
 /// session lock.
-const EVALUATE_BYTES_MAX: usize = 1024 * 1024;
+const EXECUTE_BYTES_MAX: usize = 1024 * 1024;
 /// The number of consecutive transient errors after which the engine fails. A full disk does not
 /// count.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// The outcome of one unit of work.
-pub(super) enum End {
+pub(super) enum StepOutcome {
     /// The job is complete.
     Done,
     /// Progress was made, and work remains.
-    Partly,
+    Partial,
     /// No progress: the work would block, the disk is full, or a transient error occurred.
-    Later,
+    RetryLater,
 }
 
 /// The reason why a unit of work failed. It never becomes a command result (safety rule 6).
-pub(super) enum Refusal {
+pub(super) enum ApplyError {
     Busy,
     DiskFull,
     /// A retry may succeed.
-    Passing(String),
+    Transient(String),
     /// A retry cannot succeed.
-    Final(EngineError),
+    Fatal(EngineError),
 }
 
 /// Executes up to `EXECUTE_BYTES_MAX` of the job, queues the results and advances the group's
 /// indexes. With `memory_only` it never waits for the disk.
-pub(super) fn evaluate_some(
+pub(super) fn execute_step(
     core: &Core,
-    job: &mut Job,
+    job: &mut ExecuteJob,
     memory_only: bool,
-) -> Result<End, EngineError> {
+) -> Result<StepOutcome, EngineError> {
     let group = job.group.clone();
-    let from = group.evaluated.load(Ordering::Acquire) + 1;
+    let from = group.executed.load(Ordering::Acquire) + 1;
     if from > job.to {
-        return Ok(End::Done);
+        return Ok(StepOutcome::Done);
     }
     let mut results = Vec::new();
-    match read_and_evaluate(core, job, from, memory_only, &mut results) {
-        Ok((evaluated, bytes)) => {
+    match read_and_execute(core, job, from, memory_only, &mut results) {
+        Ok((executed, bytes)) => {
             job.attempts = 0;
             // Queue the results first, so that a thread that sees the new index also finds them.
-            job.owner.push_results(group.id, results);
-            group.evaluated.store(evaluated.index, Ordering::Release);
-            if job.results {
-                group.answered.store(evaluated.index, Ordering::Release);
+            job.completions.push_results(group.id, results);
+            group.executed.store(executed.index, Ordering::Release);
+            if job.want_results {
+                group.acknowledged.store(executed.index, Ordering::Release);
             }
-            core.upkeep.evaluated(core, bytes);
+            core.maintenance.on_executed(core, bytes);
             // Write a split immediately. Until then, the parent cannot execute further entries and
             // the child cannot be served.
-            if core.store.is_splitting(group.id) {
-                core.applying.push_urgent(Due::new(&group, &job.owner));
+            if core.store.has_pending_split(group.id) {
+                core.apply_queue
+                    .push_urgent_write(PendingWrite::new(&group, &job.completions));
             }
-            Ok(if evaluated.index >= job.to {
-                End::Done
+            Ok(if executed.index >= job.to {
+                StepOutcome::Done
             } else {
-                End::Partly
+                StepOutcome::Partial
             })
         }
-        Err(refusal) => judge(core, refusal, &mut job.attempts, |why| {
-            apply_failed(group.id, from, why)
+        Err(error) => retry_or_fail(core, error, &mut job.attempts, |reason| {
+            apply_failed(group.id, from, reason)
         }),
     }
 }
@@ -85,154 +86,154 @@ pub(super) fn write_all(
     core: &Core,
     groups: &[Arc<Group>],
     memory_only: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), ApplyError> {
     let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
-    caught(|| core.store.write_all(&ids, memory_only))
-        .map_err(|panic| Refusal::Final(write_failed(&ids, &panic)))?
-        .map_err(|error| refusal(error, |why| write_failed(&ids, why)))?;
+    catch_panic(|| core.store.write_all(&ids, memory_only))
+        .map_err(|panic| ApplyError::Fatal(write_failed(&ids, &panic)))?
+        .map_err(|error| classify_store_error(error, |reason| write_failed(&ids, reason)))?;
     if core.store.has_many_deletions() {
-        core.upkeep.ask_flush();
+        core.maintenance.request_flush();
     }
     core.set_store_full(false);
-    core.upkeep.stored(core);
-    births::publish(core).map_err(Refusal::Final)?;
+    core.maintenance.on_store_write(core);
+    split::publish_children(core).map_err(ApplyError::Fatal)?;
     for group in groups {
         let applied = core.store.applied(group.id);
         group.revision.store(applied.revision, Ordering::Release);
         group.applied.store(applied.index, Ordering::Release);
     }
     // Increment last, so that a thread that sees the new count also sees the new indexes.
-    core.upkeep.apply_runs.fetch_add(1, Ordering::Release);
+    core.maintenance.apply_runs.fetch_add(1, Ordering::Release);
     Ok(())
 }
 
 /// Returns `RetryLater` if the failure is retryable, and otherwise the error that fails the engine.
 /// Counts transient errors in `attempts`; at `ATTEMPTS_MAX`, `fatal_error` builds the error.
-pub(super) fn judge(
+pub(super) fn retry_or_fail(
     core: &Core,
-    refusal: Refusal,
+    failure: ApplyError,
     attempts: &mut u32,
-    failed: impl Fn(&str) -> EngineError,
-) -> Result<End, EngineError> {
-    match refusal {
-        Refusal::Busy => Ok(End::Later),
-        Refusal::DiskFull => {
+    fatal_error: impl Fn(&str) -> EngineError,
+) -> Result<StepOutcome, EngineError> {
+    match failure {
+        ApplyError::Busy => Ok(StepOutcome::RetryLater),
+        ApplyError::DiskFull => {
             core.set_store_full(true);
-            Ok(End::Later)
+            Ok(StepOutcome::RetryLater)
         }
-        Refusal::Passing(why) => {
+        ApplyError::Transient(reason) => {
             *attempts += 1;
             if *attempts < ATTEMPTS_MAX {
-                return Ok(End::Later);
+                return Ok(StepOutcome::RetryLater);
             }
-            Err(failed(&why))
+            Err(fatal_error(&reason))
         }
-        Refusal::Final(error) => Err(error),
+        ApplyError::Fatal(error) => Err(error),
     }
 }
 
 /// Executes entries starting at index `from`. Reads them from the WAL's in-memory tail without
 /// copying if possible, and otherwise from disk. Returns the new position and the log bytes
 /// consumed.
-fn read_and_evaluate(
+fn read_and_execute(
     core: &Core,
-    job: &Job,
+    job: &ExecuteJob,
     from: u64,
     memory_only: bool,
     results: &mut Vec<u8>,
-) -> Result<(Applied, usize), Refusal> {
+) -> Result<(AppliedPosition, usize), ApplyError> {
     let group = job.group.id;
     let mode = ApplyMode {
-        results: job.results,
+        results: job.want_results,
         no_slowdown: memory_only,
     };
-    if let Some((chunks, _)) = core
-        .wal
-        .tail_chunks(group, from, job.to, EVALUATE_BYTES_MAX)
-    {
+    if let Some((chunks, _)) = core.wal.tail_chunks(group, from, job.to, EXECUTE_BYTES_MAX) {
         let bytes = chunks.iter().map(|chunk| chunk.len()).sum();
         let mut records = chunks
             .iter()
             .flat_map(|chunk| record::records_trusted(chunk))
             .map_while(Result::ok);
         return Ok((
-            evaluate_records(core, group, from, &mut records, mode, results)?,
+            execute_records(core, group, from, &mut records, mode, results)?,
             bytes,
         ));
     }
     if memory_only {
-        return Err(Refusal::Busy);
+        return Err(ApplyError::Busy);
     }
     let chunk = core
         .wal
-        .read(group, from, job.to, EVALUATE_BYTES_MAX)
-        .map_err(|error| log_refusal(group, from, &error))?;
+        .read(group, from, job.to, EXECUTE_BYTES_MAX)
+        .map_err(|error| classify_wal_error(group, from, &error))?;
     let mut records = record::records_trusted(&chunk).map_while(Result::ok);
     Ok((
-        evaluate_records(core, group, from, &mut records, mode, results)?,
+        execute_records(core, group, from, &mut records, mode, results)?,
         chunk.len(),
     ))
 }
 
-fn evaluate_records<'r>(
+fn execute_records<'r>(
     core: &Core,
     group: u32,
     from: u64,
     records: &mut dyn Iterator<Item = RecordView<'r>>,
     mode: ApplyMode,
     results: &mut Vec<u8>,
-) -> Result<Applied, Refusal> {
-    let evaluated = core
+) -> Result<AppliedPosition, ApplyError> {
+    let executed = core
         .store
-        .evaluate(group, records, mode, results)
-        .map_err(|error| refusal(error, |why| apply_failed(group, from, why)))?;
+        .execute(group, records, mode, results)
+        .map_err(|error| classify_store_error(error, |reason| apply_failed(group, from, reason)))?;
     // Success without progress would make the caller loop forever.
-    if evaluated.index < from {
-        return Err(Refusal::Final(apply_failed(
+    if executed.index < from {
+        return Err(ApplyError::Fatal(apply_failed(
             group,
             from,
             "the log has no entry at that index",
         )));
     }
-    Ok(evaluated)
+    Ok(executed)
 }
 
-fn refusal(error: StoreError, failed: impl Fn(&str) -> EngineError) -> Refusal {
+fn classify_store_error(
+    error: StoreError,
+    fatal_error: impl Fn(&str) -> EngineError,
+) -> ApplyError {
     match error {
-        StoreError::Busy => Refusal::Busy,
-        StoreError::DiskFull { .. } => Refusal::DiskFull,
-        StoreError::Io { .. } => Refusal::Passing(error.to_string()),
-        other => Refusal::Final(failed(&other.to_string())),
+        StoreError::Busy => ApplyError::Busy,
+        StoreError::DiskFull { .. } => ApplyError::DiskFull,
+        StoreError::Io { .. } => ApplyError::Transient(error.to_string()),
+        other => ApplyError::Fatal(fatal_error(&other.to_string())),
     }
 }
 
-fn log_refusal(group: u32, from: u64, error: &WalError) -> Refusal {
+fn classify_wal_error(group: u32, from: u64, error: &WalError) -> ApplyError {
     match error {
-        WalError::Io { .. } => Refusal::Passing(error.to_string()),
-        other => Refusal::Final(apply_failed(group, from, &other.to_string())),
+        WalError::Io { .. } => ApplyError::Transient(error.to_string()),
+        other => ApplyError::Fatal(apply_failed(group, from, &other.to_string())),
     }
 }
 
-fn apply_failed(group: u32, index: u64, why: &str) -> EngineError {
-    EngineError::told(
+fn apply_failed(group: u32, index: u64, reason: &str) -> EngineError {
+    EngineError::detailed(
         ErrorCode::CannotApply,
         &format!("cannot apply entry {index} of group {group}; this node has stopped"),
-        why,
+        reason,
         "if the entry's kind or version is unknown, upgrade eraft; if the entry is corrupt, copy the data from another replica",
         "neither this entry nor any later one was applied",
     ).with_cause(Cause::ApplyFailed { group, index })
 }
 
-pub(super) fn write_failed(groups: &[u32], why: &str) -> EngineError {
-    let named: Vec<String> = groups.iter().map(u32::to_string).collect();
-    let which = if named.len() == 1 { "group" } else { "groups" };
-    EngineError::told(
+pub(super) fn write_failed(groups: &[u32], reason: &str) -> EngineError {
+    let ids: Vec<String> = groups.iter().map(u32::to_string).collect();
+    let noun = if ids.len() == 1 { "group" } else { "groups" };
+    EngineError::detailed(
         ErrorCode::Failed,
         &format!(
-            "cannot write the store of {which} {}; this node has stopped",
-            named.join(", ")
+            "cannot write the store of {noun} {}; this node has stopped",
+            ids.join(", ")
         ),
-        why,
+        reason,
         "check the disk, then restart the node",
         "no acknowledged write was lost",
     )

@@ -2,25 +2,25 @@
 
 use std::time::Duration;
 
-use super::group_to_write;
-use super::queue::{Due, Job, Work};
-use super::steps::{End, evaluate_some, judge, write_all, write_failed};
+use super::group_to_write_first;
+use super::queue::{ExecuteJob, PendingWrite, Work};
+use super::steps::{StepOutcome, execute_step, retry_or_fail, write_all, write_failed};
 use crate::engine::core::Core;
 
-const PAUSE_FIRST: Duration = Duration::from_millis(20);
-const PAUSE_LONGEST: Duration = Duration::from_secs(1);
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Body of the apply thread. Returns when the engine stops.
 pub(crate) fn run(core: &Core) {
-    let mut pause = PAUSE_FIRST;
+    let mut backoff = BACKOFF_MIN;
     while !core.stopped() {
-        match work(core, true) {
-            Some(true) => pause = PAUSE_FIRST,
+        match run_once(core, true) {
+            Some(true) => backoff = BACKOFF_MIN,
             Some(false) => {
-                core.applying.pause(pause, || core.stopped());
-                pause = (pause * 2).min(PAUSE_LONGEST);
+                core.apply_queue.back_off(backoff, || core.stopped());
+                backoff = (backoff * 2).min(BACKOFF_MAX);
             }
-            None => core.applying.wait_for_work(|| core.stopped()),
+            None => core.apply_queue.wait_for_work(|| core.stopped()),
         }
     }
 }
@@ -28,59 +28,72 @@ pub(crate) fn run(core: &Core) {
 /// Runs one unit of work in stepped mode. Returns false if there is none or it cannot make
 /// progress.
 pub(crate) fn step(core: &Core) -> bool {
-    work(core, false) == Some(true)
+    run_once(core, false) == Some(true)
 }
 
 /// Runs one unit of the oldest work and requeues the remainder. Returns `None` if there is no work,
 /// `Some(true)` after progress, and `Some(false)` if the work must be retried later.
-fn work(core: &Core, may_wait: bool) -> Option<bool> {
-    match core.applying.take_work()? {
-        Work::Write(due, _right) => Some(write_due(core, due)),
-        Work::Evaluate(job, _right) => Some(evaluate_job(core, job, may_wait)),
+fn run_once(core: &Core, may_wait: bool) -> Option<bool> {
+    match core.apply_queue.take_work()? {
+        Work::Write(pending, _permit) => Some(write_pending(core, pending)),
+        Work::Execute(job, _permit) => Some(execute_job(core, job, may_wait)),
     }
 }
 
-fn write_due(core: &Core, due: Vec<Due>) -> bool {
-    let groups: Vec<_> = due.iter().map(|due| due.group.clone()).collect();
-    let Err(refusal) = write_all(core, &groups, false) else {
-        due.iter().for_each(|due| due.owner.wake());
+fn write_pending(core: &Core, pending: Vec<PendingWrite>) -> bool {
+    let groups: Vec<_> = pending
+        .iter()
+        .map(|pending| pending.group.clone())
+        .collect();
+    let Err(failure) = write_all(core, &groups, false) else {
+        pending
+            .iter()
+            .for_each(|pending| pending.completions.wake());
         return true;
     };
     let ids: Vec<u32> = groups.iter().map(|group| group.id).collect();
-    let mut attempts = due.iter().map(|due| due.attempts).max().unwrap_or(0);
-    match judge(core, refusal, &mut attempts, |why| write_failed(&ids, why)) {
-        Ok(_) => core.applying.push_failed(due, attempts),
+    let mut attempts = pending
+        .iter()
+        .map(|pending| pending.attempts)
+        .max()
+        .unwrap_or(0);
+    match retry_or_fail(core, failure, &mut attempts, |reason| {
+        write_failed(&ids, reason)
+    }) {
+        Ok(_) => core.apply_queue.push_failed_writes(pending, attempts),
         Err(error) => core.fail(error),
     }
     false
 }
 
-fn evaluate_job(core: &Core, mut job: Job, may_wait: bool) -> bool {
-    if job.results && may_wait {
-        job.owner.wait_for_results_room(&|| core.stopped());
-    } else if job.results && !job.owner.results_room() {
-        core.applying.push_rest(job);
+fn execute_job(core: &Core, mut job: ExecuteJob, may_wait: bool) -> bool {
+    if job.want_results && may_wait {
+        job.completions
+            .wait_for_results_capacity(&|| core.stopped());
+    } else if job.want_results && !job.completions.has_results_capacity() {
+        core.apply_queue.push_remainder(job);
         return false;
     }
-    if let Some(group) = group_to_write(core) {
+    if let Some(group) = group_to_write_first(core) {
         let group = core.group(group);
-        core.applying.push_urgent(Due::new(&group, &job.owner));
-        core.applying.push_rest(job);
+        core.apply_queue
+            .push_urgent_write(PendingWrite::new(&group, &job.completions));
+        core.apply_queue.push_remainder(job);
         return true;
     }
-    match evaluate_some(core, &mut job, false) {
-        Ok(End::Done) => {
-            if job.write {
-                core.applying.push_due(job.due());
+    match execute_step(core, &mut job, false) {
+        Ok(StepOutcome::Done) => {
+            if job.write_after {
+                core.apply_queue.push_write(job.pending_write());
             }
-            job.owner.wake();
+            job.completions.wake();
         }
-        Ok(End::Partly) => {
-            job.owner.wake();
-            core.applying.push_rest(job);
+        Ok(StepOutcome::Partial) => {
+            job.completions.wake();
+            core.apply_queue.push_remainder(job);
         }
-        Ok(End::Later) => {
-            core.applying.push_rest(job);
+        Ok(StepOutcome::RetryLater) => {
+            core.apply_queue.push_remainder(job);
             return false;
         }
         Err(error) => core.fail(error),

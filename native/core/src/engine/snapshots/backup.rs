@@ -4,24 +4,25 @@
 use std::fmt;
 
 use crate::engine::cause::BackupDefect;
-use crate::engine::open::DEFAULT_GROUP;
+use crate::engine::open::META_GROUP;
 use crate::snapshot::Reader;
 
 /// Returns the first gap or overlap in these snapshots, or `None` if they cover the whole key
 /// space.
-pub(in crate::engine) fn missing(shards: &[Reader]) -> Option<BackupDefect> {
-    let mut next = Some(&[][..]); // `None` once the end of the key space is covered
-    let is_of_users = |it: &Reader| it.header().system && it.header().group == DEFAULT_GROUP;
+pub(in crate::engine) fn find_backup_defect(shards: &[Reader]) -> Option<BackupDefect> {
+    let mut expected_start = Some(&[][..]); // `None` once the end of the key space is covered
+    let is_meta_snapshot =
+        |reader: &Reader| reader.header().system && reader.header().group == META_GROUP;
     let shards = match shards {
-        [first, rest @ ..] if is_of_users(first) && !rest.is_empty() => rest,
+        [first, rest @ ..] if is_meta_snapshot(first) && !rest.is_empty() => rest,
         all => all,
     };
     for header in shards.iter().map(Reader::header) {
         if header.system {
-            return Some(BackupDefect::SystemRows);
+            return Some(BackupDefect::SystemKeys);
         }
         let start = &header.start[..];
-        match next {
+        match expected_start {
             Some(from) if from == start => {}
             Some(from) if from < start => {
                 return Some(BackupDefect::MissingKeys {
@@ -35,9 +36,9 @@ pub(in crate::engine) fn missing(shards: &[Reader]) -> Option<BackupDefect> {
                 });
             }
         }
-        next = Some(&header.end[..]).filter(|end| !end.is_empty());
+        expected_start = Some(&header.end[..]).filter(|end| !end.is_empty());
     }
-    next.map(|from| BackupDefect::MissingKeys {
+    expected_start.map(|from| BackupDefect::MissingKeys {
         start: from.to_vec(),
         end: None,
     })
@@ -46,27 +47,27 @@ pub(in crate::engine) fn missing(shards: &[Reader]) -> Option<BackupDefect> {
 impl fmt::Display for BackupDefect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            BackupDefect::SystemRows => {
+            BackupDefect::SystemKeys => {
                 f.write_str("it contains system keys where client data is expected")
             }
             BackupDefect::MissingKeys {
                 start,
                 end: Some(end),
             } => {
-                let (from, to) = (shown(start), shown(end));
+                let (from, to) = (format_key(start), format_key(end));
                 write!(f, "the keys from {from} up to {to} are missing")
             }
             BackupDefect::MissingKeys { start, end: None } => {
-                write!(f, "the keys from {} onward are missing", shown(start))
+                write!(f, "the keys from {} onward are missing", format_key(start))
             }
             BackupDefect::DuplicateKeys { start } => {
-                write!(f, "the keys from {} onward appear twice", shown(start))
+                write!(f, "the keys from {} onward appear twice", format_key(start))
             }
         }
     }
 }
 
-fn shown(key: &[u8]) -> String {
+fn format_key(key: &[u8]) -> String {
     match str::from_utf8(key) {
         _ if key.is_empty() => "the start".to_owned(),
         Ok(text) => format!("{text:?}"),

@@ -5,11 +5,13 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use super::{MADE_SUFFIX, PART_SUFFIX, folder, scope_of};
+use super::{CREATING_SUFFIX, RECEIVING_SUFFIX, scope_of, snapshot_dir_path};
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
-use crate::snapshot::{Header, Place, Reader, SnapshotError, SnapshotId, snapshot_of};
-use crate::store::Scope;
+use crate::snapshot::{
+    Header, Reader, SnapshotError, SnapshotId, SnapshotKey, parse_snapshot_name,
+};
+use crate::store::KeyRange;
 use crate::sys::FileSystem;
 
 /// An unused snapshot is kept this long, in case another follower needs it.
@@ -31,7 +33,7 @@ pub struct SnapshotInfo {
     pub conf_index: u64,
     pub conf: Vec<u8>,
     /// The snapshot's key range.
-    pub scope: Scope,
+    pub scope: KeyRange,
 }
 
 /// The complete snapshots, and the files waiting to be deleted. No disk I/O happens while its lock
@@ -40,12 +42,12 @@ pub struct SnapshotInfo {
 pub(crate) struct Catalog {
     /// Oldest first. A group's last entry is the snapshot that is sent to followers.
     entries: Vec<Entry>,
-    gone: Vec<PathBuf>,
+    pending_deletes: Vec<PathBuf>,
 }
 
 struct Entry {
     reader: Arc<Reader>,
-    holds: u32,
+    hold_count: u32,
     /// When the snapshot was first seen without holds, in milliseconds on the engine's clock.
     idle_since: Option<u64>,
 }
@@ -59,35 +61,37 @@ impl Catalog {
         dir: &Path,
         applied: &dyn Fn(u32) -> u64,
     ) -> Result<Catalog, EngineError> {
-        let folder = folder(dir);
-        let names = match fs.list(&folder) {
+        let snapshot_dir = snapshot_dir_path(dir);
+        let names = match fs.list(&snapshot_dir) {
             Ok(names) => names,
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Catalog::default()),
-            Err(error) => return Err(io_error(&folder, &error)),
+            Err(error) => return Err(io_error(&snapshot_dir, &error)),
         };
         let mut catalog = Catalog::default();
         for name in &names {
-            let path = folder.join(name);
-            let part = name.strip_suffix(PART_SUFFIX).and_then(snapshot_of);
-            let is_old = part.is_some_and(|(group, index, _)| index <= applied(group));
-            if name.ends_with(MADE_SUFFIX) || is_old {
-                catalog.gone.push(path);
+            let path = snapshot_dir.join(name);
+            let partial = name
+                .strip_suffix(RECEIVING_SUFFIX)
+                .and_then(parse_snapshot_name);
+            let is_obsolete = partial.is_some_and(|(group, index, _)| index <= applied(group));
+            if name.ends_with(CREATING_SUFFIX) || is_obsolete {
+                catalog.pending_deletes.push(path);
                 continue;
             }
-            let Some(named) = snapshot_of(name) else {
+            let Some(key) = parse_snapshot_name(name) else {
                 continue;
             };
             match Reader::open(fs, &path) {
-                Ok(reader) if place_of(reader.header()) == named => {
+                Ok(reader) if key_of(reader.header()) == key => {
                     catalog.add(reader);
                 }
                 Ok(_) | Err(SnapshotError::Damaged { .. } | SnapshotError::Version { .. }) => {
-                    catalog.gone.push(path);
+                    catalog.pending_deletes.push(path);
                 }
                 Err(error) => return Err(super::snapshot_error(&error)),
             }
         }
-        for path in catalog.take_gone() {
+        for path in catalog.take_pending_deletes() {
             fs.remove(&path).map_err(|e| io_error(&path, &e))?;
         }
         Ok(catalog)
@@ -98,11 +102,11 @@ impl Catalog {
         // A file with the same name has just been replaced on disk. Keep its entry only while it is
         // held: its reader still has the old file open.
         self.entries
-            .retain(|entry| entry.reader.path() != reader.path() || entry.holds > 0);
+            .retain(|entry| entry.reader.path() != reader.path() || entry.hold_count > 0);
         let reader = Arc::new(reader);
         self.entries.push(Entry {
             reader,
-            holds: 0,
+            hold_count: 0,
             idle_since: None,
         });
         self.prune();
@@ -116,19 +120,19 @@ impl Catalog {
     }
 
     pub fn find(&self, id: &SnapshotId) -> Option<&Arc<Reader>> {
-        let found = self.entries.iter().find(|entry| entry.is(id));
+        let found = self.entries.iter().find(|entry| entry.has_id(id));
         found.map(|entry| &entry.reader)
     }
 
     /// Protects the snapshot from deletion until `release`. Returns false if it does not exist.
     pub fn hold(&mut self, id: &SnapshotId) -> bool {
-        let found = self.entries.iter_mut().find(|entry| entry.is(id));
-        found.map(|entry| entry.holds += 1).is_some()
+        let found = self.entries.iter_mut().find(|entry| entry.has_id(id));
+        found.map(|entry| entry.hold_count += 1).is_some()
     }
 
     pub fn release(&mut self, id: &SnapshotId) {
-        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.is(id)) {
-            entry.holds = entry.holds.saturating_sub(1);
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.has_id(id)) {
+            entry.hold_count = entry.hold_count.saturating_sub(1);
             entry.idle_since = None;
         }
         self.prune();
@@ -136,92 +140,92 @@ impl Catalog {
 
     /// Drops a corrupt snapshot, even if it is held.
     pub fn drop_damaged(&mut self, id: &SnapshotId) {
-        if let Some(at) = self.entries.iter().position(|entry| entry.is(id)) {
-            self.drop_entry(at);
+        if let Some(position) = self.entries.iter().position(|entry| entry.has_id(id)) {
+            self.drop_entry(position);
         }
     }
 
     /// Like `drop_damaged`, but finds the snapshot by group, index and term.
-    pub fn drop_damaged_state(&mut self, place: Place) {
+    pub fn drop_damaged_by_key(&mut self, key: SnapshotKey) {
         let mut entries = self.entries.iter();
-        if let Some(at) = entries.position(|entry| place_of(entry.reader.header()) == place) {
-            self.drop_entry(at);
+        if let Some(position) = entries.position(|entry| key_of(entry.reader.header()) == key) {
+            self.drop_entry(position);
         }
     }
 
     /// Drops the unheld snapshots that are older than their group's `compacted` index, because the
     /// log can no longer continue from them. Returns true if any were dropped.
-    pub fn drop_outrun(&mut self, compacted: &dyn Fn(u32) -> u64) -> bool {
-        let before = self.entries.len();
-        for at in (0..before).rev() {
-            let entry = &self.entries[at];
+    pub fn drop_compacted(&mut self, compacted: &dyn Fn(u32) -> u64) -> bool {
+        let count_before = self.entries.len();
+        for position in (0..count_before).rev() {
+            let entry = &self.entries[position];
             let header = entry.reader.header();
-            if header.index < compacted(header.group) && entry.holds == 0 {
-                self.drop_entry(at);
+            if header.index < compacted(header.group) && entry.hold_count == 0 {
+                self.drop_entry(position);
             }
         }
-        self.entries.len() < before
+        self.entries.len() < count_before
     }
 
     /// Drops the snapshots that have been unused for `IDLE_MS` and are covered by the store's
     /// `flushed` index. This is needed for idle groups, whose logs are never compacted past their
     /// snapshot. Returns true if any were dropped.
     pub fn drop_idle(&mut self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) -> bool {
-        let before = self.entries.len();
-        for at in (0..before).rev() {
-            let entry = &mut self.entries[at];
-            let is_idle =
-                entry.holds == 0 && now_ms >= *entry.idle_since.get_or_insert(now_ms) + IDLE_MS;
+        let count_before = self.entries.len();
+        for position in (0..count_before).rev() {
+            let entry = &mut self.entries[position];
+            let is_idle = entry.hold_count == 0
+                && now_ms >= *entry.idle_since.get_or_insert(now_ms) + IDLE_MS;
             let header = entry.reader.header();
             if is_idle && header.index <= flushed(header.group) {
-                self.drop_entry(at);
+                self.drop_entry(position);
             }
         }
-        self.entries.len() < before
+        self.entries.len() < count_before
     }
 
     /// Drops all snapshots of a removed group, even if they are held.
     pub fn drop_group(&mut self, group: u32) {
-        for at in (0..self.entries.len()).rev() {
-            if self.entries[at].reader.header().group == group {
-                self.drop_entry(at);
+        for position in (0..self.entries.len()).rev() {
+            if self.entries[position].reader.header().group == group {
+                self.drop_entry(position);
             }
         }
     }
 
     /// Takes the files to delete. Only the snapshot thread may delete them, so that a new snapshot
     /// cannot reuse a name before the deletion.
-    pub fn take_gone(&mut self) -> Vec<PathBuf> {
-        let mut gone = std::mem::take(&mut self.gone);
-        gone.retain(|path| self.entries.iter().all(|entry| entry.reader.path() != path));
-        gone
+    pub fn take_pending_deletes(&mut self) -> Vec<PathBuf> {
+        let mut pending_deletes = std::mem::take(&mut self.pending_deletes);
+        pending_deletes.retain(|path| self.entries.iter().all(|entry| entry.reader.path() != path));
+        pending_deletes
     }
 
     fn prune(&mut self) {
-        let mut at = 0;
-        while at < self.entries.len() {
-            let entry = &self.entries[at];
+        let mut position = 0;
+        while position < self.entries.len() {
+            let entry = &self.entries[position];
             let latest = self.latest(entry.reader.header().group);
             let is_latest = latest.is_some_and(|latest| Arc::ptr_eq(latest, &entry.reader));
-            match is_latest || entry.holds > 0 {
-                true => at += 1,
-                false => self.drop_entry(at),
+            match is_latest || entry.hold_count > 0 {
+                true => position += 1,
+                false => self.drop_entry(position),
             }
         }
     }
 
-    fn drop_entry(&mut self, at: usize) {
-        let entry = self.entries.remove(at);
-        self.gone.push(entry.reader.path().to_path_buf());
+    fn drop_entry(&mut self, position: usize) {
+        let entry = self.entries.remove(position);
+        self.pending_deletes.push(entry.reader.path().to_path_buf());
     }
 }
 
-fn place_of(header: &Header) -> Place {
+fn key_of(header: &Header) -> SnapshotKey {
     (header.group, header.index, header.term)
 }
 
 impl Entry {
-    fn is(&self, id: &SnapshotId) -> bool {
+    fn has_id(&self, id: &SnapshotId) -> bool {
         self.reader.header().id == *id
     }
 }

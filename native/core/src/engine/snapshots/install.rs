@@ -18,27 +18,29 @@
 //! Claim:   the applied index never decreases.
 //! Why:     `begin` rejects an index that is already executed, and the check is repeated once apply
 //!          is suspended.
-//! Tested:  tests/engine/install_refused.rs, `an_older_snapshot_changes_nothing` and the test after
+//! Tested:  tests/engine/install_failures.rs, `an_older_snapshot_changes_nothing` and the test after
 //!          it.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
 
-use super::base::{applied_of, scope_of, submit_base};
-use super::{Asker, Task, Turn, Work, busy, file, is_unreadable, snapshot_error};
-use crate::engine::births;
+use super::log_base::{applied_of, scope_of, submit_log_base};
+use super::{
+    Responder, StepOutcome, Task, Worker, busy_error, is_unreadable, snapshot_error, snapshot_path,
+};
 use crate::engine::cause::Cause;
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::identity::Identity;
-use crate::snapshot::{CONF_BYTES_MAX, Header, Place, Reader, SnapshotError};
-use crate::store::{LogBase, Store, StoreError, Successor};
+use crate::engine::split;
+use crate::snapshot::{CONF_BYTES_MAX, Header, Reader, SnapshotError, SnapshotKey};
+use crate::store::{LogBase, StagedState, Store, StoreError};
 
-pub(super) struct Installing {
+pub(super) struct InstallTask {
     group: u32,
     base: LogBase,
     reader: Reader,
-    successor: Successor,
+    staged: StagedState,
     stage: Stage,
 }
 
@@ -46,20 +48,20 @@ pub(super) struct Installing {
 enum Stage {
     /// Reads, verifies and writes one part at a time. `has_pending_part` is true if a part has been
     /// read but its rows are not yet written.
-    Fill {
-        read: bool,
-        last: bool,
+    LoadRows {
+        has_pending_part: bool,
+        is_last: bool,
     },
     /// Waits for the group's apply work to finish, then suspends it.
-    Exclude,
+    SuspendApply,
     /// Makes the new state current. A failure from here on stops the engine.
-    Succeed,
-    Rebase,
+    Activate,
+    RebaseLog,
     /// Waits until this WAL sequence number is durable.
-    LogDurable(u64),
+    AwaitLogDurable(u64),
 }
 
-impl Installing {
+impl InstallTask {
     pub(super) fn group(&self) -> u32 {
         self.group
     }
@@ -67,43 +69,51 @@ impl Installing {
 
 pub(super) fn begin(
     core: &Core,
-    work: &mut Work,
-    place: Place,
+    worker: &mut Worker,
+    key: SnapshotKey,
     conf: Option<(u64, Vec<u8>)>,
-    asker: Asker,
+    responder: Responder,
 ) {
-    let group = place.0;
-    if !matches!(work.task_of(group), None | Some(Task::Make(_))) {
-        return asker.tell(Err(&busy("a snapshot install or removal of this group is in progress")));
+    let group = key.0;
+    if !matches!(worker.task_of(group), None | Some(Task::Create(_))) {
+        return responder.respond(Err(&busy_error(
+            "a snapshot install or removal of this group is in progress",
+        )));
     }
-    match prepare(core, place, conf) {
+    match prepare(core, key, conf) {
         Ok(installing) => {
             // Cancel a snapshot that is being created, because it would be older than the installed
             // state.
-            let making = work
+            let create_task = worker
                 .tasks
                 .iter()
                 .position(|(task, _)| task.group() == group);
-            if let Some((Task::Make(making), asker)) = making.and_then(|at| work.tasks.remove(at)) {
-                making.abandon(core);
-                asker.tell(Err(&busy("snapshot creation was cancelled by a snapshot install")));
+            if let Some((Task::Create(create_task), responder)) =
+                create_task.and_then(|at| worker.tasks.remove(at))
+            {
+                create_task.abandon(core);
+                responder.respond(Err(&busy_error(
+                    "snapshot creation was cancelled by a snapshot install",
+                )));
             }
-            work.tasks
-                .push_back((Task::Install(Box::new(installing)), asker));
+            worker
+                .tasks
+                .push_back((Task::Install(Box::new(installing)), responder));
         }
-        Err(error) => asker.tell(Err(&error)),
+        Err(error) => responder.respond(Err(&error)),
     }
 }
 
 fn prepare(
     core: &Core,
-    place: Place,
+    key: SnapshotKey,
     conf: Option<(u64, Vec<u8>)>,
-) -> Result<Installing, EngineError> {
-    let (group, index, _) = place;
-    refuse_older(core, group, index)?;
-    let path = file(&core.dir, place);
-    let reader = Reader::open(&*core.fs, &path).map_err(|error| refused(core, place, &error))?;
+) -> Result<InstallTask, EngineError> {
+    let (group, index, _) = key;
+    reject_if_stale(core, group, index)?;
+    let path = snapshot_path(&core.dir, key);
+    let reader =
+        Reader::open(&*core.fs, &path).map_err(|error| handle_read_error(core, key, &error))?;
     let header = reader.header();
     let conf = conf.unwrap_or_else(|| (header.conf_index, header.conf.clone()));
     if conf.1.len() > CONF_BYTES_MAX || conf.0 > index {
@@ -111,56 +121,59 @@ fn prepare(
             "invalid snapshot configuration: it is too large, or its index is after the snapshot's",
         ));
     }
-    check_header(header, place, &core.identity.lock(), &path)?;
-    Ok(Installing {
+    check_header(header, key, &core.identity.lock(), &path)?;
+    Ok(InstallTask {
         group,
         base: LogBase {
             next_revision: header.next_revision,
-            ..LogBase::behind(&applied_of(header), conf)
+            ..LogBase::after(&applied_of(header), conf)
         },
         reader,
-        successor: core.store.successor(),
-        stage: Stage::Fill {
-            read: false,
-            last: false,
+        staged: core.store.create_staged_state(),
+        stage: Stage::LoadRows {
+            has_pending_part: false,
+            is_last: false,
         },
     })
 }
 
 /// Drops an unreadable snapshot from the catalog, so that a new one is requested, and converts the
 /// error.
-fn refused(core: &Core, place: Place, error: &SnapshotError) -> EngineError {
+fn handle_read_error(core: &Core, key: SnapshotKey, error: &SnapshotError) -> EngineError {
     if is_unreadable(error) {
         core.snapshots
-            .change(|catalog| catalog.drop_damaged_state(place));
+            .update(|catalog| catalog.drop_damaged_by_key(key));
     }
     snapshot_error(error)
 }
 
-fn refuse_older(core: &Core, group: u32, index: u64) -> Result<(), EngineError> {
-    let evaluated = core.group(group).evaluated.load(Ordering::Acquire);
-    if index > evaluated {
+fn reject_if_stale(core: &Core, group: u32, index: u64) -> Result<(), EngineError> {
+    let executed = core.group(group).executed.load(Ordering::Acquire);
+    if index > executed {
         return Ok(());
     }
     Err(EngineError::bad_request(format!(
-        "cannot install a snapshot at index {index}: index {evaluated} is already applied"
+        "cannot install a snapshot at index {index}: index {executed} is already applied"
     )))
 }
 
 /// Checks that the header matches the requested snapshot and this node's cluster.
 fn check_header(
     header: &Header,
-    asked: Place,
+    expected: SnapshotKey,
     identity: &Identity,
     path: &Path,
 ) -> Result<(), EngineError> {
-    if (header.group, header.index, header.term) != asked {
+    if (header.group, header.index, header.term) != expected {
         return Err(EngineError::new(
             ErrorCode::DataDamaged,
-            format!("the header of {} does not match its file name", path.display()),
+            format!(
+                "the header of {} does not match its file name",
+                path.display()
+            ),
         ));
     }
-    if header.founders != identity.founders {
+    if header.bootstrap_id != identity.bootstrap_id {
         return Err(EngineError::new(
             ErrorCode::DataMismatch,
             format!("{} is a snapshot of another cluster", path.display()),
@@ -170,130 +183,139 @@ fn check_header(
 }
 
 /// Runs one step of the install, then requeues the task or responds.
-pub(super) fn turn(
+pub(super) fn outcome(
     core: &Core,
-    work: &mut Work,
-    mut installing: Box<Installing>,
-    asker: Asker,
-) -> Turn {
-    match advance(core, &mut installing) {
-        Ok(Some(turn)) => {
-            work.tasks.push_back((Task::Install(installing), asker));
-            turn
+    worker: &mut Worker,
+    mut task: Box<InstallTask>,
+    responder: Responder,
+) -> StepOutcome {
+    match advance(core, &mut task) {
+        Ok(Some(outcome)) => {
+            worker.tasks.push_back((Task::Install(task), responder));
+            outcome
         }
         Ok(None) => {
-            asker.tell(Ok(&[]));
-            Turn::Done
+            responder.respond(Ok(&[]));
+            StepOutcome::Progress
         }
         Err(error) => {
-            core.applying.readmit(installing.group);
-            match installing.stage {
-                Stage::Fill { .. } | Stage::Exclude => core.store.give_up(installing.successor),
-                _ => core.fail(failed(&installing.base, &error)),
+            core.apply_queue.readmit(task.group);
+            match task.stage {
+                Stage::LoadRows { .. } | Stage::SuspendApply => {
+                    core.store.discard_staged_state(task.staged)
+                }
+                _ => core.fail(install_error(&task.base, &error)),
             }
-            asker.tell(Err(&error));
-            Turn::Done
+            responder.respond(Err(&error));
+            StepOutcome::Progress
         }
     }
 }
 
 /// Runs the current stage. Returns `None` when the install is complete. An error ends the install.
-fn advance(core: &Core, installing: &mut Installing) -> Result<Option<Turn>, EngineError> {
-    let Installing {
+fn advance(core: &Core, task: &mut InstallTask) -> Result<Option<StepOutcome>, EngineError> {
+    let InstallTask {
         group,
         base,
         reader,
-        successor,
+        staged,
         stage,
-    } = installing;
+    } = task;
     let group = *group;
     let next = match stage {
-        Stage::Fill { read, last } => {
-            if !*read {
-                *last = reader
-                    .check_next(&mut |(key, value)| Store::is_row(key, value))
-                    .map_err(|error| refused(core, (group, base.index, base.term), &error))?;
-                *read = true;
+        Stage::LoadRows {
+            has_pending_part,
+            is_last,
+        } => {
+            if !*has_pending_part {
+                *is_last = reader
+                    .verify_next(&mut |(key, value)| Store::is_valid_row(key, value))
+                    .map_err(|error| {
+                        handle_read_error(core, (group, base.index, base.term), &error)
+                    })?;
+                *has_pending_part = true;
             }
-            let added = core.store.add_rows(successor, &mut reader.rows().flatten());
+            let added = core.store.add_rows(staged, &mut reader.rows().flatten());
             if let Err(error) = added {
-                return wait_for_space(core, &error);
+                return retry_if_disk_full(core, &error);
             }
-            core.upkeep.stored(core);
+            core.maintenance.on_store_write(core);
             let rows = reader.rows().flatten();
             let bytes = rows.map(|(key, value)| key.len() + value.len()).sum();
-            *stage = match last {
-                true => Stage::Exclude,
-                false => Stage::Fill {
-                    read: false,
-                    last: false,
+            *stage = match is_last {
+                true => Stage::SuspendApply,
+                false => Stage::LoadRows {
+                    has_pending_part: false,
+                    is_last: false,
                 },
             };
-            return Ok(Some(Turn::Wrote(bytes)));
+            return Ok(Some(StepOutcome::Wrote(bytes)));
         }
-        Stage::Exclude => {
-            if !core.applying.exclude(group) {
-                return Ok(Some(Turn::Later));
+        Stage::SuspendApply => {
+            if !core.apply_queue.exclude(group) {
+                return Ok(Some(StepOutcome::RetryLater));
             }
-            refuse_older(core, group, base.index)?;
-            Stage::Succeed
+            reject_if_stale(core, group, base.index)?;
+            Stage::Activate
         }
-        Stage::Succeed => {
+        Stage::Activate => {
             let header = reader.header();
             let (scope, applied) = (scope_of(header), applied_of(header));
-            let note = base.encode();
-            let succeeded = core.store.succeed(group, successor, scope, applied, &note);
-            if let Err(error) = succeeded {
-                return wait_for_space(core, &error);
+            let encoded_base = base.encode();
+            let activated = core
+                .store
+                .install_state(group, staged, scope, applied, &encoded_base);
+            if let Err(error) = activated {
+                return retry_if_disk_full(core, &error);
             }
-            births::publish(core)?;
-            Stage::Rebase
+            split::publish_children(core)?;
+            Stage::RebaseLog
         }
-        Stage::Rebase => {
-            let ticket = submit_base(&core.wal, group, base);
-            Stage::LogDurable(
-                ticket.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
+        Stage::RebaseLog => {
+            let wal_seq = submit_log_base(&core.wal, group, base);
+            Stage::AwaitLogDurable(
+                wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
             )
         }
-        Stage::LogDurable(ticket) => {
-            if core.wal.durable() < *ticket {
-                core.check()?;
-                return Ok(Some(Turn::Later));
+        Stage::AwaitLogDurable(wal_seq) => {
+            if core.wal.durable_seq() < *wal_seq {
+                core.check_healthy()?;
+                return Ok(Some(StepOutcome::RetryLater));
             }
-            let _ = core.store.forget_note(group); // startup ignores a stale base
-            publish(core, group, base, reader.header());
+            let _ = core.store.delete_log_base(group); // startup ignores a stale base
+            complete(core, group, base, reader.header());
             return Ok(None);
         }
     };
     *stage = next;
-    Ok(Some(Turn::Done))
+    Ok(Some(StepOutcome::Progress))
 }
 
 /// Schedules a retry if the disk is full, and returns any other error.
-fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, EngineError> {
+fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutcome>, EngineError> {
     if !matches!(error, StoreError::DiskFull { .. }) {
         return Err(store_error(error));
     }
     core.set_store_full(true);
-    Ok(Some(Turn::Later))
+    Ok(Some(StepOutcome::RetryLater))
 }
 
 /// Publishes the installed state and resumes apply.
-fn publish(core: &Core, group: u32, base: &LogBase, header: &Header) {
+fn complete(core: &Core, group: u32, base: &LogBase, header: &Header) {
     let log = core.wal.group(group);
-    core.group(group).installed(
+    core.group(group).reset_to_snapshot(
         &applied_of(header),
         base.conf(),
         log.map_or(0, |log| log.last_index),
     );
     core.set_store_full(false);
-    core.applying.readmit(group);
-    core.upkeep.ask_truncate(group);
-    core.upkeep.apply_runs.fetch_add(1, Ordering::Relaxed);
+    core.apply_queue.readmit(group);
+    core.maintenance.request_compaction(group);
+    core.maintenance.apply_runs.fetch_add(1, Ordering::Relaxed);
 }
 
-fn failed(base: &LogBase, error: &EngineError) -> EngineError {
-    EngineError::told(
+fn install_error(base: &LogBase, error: &EngineError) -> EngineError {
+    EngineError::detailed(
         ErrorCode::Failed,
         &format!(
             "cannot install the snapshot at index {}; this node has stopped",
@@ -302,5 +324,6 @@ fn failed(base: &LogBase, error: &EngineError) -> EngineError {
         &error.message,
         "check the disk and its file system, then restart the node; the install resumes at startup",
         "the replica has either its previous state or the snapshot's",
-    ).with_cause(Cause::SnapshotInstallFailed)
+    )
+    .with_cause(Cause::SnapshotInstallFailed)
 }

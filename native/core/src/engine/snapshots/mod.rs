@@ -18,14 +18,14 @@
 //! received, which is kept. File names are built from numbers, never from text sent by a peer.
 
 mod backup;
-mod base;
 mod catalog;
+mod create;
 mod install;
-mod make;
+mod log_base;
 mod receive;
 mod remove;
 mod stream;
-mod work;
+mod worker;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -33,39 +33,39 @@ use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
 
-pub(super) use self::backup::missing;
-pub(super) use self::base::{applied_of, scope_of, settle, submit_base};
+pub(super) use self::backup::find_backup_defect;
 pub(super) use self::catalog::Catalog;
 pub use self::catalog::SnapshotInfo;
-pub(super) use self::remove::remove_files;
-use self::work::{Task, Turn, Work};
-pub(crate) use self::work::{run, step};
+pub(super) use self::log_base::{applied_of, apply_pending_log_bases, scope_of, submit_log_base};
+pub(super) use self::remove::remove_snapshot_files;
+use self::worker::{StepOutcome, Task, Worker};
+pub(crate) use self::worker::{run, step};
 use super::cause::Cause;
+use super::completions::{CompletionQueues, Response};
 use super::core::Core;
 use super::error::{EngineError, ErrorCode};
-use super::queues::{Answer, Queues};
 use crate::snapshot::{
-    CHUNK_TARGET_BYTES, Place, Received, SnapshotError, SnapshotId, snapshot_name,
+    Announcement, CHUNK_TARGET_BYTES, SnapshotError, SnapshotId, SnapshotKey, snapshot_name,
 };
 
-pub(super) const SNAPSHOT_FOLDER: &str = "snapshots";
+pub(super) const SNAPSHOT_DIR: &str = "snapshots";
 /// The file name suffixes of snapshots that are being created and received.
-const MADE_SUFFIX: &str = ".made";
-const PART_SUFFIX: &str = ".part";
+const CREATING_SUFFIX: &str = ".made";
+const RECEIVING_SUFFIX: &str = ".part";
 
 /// A request to the snapshot thread.
-pub(crate) enum Request {
+pub(crate) enum SnapshotRequest {
     /// Creates a snapshot of the applied state.
     Create { group: u32 },
     /// Opens a backup stream over a cross-shard snapshot, or over the applied state if
     /// `cross_shard_id` is 0.
-    Stream { group: u32, cut: u64 },
+    OpenStream { group: u32, cross_shard_id: u64 },
     /// Reads the next bytes of a stream.
-    StreamNext { stream: u32 },
+    ReadStream { stream: u32 },
     /// Starts or resumes receiving a snapshot.
-    Begin { group: u32, announced: Received },
+    BeginReceive { group: u32, announced: Announcement },
     /// Delivers one part of the snapshot that is being received.
-    Part {
+    ReceivePart {
         group: u32,
         number: u32,
         bytes: Vec<u8>,
@@ -78,56 +78,57 @@ pub(crate) enum Request {
         conf: Option<(u64, Vec<u8>)>,
     },
     /// Permanently removes the group's replica, and tombstones all ids up to `replica_id`.
-    Remove { group: u32, replica: u64 },
+    RemoveReplica { group: u32, replica_id: u64 },
 }
 
 /// Sends the response to one request.
-struct Asker {
-    queues: Arc<Queues>,
+struct Responder {
+    completions: Arc<CompletionQueues>,
     tag: u32,
-    reserved: usize,
+    reserved_bytes: usize,
 }
 
-impl Asker {
-    fn tell(self, outcome: Result<&[u8], &EngineError>) {
-        let answer = match outcome {
+impl Responder {
+    fn respond(self, outcome: Result<&[u8], &EngineError>) {
+        let response = match outcome {
             Ok(bytes) => {
-                let mut answer = Answer::new(self.tag);
-                answer.bytes.extend_from_slice(bytes);
-                answer
+                let mut response = Response::new(self.tag);
+                response.bytes.extend_from_slice(bytes);
+                response
             }
-            Err(error) => Answer::refused(self.tag, error),
+            Err(error) => Response::from_error(self.tag, error),
         };
-        self.queues.push_answer(answer, Some(self.reserved));
+        self.completions
+            .push_response(response, Some(self.reserved_bytes));
     }
 }
 
 enum Job {
-    Asked(Request, Asker),
-    EndStream(u32),
+    Request(SnapshotRequest, Responder),
+    CloseStream(u32),
     /// Closes the streams of handles that have been detached.
-    EndAbandoned,
+    CloseAbandonedStreams,
     /// Deletes the files that the catalog has dropped. A file that cannot be deleted is retried at
     /// the next start.
-    Tidy,
+    DeleteFiles,
     /// Deletes this group's partly received snapshot, which is obsolete.
-    Outgrown(u32),
+    CancelReceive(u32),
 }
 
 /// The snapshot state that the snapshot thread shares with other threads.
 #[derive(Default)]
-pub(crate) struct Snapshots {
+pub(crate) struct SnapshotManager {
     jobs: Mutex<VecDeque<Job>>,
     wake: Condvar,
-    work: Mutex<Work>,
+    worker: Mutex<Worker>,
     pub catalog: Mutex<Catalog>,
     /// The index and the partial file of the snapshot that each group is receiving.
     receiving: Mutex<BTreeMap<u32, (u64, PathBuf)>>,
 }
 
-impl Snapshots {
+impl SnapshotManager {
     pub fn interrupt(&self) {
-        let _held = self.jobs.lock();
+        let _guard = self.jobs.lock();
         self.wake.notify_all();
     }
 
@@ -135,49 +136,49 @@ impl Snapshots {
     /// received files are kept.
     pub fn clear(&self) {
         self.jobs.lock().clear();
-        *self.work.lock() = Work::default();
+        *self.worker.lock() = Worker::default();
     }
 
     /// Updates the catalog, and schedules the deletion of the files that it drops.
-    pub fn change(&self, change: impl FnOnce(&mut Catalog)) {
-        change(&mut self.catalog.lock());
-        self.jobs.lock().push_back(Job::Tidy);
+    pub fn update(&self, update: impl FnOnce(&mut Catalog)) {
+        update(&mut self.catalog.lock());
+        self.jobs.lock().push_back(Job::DeleteFiles);
         self.wake.notify_all();
     }
 
     /// See `Catalog::drop_compacted`.
-    pub fn cut(&self, compacted: &dyn Fn(u32) -> u64) {
-        if self.catalog.lock().drop_outrun(compacted) {
-            self.jobs.lock().push_back(Job::Tidy);
+    pub fn drop_compacted(&self, compacted: &dyn Fn(u32) -> u64) {
+        if self.catalog.lock().drop_compacted(compacted) {
+            self.jobs.lock().push_back(Job::DeleteFiles);
             self.wake.notify_all();
         }
     }
 
     /// See `Catalog::drop_idle`.
-    pub fn expire(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
+    pub fn drop_idle(&self, now_ms: u64, flushed: &dyn Fn(u32) -> u64) {
         if self.catalog.lock().drop_idle(now_ms, flushed) {
-            self.jobs.lock().push_back(Job::Tidy);
+            self.jobs.lock().push_back(Job::DeleteFiles);
             self.wake.notify_all();
         }
     }
 
     /// Schedules closing a stream, which releases its read snapshot.
-    pub fn end_stream(&self, stream: u32) {
-        self.jobs.lock().push_back(Job::EndStream(stream));
+    pub fn close_stream(&self, stream: u32) {
+        self.jobs.lock().push_back(Job::CloseStream(stream));
         self.wake.notify_all();
     }
 
     /// Schedules closing all streams of detached handles.
-    pub fn end_abandoned_streams(&self) {
-        self.jobs.lock().push_back(Job::EndAbandoned);
+    pub fn close_abandoned_streams(&self) {
+        self.jobs.lock().push_back(Job::CloseAbandonedStreams);
         self.wake.notify_all();
     }
 
     /// Cancels receiving the snapshots that are not ahead of their group's `applied` index.
-    pub fn outgrow(&self, applied: &dyn Fn(u32) -> u64) {
+    pub fn cancel_obsolete_receives(&self, applied: &dyn Fn(u32) -> u64) {
         for (group, (index, _)) in &*self.receiving.lock() {
             if *index <= applied(*group) {
-                self.jobs.lock().push_back(Job::Outgrown(*group));
+                self.jobs.lock().push_back(Job::CancelReceive(*group));
                 self.wake.notify_all();
             }
         }
@@ -185,40 +186,42 @@ impl Snapshots {
 
     /// Queues a request, whose response arrives with `tag`. If too many are pending, the response
     /// is ERAFT_OVERLOADED.
-    pub fn ask(&self, request: Request, tag: u32, asker: &Arc<Queues>) {
-        let reserved = match &request {
-            Request::Part { bytes, .. } => bytes.len(),
-            Request::StreamNext { .. } => CHUNK_TARGET_BYTES,
+    pub fn submit(&self, request: SnapshotRequest, tag: u32, completions: &Arc<CompletionQueues>) {
+        let reserved_bytes = match &request {
+            SnapshotRequest::ReceivePart { bytes, .. } => bytes.len(),
+            SnapshotRequest::ReadStream { .. } => CHUNK_TARGET_BYTES,
             _ => 0,
         };
-        match asker.reserve_answer(reserved) {
+        match completions.reserve_response(reserved_bytes) {
             Ok(()) => {
-                let asker = Asker {
-                    queues: asker.clone(),
+                let completions = Responder {
+                    completions: completions.clone(),
                     tag,
-                    reserved,
+                    reserved_bytes,
                 };
-                self.jobs.lock().push_back(Job::Asked(request, asker));
+                self.jobs
+                    .lock()
+                    .push_back(Job::Request(request, completions));
                 self.wake.notify_all();
             }
-            Err(error) => asker.push_answer(Answer::refused(tag, &error), None),
+            Err(error) => completions.push_response(Response::from_error(tag, &error), None),
         }
     }
 }
 
-fn tidy(core: &Core) {
-    let gone = core.snapshots.catalog.lock().take_gone();
-    for path in gone {
+fn delete_dropped_files(core: &Core) {
+    let paths = core.snapshots.catalog.lock().take_pending_deletes();
+    for path in paths {
         let _ = core.fs.remove(&path);
     }
 }
 
-pub(super) fn folder(dir: &Path) -> PathBuf {
-    dir.join(SNAPSHOT_FOLDER)
+pub(super) fn snapshot_dir_path(dir: &Path) -> PathBuf {
+    dir.join(SNAPSHOT_DIR)
 }
 
-fn file(dir: &Path, place: Place) -> PathBuf {
-    folder(dir).join(snapshot_name(place))
+fn snapshot_path(dir: &Path, key: SnapshotKey) -> PathBuf {
+    snapshot_dir_path(dir).join(snapshot_name(key))
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -242,7 +245,7 @@ pub(super) fn read_part(
     };
     reader.read_part(number, out).map_err(|error| {
         if is_unreadable(&error) {
-            core.snapshots.change(|catalog| catalog.drop_damaged(id));
+            core.snapshots.update(|catalog| catalog.drop_damaged(id));
         }
         snapshot_error(&error)
     })
@@ -257,8 +260,8 @@ fn is_unreadable(error: &SnapshotError) -> bool {
     )
 }
 
-fn busy(what: &str) -> EngineError {
-    EngineError::new(ErrorCode::Overloaded, what)
+fn busy_error(message: &str) -> EngineError {
+    EngineError::new(ErrorCode::Overloaded, message)
 }
 
 /// Converts a snapshot file error into the error that the caller receives.
@@ -266,18 +269,20 @@ pub(super) fn snapshot_error(error: &SnapshotError) -> EngineError {
     let code = match error {
         SnapshotError::Damaged { .. } => ErrorCode::DataDamaged,
         SnapshotError::Version { .. } => ErrorCode::DataVersion,
-        SnapshotError::Refused { .. } => ErrorCode::BadRequest,
-        SnapshotError::Full { .. } => ErrorCode::DiskFull,
+        SnapshotError::Rejected { .. } => ErrorCode::BadRequest,
+        SnapshotError::DiskFull { .. } => ErrorCode::DiskFull,
         SnapshotError::Io { .. } => ErrorCode::Io,
     };
     let converted = EngineError::new(code, error.to_string());
     match error {
-        SnapshotError::Damaged { file, offset, .. } => {
-            converted.with_cause(Cause::SnapshotDamaged {
-                file: file.clone(),
-                offset: *offset,
-            })
-        }
+        SnapshotError::Damaged {
+            file: snapshot_path,
+            offset,
+            ..
+        } => converted.with_cause(Cause::SnapshotDamaged {
+            file: snapshot_path.clone(),
+            offset: *offset,
+        }),
         _ => converted,
     }
 }

@@ -3,33 +3,36 @@
 
 use std::path::Path;
 
-use super::{PART_SUFFIX, Work, file, folder, snapshot_error, tidy, with_suffix};
+use super::{
+    RECEIVING_SUFFIX, Worker, delete_dropped_files, snapshot_dir_path, snapshot_error,
+    snapshot_path, with_suffix,
+};
 use crate::engine::core::Core;
 use crate::engine::error::EngineError;
 use crate::engine::lock::io_error;
-use crate::snapshot::{Reader, Received, Receiver, SnapshotError, snapshot_of};
+use crate::snapshot::{Announcement, Reader, Receiver, SnapshotError, parse_snapshot_name};
 use crate::store::Store;
 
 /// The number of the next part to send, encoded as the response payload.
-type Next = [u8; 4];
+type NextPartNumber = [u8; 4];
 
 /// Starts receiving a snapshot, or resumes if parts of it are on disk. Returns the number of the
 /// next part to send, which equals the part count if the snapshot is complete.
 pub(super) fn begin(
     core: &Core,
-    work: &mut Work,
+    worker: &mut Worker,
     group: u32,
-    announced: Received,
-) -> Result<Next, EngineError> {
-    let known = core.snapshots.catalog.lock().find(&announced.id).cloned();
-    if let Some(known) = known {
-        let header = known.header();
-        let same = (
+    announced: Announcement,
+) -> Result<NextPartNumber, EngineError> {
+    let existing = core.snapshots.catalog.lock().find(&announced.id).cloned();
+    if let Some(existing) = existing {
+        let header = existing.header();
+        let is_same = (
             header.group,
             header.index,
             header.term,
-            known.parts(),
-            known.bytes(),
+            existing.parts(),
+            existing.bytes(),
         ) == (
             group,
             announced.index,
@@ -37,7 +40,7 @@ pub(super) fn begin(
             announced.parts,
             announced.bytes,
         );
-        return match same {
+        return match is_same {
             true => Ok(announced.parts.to_le_bytes()),
             false => Err(EngineError::bad_request(
                 "a different snapshot with this id already exists",
@@ -51,43 +54,52 @@ pub(super) fn begin(
             announced.index
         )));
     }
-    work.receiving.remove(&group);
+    worker.receiving.remove(&group);
     core.snapshots.receiving.lock().remove(&group);
-    let folder = folder(&core.dir);
+    let snapshot_dir = snapshot_dir_path(&core.dir);
     core.fs
-        .create_dir(&folder)
-        .map_err(|e| io_error(&folder, &e))?;
-    let path = file(&core.dir, (group, announced.index, announced.term));
-    let part_path = with_suffix(&path, PART_SUFFIX);
-    remove_others(core, group, &part_path)?;
-    let receiver = Receiver::begin(&*core.fs, &path, &part_path, announced, &mut |(
+        .create_dir(&snapshot_dir)
+        .map_err(|e| io_error(&snapshot_dir, &e))?;
+    let path = snapshot_path(&core.dir, (group, announced.index, announced.term));
+    let partial_path = with_suffix(&path, RECEIVING_SUFFIX);
+    remove_other_partial_files(core, group, &partial_path)?;
+    let receiver = Receiver::begin(&*core.fs, &path, &partial_path, announced, &mut |(
         key,
         value,
     )| {
-        Store::is_row(key, value)
+        Store::is_valid_row(key, value)
     });
     let receiver = receiver.map_err(|e| snapshot_error(&e))?;
-    let place = (receiver.announced().index, part_path);
-    core.snapshots.receiving.lock().insert(group, place);
-    take_over(core, work, group, receiver)
+    let in_progress = (receiver.announced().index, partial_path);
+    core.snapshots.receiving.lock().insert(group, in_progress);
+    finish_or_keep(core, worker, group, receiver)
 }
 
 /// Stops receiving the group's snapshot and deletes the partial file.
-pub(super) fn give_up(core: &Core, work: &mut Work, group: u32) {
+pub(super) fn cancel(core: &Core, worker: &mut Worker, group: u32) {
     if let Some((_, path)) = core.snapshots.receiving.lock().remove(&group) {
-        work.receiving.remove(&group);
+        worker.receiving.remove(&group);
         let _ = core.fs.remove(&path); // a leftover is deleted at the next start
     }
 }
 
 /// Deletes the group's partial files other than `partial_path`.
-fn remove_others(core: &Core, group: u32, part_path: &Path) -> Result<(), EngineError> {
-    let folder = folder(&core.dir);
-    let names = core.fs.list(&folder).map_err(|e| io_error(&folder, &e))?;
+fn remove_other_partial_files(
+    core: &Core,
+    group: u32,
+    partial_path: &Path,
+) -> Result<(), EngineError> {
+    let snapshot_dir = snapshot_dir_path(&core.dir);
+    let names = core
+        .fs
+        .list(&snapshot_dir)
+        .map_err(|e| io_error(&snapshot_dir, &e))?;
     for name in &names {
-        let part = name.strip_suffix(PART_SUFFIX).and_then(snapshot_of);
-        let path = folder.join(name);
-        if part.is_some_and(|(of, ..)| of == group) && path != part_path {
+        let partial = name
+            .strip_suffix(RECEIVING_SUFFIX)
+            .and_then(parse_snapshot_name);
+        let path = snapshot_dir.join(name);
+        if partial.is_some_and(|(file_group, ..)| file_group == group) && path != partial_path {
             core.fs.remove(&path).map_err(|e| io_error(&path, &e))?;
         }
     }
@@ -95,28 +107,28 @@ fn remove_others(core: &Core, group: u32, part_path: &Path) -> Result<(), Engine
 }
 
 /// Verifies and writes part `number`. Returns the same as `begin`.
-pub(super) fn part(
+pub(super) fn receive_part(
     core: &Core,
-    work: &mut Work,
+    worker: &mut Worker,
     group: u32,
     (number, bytes): (u32, &[u8]),
-) -> Result<Next, EngineError> {
-    let Some(mut receiver) = work.receiving.remove(&group) else {
+) -> Result<NextPartNumber, EngineError> {
+    let Some(mut receiver) = worker.receiving.remove(&group) else {
         return Err(EngineError::bad_request("no snapshot is being received"));
     };
     let fs = &*core.fs;
     match receiver.part(fs, number, bytes, &mut |(key, value)| {
-        Store::is_row(key, value)
+        Store::is_valid_row(key, value)
     }) {
-        Ok(()) => take_over(core, work, group, receiver),
+        Ok(()) => finish_or_keep(core, worker, group, receiver),
         Err(error) => {
             // A rejected part leaves the receiver usable. After a disk error, the sender must call
             // `begin` again.
             if matches!(
                 error,
-                SnapshotError::Refused { .. } | SnapshotError::Damaged { .. }
+                SnapshotError::Rejected { .. } | SnapshotError::Damaged { .. }
             ) {
-                work.receiving.insert(group, receiver);
+                worker.receiving.insert(group, receiver);
             }
             Err(snapshot_error(&error))
         }
@@ -125,22 +137,22 @@ pub(super) fn part(
 
 /// Adds the snapshot to the catalog if it is complete, and otherwise keeps the receiver for the
 /// next part.
-fn take_over(
+fn finish_or_keep(
     core: &Core,
-    work: &mut Work,
+    worker: &mut Worker,
     group: u32,
     receiver: Receiver,
-) -> Result<Next, EngineError> {
-    let next = receiver.next();
+) -> Result<NextPartNumber, EngineError> {
+    let next = receiver.next_part();
     if receiver.is_done() {
-        let Received { index, term, .. } = *receiver.announced();
-        let reader = Reader::open(&*core.fs, &file(&core.dir, (group, index, term)))
+        let Announcement { index, term, .. } = *receiver.announced();
+        let reader = Reader::open(&*core.fs, &snapshot_path(&core.dir, (group, index, term)))
             .map_err(|e| snapshot_error(&e))?;
         core.snapshots.receiving.lock().remove(&group);
         core.snapshots.catalog.lock().add(reader);
-        tidy(core);
+        delete_dropped_files(core);
     } else {
-        work.receiving.insert(group, receiver);
+        worker.receiving.insert(group, receiver);
     }
     Ok(next.to_le_bytes())
 }

@@ -1,70 +1,87 @@
 //! Permanently removes a replica from this node. `store/removal.rs` explains the order of the
 //! steps.
 
-use super::{Asker, Task, Turn, Work, busy, folder, receive, tidy};
-use crate::engine::births;
+use super::{
+    Responder, StepOutcome, Task, Worker, busy_error, delete_dropped_files, receive,
+    snapshot_dir_path,
+};
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
 use crate::engine::lock::io_error;
-use crate::snapshot::snapshot_of;
+use crate::engine::split;
+use crate::snapshot::parse_snapshot_name;
 use crate::store::StoreError;
 use crate::sys::FileSystem;
 
-pub(super) struct Removing {
+pub(super) struct RemoveTask {
     pub(super) group: u32,
-    replica: u64,
+    replica_id: u64,
     stage: Stage,
 }
 
 /// The next step of a removal, in order.
 enum Stage {
     /// Waits for the group's apply work to finish, then suspends it.
-    Exclude,
+    SuspendApply,
     /// Removes the group from the store. This cannot be undone.
-    State,
-    Log,
+    RemoveState,
+    RemoveLog,
     /// Waits until this WAL sequence number is durable.
-    LogDurable(u64),
+    AwaitLogDurable(u64),
     Finish,
 }
 
-pub(super) fn begin(core: &Core, work: &mut Work, (group, replica): (u32, u64), asker: Asker) {
-    let known = work
+pub(super) fn begin(
+    core: &Core,
+    worker: &mut Worker,
+    (group, replica_id): (u32, u64),
+    responder: Responder,
+) {
+    let running = worker
         .tasks
         .iter()
         .position(|(task, _)| task.group() == group);
-    if let Some(at) = known {
-        if !matches!(work.tasks[at].0, Task::Make(_)) {
-            return asker.tell(Err(&busy("a snapshot install or removal of this group is in progress")));
+    if let Some(position) = running {
+        if !matches!(worker.tasks[position].0, Task::Create(_)) {
+            return responder.respond(Err(&busy_error(
+                "a snapshot install or removal of this group is in progress",
+            )));
         }
-        if let Some((Task::Make(making), asker)) = work.tasks.remove(at) {
-            making.abandon(core);
-            asker.tell(Err(&busy("snapshot creation was cancelled because the replica is being removed")));
+        if let Some((Task::Create(create_task), responder)) = worker.tasks.remove(position) {
+            create_task.abandon(core);
+            responder.respond(Err(&busy_error(
+                "snapshot creation was cancelled because the replica is being removed",
+            )));
         }
     }
-    let removing = Removing {
+    let task = RemoveTask {
         group,
-        replica,
-        stage: Stage::Exclude,
+        replica_id,
+        stage: Stage::SuspendApply,
     };
-    work.tasks.push_back((Task::Remove(removing), asker));
+    worker.tasks.push_back((Task::Remove(task), responder));
 }
 
 /// Runs one step of the removal, then requeues the task or responds.
-pub(super) fn turn(core: &Core, work: &mut Work, mut removing: Removing, asker: Asker) -> Turn {
-    match advance(core, work, &mut removing) {
-        Ok(Some(turn)) => {
-            work.tasks.push_back((Task::Remove(removing), asker));
-            turn
+pub(super) fn outcome(
+    core: &Core,
+    worker: &mut Worker,
+    mut task: RemoveTask,
+    responder: Responder,
+) -> StepOutcome {
+    match advance(core, worker, &mut task) {
+        Ok(Some(outcome)) => {
+            worker.tasks.push_back((Task::Remove(task), responder));
+            outcome
         }
         Ok(None) => {
-            asker.tell(Ok(&[]));
-            Turn::Done
+            responder.respond(Ok(&[]));
+            StepOutcome::Progress
         }
         Err(error) => {
-            core.fail(failed(removing.group, &error));
-            asker.tell(Err(&error));
-            Turn::Done
+            core.fail(removal_error(task.group, &error));
+            responder.respond(Err(&error));
+            StepOutcome::Progress
         }
     }
 }
@@ -72,102 +89,105 @@ pub(super) fn turn(core: &Core, work: &mut Work, mut removing: Removing, asker: 
 /// Runs the current stage. Returns `None` when the removal is complete.
 fn advance(
     core: &Core,
-    work: &mut Work,
-    removing: &mut Removing,
-) -> Result<Option<Turn>, EngineError> {
-    let group = removing.group;
-    removing.stage = match removing.stage {
-        Stage::Exclude if !core.applying.exclude(group) => return Ok(Some(Turn::Later)),
-        Stage::Exclude => {
+    worker: &mut Worker,
+    task: &mut RemoveTask,
+) -> Result<Option<StepOutcome>, EngineError> {
+    let group = task.group;
+    task.stage = match task.stage {
+        Stage::SuspendApply if !core.apply_queue.exclude(group) => {
+            return Ok(Some(StepOutcome::RetryLater));
+        }
+        Stage::SuspendApply => {
             // Delete snapshots first: they may have filled the disk, and the later steps need
             // space.
-            drop_snapshots(core, work, group)?;
-            Stage::State
+            drop_snapshots(core, worker, group)?;
+            Stage::RemoveState
         }
-        Stage::State => {
-            if let Err(error) = core.store.remove(group, removing.replica) {
-                return wait_for_space(core, &error);
+        Stage::RemoveState => {
+            if let Err(error) = core.store.remove(group, task.replica_id) {
+                return retry_if_disk_full(core, &error);
             }
-            births::publish(core)?;
-            Stage::Log
+            split::publish_children(core)?;
+            Stage::RemoveLog
         }
-        Stage::Log => {
-            let ticket = core.wal.forget(group);
-            Stage::LogDurable(
-                ticket.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
+        Stage::RemoveLog => {
+            let wal_seq = core.wal.remove_group(group);
+            Stage::AwaitLogDurable(
+                wal_seq.map_err(|e| EngineError::new(ErrorCode::Failed, e.to_string()))?,
             )
         }
-        Stage::LogDurable(ticket) if core.wal.durable() < ticket => {
-            core.check()?;
-            return Ok(Some(Turn::Later));
+        Stage::AwaitLogDurable(wal_seq) if core.wal.durable_seq() < wal_seq => {
+            core.check_healthy()?;
+            return Ok(Some(StepOutcome::RetryLater));
         }
-        Stage::LogDurable(_) => {
+        Stage::AwaitLogDurable(_) => {
             core.wal
-                .forget_damage(group)
+                .clear_damage(group)
                 .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
-            core.trust(group)?;
-            drop_snapshots(core, work, group)?;
+            core.mark_repaired(group)?;
+            drop_snapshots(core, worker, group)?;
             Stage::Finish
         }
         Stage::Finish => {
             if let Err(error) = core.store.finish_removal(group) {
-                return wait_for_space(core, &error);
+                return retry_if_disk_full(core, &error);
             }
             core.groups.write().remove(&group);
-            core.applying.forget(group);
-            core.upkeep.ask_truncate(group);
+            core.apply_queue.remove_group(group);
+            core.maintenance.request_compaction(group);
             return Ok(None);
         }
     };
-    Ok(Some(Turn::Done))
+    Ok(Some(StepOutcome::Progress))
 }
 
 /// Deletes all of the group's snapshots. This is safe at any time, because the store and the log
 /// hold all of its data.
-fn drop_snapshots(core: &Core, work: &mut Work, group: u32) -> Result<(), EngineError> {
-    receive::give_up(core, work, group);
+fn drop_snapshots(core: &Core, worker: &mut Worker, group: u32) -> Result<(), EngineError> {
+    receive::cancel(core, worker, group);
     core.snapshots.catalog.lock().drop_group(group);
-    tidy(core);
-    remove_files(&*core.fs, &core.dir, group)
+    delete_dropped_files(core);
+    remove_snapshot_files(&*core.fs, &core.dir, group)
 }
 
 /// Schedules a retry if the disk is full, and returns any other error.
-fn wait_for_space(core: &Core, error: &StoreError) -> Result<Option<Turn>, EngineError> {
+fn retry_if_disk_full(core: &Core, error: &StoreError) -> Result<Option<StepOutcome>, EngineError> {
     if !matches!(error, StoreError::DiskFull { .. }) {
         return Err(store_error(error));
     }
     core.set_store_full(true);
-    Ok(Some(Turn::Later))
+    Ok(Some(StepOutcome::RetryLater))
 }
 
 /// Durably deletes the group's complete and partial snapshot files. If a crash brought them back
 /// after the removal, nothing would delete them.
-pub(in crate::engine) fn remove_files(
+pub(in crate::engine) fn remove_snapshot_files(
     fs: &dyn FileSystem,
     dir: &std::path::Path,
     group: u32,
 ) -> Result<(), EngineError> {
-    let folder = folder(dir);
-    let names = match fs.list(&folder) {
+    let snapshot_dir = snapshot_dir_path(dir);
+    let names = match fs.list(&snapshot_dir) {
         Ok(names) => names,
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(()),
-        Err(error) => return Err(io_error(&folder, &error)),
+        Err(error) => return Err(io_error(&snapshot_dir, &error)),
     };
     for name in names {
-        let whole = name
+        let base_name = name
             .split_once(".snap")
-            .map(|(place, _)| format!("{place}.snap"));
-        let place = whole.as_deref().and_then(snapshot_of);
-        if place.is_some_and(|(of, ..)| of == group) {
-            let path = folder.join(&name);
+            .map(|(key, _)| format!("{key}.snap"));
+        let key = base_name.as_deref().and_then(parse_snapshot_name);
+        if key.is_some_and(|(file_group, ..)| file_group == group) {
+            let path = snapshot_dir.join(&name);
             fs.remove(&path).map_err(|e| io_error(&path, &e))?;
         }
     }
-    fs.sync_dir(&folder).map_err(|e| io_error(&folder, &e))
+    fs.sync_dir(&snapshot_dir)
+        .map_err(|e| io_error(&snapshot_dir, &e))
 }
 
-fn failed(group: u32, error: &EngineError) -> EngineError {
-    EngineError::told(
+fn removal_error(group: u32, error: &EngineError) -> EngineError {
+    EngineError::detailed(
         ErrorCode::Failed,
         &format!("cannot remove the replica of group {group}; this node has stopped"),
         &error.message,

@@ -5,16 +5,16 @@
 //! Claim:   it is the state at one point in time, no earlier than the request.
 //! Why:     each stream has its own read snapshot, pinned by the request or by its cross-shard
 //!          snapshot. It is never shared with a snapshot that was started earlier.
-//! Assumes: the same as native/core/src/engine/snapshots/make.rs.
+//! Assumes: the same as native/core/src/engine/snapshots/create.rs.
 //! Tested:  tests/engine/snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
 
 use std::sync::Arc;
 
-use super::make::{export, header_of};
-use super::{Work, busy, snapshot_error};
+use super::create::{build_header, export};
+use super::{Worker, busy_error, snapshot_error};
+use crate::engine::completions::CompletionQueues;
 use crate::engine::core::{Core, store_error};
 use crate::engine::error::{EngineError, ErrorCode};
-use crate::engine::queues::Queues;
 use crate::snapshot::Encoder;
 use crate::store::Export;
 
@@ -22,85 +22,88 @@ use crate::store::Export;
 const STREAMS_MAX: usize = 8;
 
 pub(super) struct Stream {
-    number: u32,
+    id: u32,
     /// The completion queues of the handle that reads the stream.
-    reader: Arc<Queues>,
+    reader: Arc<CompletionQueues>,
     /// The encoded header, until it has been read.
     header: Option<Vec<u8>>,
     /// `None` once all parts have been read.
-    rest: Option<(Export, Encoder)>,
+    remaining: Option<(Export, Encoder)>,
 }
 
 /// Opens a stream over the cross-shard snapshot `cross_shard_id`, or over the applied state if that
 /// is 0. Returns the encoded stream id.
-pub(super) fn begin(
+pub(super) fn open(
     core: &Core,
-    work: &mut Work,
+    worker: &mut Worker,
     group: u32,
-    cut: u64,
-    reader: Arc<Queues>,
+    cross_shard_id: u64,
+    reader: Arc<CompletionQueues>,
 ) -> Result<[u8; 4], EngineError> {
-    if cut == 0 && work.is_installing(group) {
-        return Err(busy("a snapshot is being installed"));
+    if cross_shard_id == 0 && worker.is_installing(group) {
+        return Err(busy_error("a snapshot is being installed"));
     }
-    if work.streams.len() >= STREAMS_MAX {
-        return Err(busy("too many backups are in progress; retry later"));
+    if worker.streams.len() >= STREAMS_MAX {
+        return Err(busy_error("too many backups are in progress; retry later"));
     }
-    let export = match cut {
+    let export = match cross_shard_id {
         0 => export(core, group)?,
-        _ => core.store.export_cut(cut, group).ok_or_else(given_up)?,
+        _ => core
+            .store
+            .export_cross_shard_snapshot(cross_shard_id, group)
+            .ok_or_else(backup_aborted)?,
     };
-    let header = header_of(core, group, &export, work.made);
-    work.made += 1;
+    let header = build_header(core, group, &export, worker.started_count);
+    worker.started_count += 1;
     let mut bytes = Vec::new();
     let encoder = Encoder::begin(&header, &mut bytes).map_err(|e| snapshot_error(&e))?;
-    let number = work.made as u32;
-    work.streams.push(Stream {
-        number,
+    let id = worker.started_count as u32;
+    worker.streams.push(Stream {
+        id,
         reader,
         header: Some(bytes),
-        rest: Some((export, encoder)),
+        remaining: Some((export, encoder)),
     });
-    Ok(number.to_le_bytes())
+    Ok(id.to_le_bytes())
 }
 
 /// Returns the stream's next bytes. An empty result marks the end.
-pub(super) fn next(work: &mut Work, number: u32) -> Result<Vec<u8>, EngineError> {
-    let found = work
-        .streams
-        .iter_mut()
-        .find(|stream| stream.number == number);
+pub(super) fn read_next(worker: &mut Worker, id: u32) -> Result<Vec<u8>, EngineError> {
+    let found = worker.streams.iter_mut().find(|stream| stream.id == id);
     let Some(stream) = found else {
-        return Err(given_up());
+        return Err(backup_aborted());
     };
     if let Some(header) = stream.header.take() {
         return Ok(header);
     }
-    let Some((mut export, mut encoder)) = stream.rest.take() else {
+    let Some((mut export, mut encoder)) = stream.remaining.take() else {
         return Ok(Vec::new());
     };
     let mut bytes = Vec::new();
-    let ended = export
-        .rows(&mut |key, value| encoder.row(key, value))
+    let is_done = export
+        .rows(&mut |key, value| encoder.add_row(key, value))
         .map_err(|e| store_error(&e))?;
-    if ended {
+    if is_done {
         encoder.finish(&mut bytes);
     } else {
         encoder.end_chunk(&mut bytes);
-        stream.rest = Some((export, encoder));
+        stream.remaining = Some((export, encoder));
     }
     Ok(bytes)
 }
 
-fn given_up() -> EngineError {
-    EngineError::new(ErrorCode::SnapshotLost, "the backup was aborted: its snapshot no longer exists")
+fn backup_aborted() -> EngineError {
+    EngineError::new(
+        ErrorCode::SnapshotLost,
+        "the backup was aborted: its snapshot no longer exists",
+    )
 }
 
-pub(super) fn end(work: &mut Work, number: u32) {
-    work.streams.retain(|stream| stream.number != number);
+pub(super) fn close(worker: &mut Worker, id: u32) {
+    worker.streams.retain(|stream| stream.id != id);
 }
 
 /// Closes the streams of detached handles.
-pub(super) fn end_abandoned(work: &mut Work) {
-    work.streams.retain(|stream| !stream.reader.is_detached());
+pub(super) fn close_abandoned(worker: &mut Worker) {
+    worker.streams.retain(|stream| !stream.reader.is_detached());
 }

@@ -1,19 +1,19 @@
 //! Library functions for scripts that are implemented in Rust and do not access keys. `prelude.lua`
 //! exposes them.
 
-use super::{Done, Host, VALUE_COST, Value, fail, json, patterns};
+use super::{RedisResult, ScriptHost, VALUE_COST, Value, json, patterns, script_error};
 
-const WRONG: &str = "wrong number of arguments, or one of a wrong type";
+const BAD_ARGUMENTS: &str = "wrong number of arguments, or one of a wrong type";
 
 pub(in crate::redis) fn sha1(bytes: &[u8]) -> String {
     sha1_smol::Sha1::from(bytes).digest().to_string()
 }
 
-pub(in crate::redis) fn library(
-    host: &mut dyn Host,
+pub(in crate::redis) fn call_library(
+    host: &mut dyn ScriptHost,
     name: &[u8],
     args: &[Value<'_>],
-) -> Done<Vec<Value<'static>>> {
+) -> RedisResult<Vec<Value<'static>>> {
     use Value::{Number, Text};
     let result = match (name, args) {
         (
@@ -28,8 +28,8 @@ pub(in crate::redis) fn library(
             return patterns::search(host, text, pattern, *from as usize, *is_plain);
         }
         (b"sha1hex", [value]) => {
-            let text = value.as_word().unwrap_or_default();
-            host.spend(4 * text.len())?;
+            let text = value.as_bytes().unwrap_or_default();
+            host.charge(4 * text.len())?;
             Value::text(sha1(&text))
         }
         (b"encode", [value]) => Value::text(json::encode(host, value)?),
@@ -38,7 +38,7 @@ pub(in crate::redis) fn library(
             let numbers: Option<Vec<f64>> = args.iter().map(number).collect();
             let result =
                 numbers.and_then(|numbers| math(name, &numbers).or_else(|| bit(name, &numbers)));
-            result.map_or_else(|| fail(WRONG), |number| Ok(Number(number)))?
+            result.map_or_else(|| script_error(BAD_ARGUMENTS), |number| Ok(Number(number)))?
         }
     };
     Ok(vec![result])
@@ -78,23 +78,23 @@ fn math(name: &[u8], args: &[f64]) -> Option<f64> {
 }
 
 fn bit(name: &[u8], args: &[f64]) -> Option<f64> {
-    let mut words = args
+    let mut operands = args
         .iter()
         .map(|number| number.round_ties_even() as i64 as u32);
-    let x = words.next()?;
-    let word = match name {
+    let x = operands.next()?;
+    let result = match name {
         b"tobit" => x,
         b"bnot" => !x,
         b"bswap" => x.swap_bytes(),
-        b"band" => words.fold(x, |a, b| a & b),
-        b"bor" => words.fold(x, |a, b| a | b),
-        b"bxor" => words.fold(x, |a, b| a ^ b),
-        b"lshift" => x.wrapping_shl(words.next()?),
-        b"rshift" => x.wrapping_shr(words.next()?),
-        b"arshift" => (x as i32).wrapping_shr(words.next()?) as u32,
-        b"rol" => x.rotate_left(words.next()?),
-        b"ror" => x.rotate_right(words.next()?),
+        b"band" => operands.fold(x, |a, b| a & b),
+        b"bor" => operands.fold(x, |a, b| a | b),
+        b"bxor" => operands.fold(x, |a, b| a ^ b),
+        b"lshift" => x.wrapping_shl(operands.next()?),
+        b"rshift" => x.wrapping_shr(operands.next()?),
+        b"arshift" => (x as i32).wrapping_shr(operands.next()?) as u32,
+        b"rol" => x.rotate_left(operands.next()?),
+        b"ror" => x.rotate_right(operands.next()?),
         _ => return None,
     };
-    Some((word as i32).into())
+    Some((result as i32).into())
 }

@@ -4,18 +4,23 @@
 use std::ffi::c_void;
 
 /// Called when enough cost has accumulated. Returning false aborts the script.
-type Pay = unsafe extern "C" fn(payer: *mut c_void) -> bool;
-type Work = unsafe extern "C-unwind" fn(worker: *mut c_void);
+type ChargeFn = unsafe extern "C" fn(payer: *mut c_void) -> bool;
+type WorkFn = unsafe extern "C-unwind" fn(worker: *mut c_void);
 
 unsafe extern "C-unwind" {
     /// Returns the cost that this thread has accumulated, and resets it to zero.
     #[link_name = "eraft_meter_take"]
-    pub(super) safe fn take() -> usize;
+    pub(super) safe fn take_cost() -> usize;
     /// Calls the `ChargeFn` now. This may `longjmp`, so no calling frame may own a value with a
     /// destructor.
     #[link_name = "eraft_meter_settle"]
-    pub(super) fn settle();
-    fn eraft_meter_run(work: Work, worker: *mut c_void, pay: Pay, payer: *mut c_void);
+    pub(super) fn charge_pending();
+    fn eraft_meter_run(
+        work: WorkFn,
+        work_context: *mut c_void,
+        charge: ChargeFn,
+        charge_context: *mut c_void,
+    );
 }
 
 /// Runs `work` with metering.
@@ -25,11 +30,15 @@ unsafe extern "C-unwind" {
 /// aborted with `longjmp`, in the middle of a VM instruction and past every `pcall`. So `work` must
 /// not own a value with a destructor, and the interpreter must not be used again until its arena is
 /// restored.
-pub(super) unsafe fn run(mut work: &mut dyn FnMut(), pay: Pay, payer: *mut c_void) {
+pub(super) unsafe fn run(
+    mut work: &mut dyn FnMut(),
+    charge: ChargeFn,
+    charge_context: *mut c_void,
+) {
     unsafe extern "C-unwind" fn enter(work: *mut c_void) {
         // SAFETY: `run` passes a pointer to its `work` argument.
         unsafe { (*work.cast::<&mut dyn FnMut()>())() }
     }
     // SAFETY: both pointers are used only during this call.
-    unsafe { eraft_meter_run(enter, (&raw mut work).cast(), pay, payer) }
+    unsafe { eraft_meter_run(enter, (&raw mut work).cast(), charge, charge_context) }
 }

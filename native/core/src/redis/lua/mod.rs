@@ -21,20 +21,20 @@ mod patterns;
 mod sandbox;
 mod value;
 
-use super::{Done, Fault};
-pub(super) use library::{library, sha1};
-pub(super) use sandbox::{check, cost_of_start, run};
+use super::{RedisError, RedisResult};
+pub(super) use library::{call_library, sha1};
+pub(super) use sandbox::{check_compiles, run, startup_cost};
 pub(super) use value::{VALUE_COST, Value, items};
 
 /// The interpreter's interface to the rest of eraft.
-pub(super) trait Host {
+pub(super) trait ScriptHost {
     /// See `KeyAccess::charge`.
-    fn spend(&mut self, bytes: usize) -> Done<()>;
+    fn charge(&mut self, cost: usize) -> RedisResult<()>;
     /// Handles the prelude's `host(name, …)` calls. `RedisError::Error` is raised as a Lua error,
     /// and `RedisError::Abort` aborts the script.
-    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> Done<Vec<Value<'static>>>;
+    fn call(&mut self, name: &[u8], args: &[Value<'_>]) -> RedisResult<Vec<Value<'static>>>;
 }
 
-pub(super) fn fail<T>(why: impl Into<String>) -> Done<T> {
-    Err(Fault::Error(why.into()))
+pub(super) fn script_error<T>(message: impl Into<String>) -> RedisResult<T> {
+    Err(RedisError::Error(message.into()))
 }

@@ -2,7 +2,7 @@
 //! matcher cannot be interrupted, and a short pattern can make it run for years or overflow its
 //! stack.
 
-use super::{Done, Host, Value, fail};
+use super::{RedisResult, ScriptHost, Value, script_error};
 
 const STEP_COST: usize = 8;
 const DEPTH_MAX: usize = 200;
@@ -10,28 +10,28 @@ const CAPTURES_MAX: usize = 32;
 
 /// Finds the first match at or after offset `from`, and returns the same values as `string.find`.
 pub(super) fn search(
-    host: &mut dyn Host,
+    host: &mut dyn ScriptHost,
     text: &[u8],
     pattern: &[u8],
     from: usize,
     is_plain: bool,
-) -> Done<Vec<Value<'static>>> {
+) -> RedisResult<Vec<Value<'static>>> {
     let mut matcher = Matcher {
         host,
         text,
         captures: Vec::new(),
     };
-    let (pattern, starts) = match pattern {
+    let (pattern, max_attempts) = match pattern {
         [b'^', rest @ ..] if !is_plain => (rest, 1),
         _ => (pattern, usize::MAX),
     };
-    for start in (from..=text.len()).take(starts) {
+    for start in (from..=text.len()).take(max_attempts) {
         let end = match is_plain {
-            true => matcher.literal(start, pattern)?,
+            true => matcher.match_literal(start, pattern)?,
             false => matcher.match_pattern(start, pattern, 0)?,
         };
         if let Some(end) = end {
-            return matcher.found(start, end);
+            return matcher.into_values(start, end);
         }
     }
     Ok(vec![Value::Nil])
@@ -45,23 +45,23 @@ enum Capture {
 }
 
 struct Matcher<'m> {
-    host: &'m mut dyn Host,
+    host: &'m mut dyn ScriptHost,
     text: &'m [u8],
     captures: Vec<Capture>,
 }
 
 /// The end offset of a match, or `None` if there is no match.
-type End = Done<Option<usize>>;
+type MatchResult = RedisResult<Option<usize>>;
 
 impl Matcher<'_> {
-    fn found(self, start: usize, end: usize) -> Done<Vec<Value<'static>>> {
+    fn into_values(self, start: usize, end: usize) -> RedisResult<Vec<Value<'static>>> {
         let mut values = vec![Value::Number((start + 1) as f64), Value::Number(end as f64)];
         for capture in self.captures {
             values.push(match capture {
-                Capture::Position(at) => Value::Number((at + 1) as f64),
-                Capture::Open(_) => return fail("unfinished capture"),
+                Capture::Position(position) => Value::Number((position + 1) as f64),
+                Capture::Open(_) => return script_error("unfinished capture"),
                 Capture::Closed(from, to) => {
-                    self.host.spend(to - from)?;
+                    self.host.charge(to - from)?;
                     Value::text(&self.text[from..to])
                 }
             });
@@ -70,57 +70,74 @@ impl Matcher<'_> {
     }
 
     /// Matches the remaining `pattern` against the text, starting at `position`.
-    fn match_pattern(&mut self, mut at: usize, mut pattern: &[u8], depth: usize) -> End {
+    fn match_pattern(
+        &mut self,
+        mut position: usize,
+        mut pattern: &[u8],
+        depth: usize,
+    ) -> MatchResult {
         if depth > DEPTH_MAX {
-            return fail("pattern too complex");
+            return script_error("pattern too complex");
         }
         loop {
-            self.host.spend(STEP_COST)?;
+            self.host.charge(STEP_COST)?;
             let (next, rest) = match pattern {
-                [] => return Ok(Some(at)),
-                [b'$'] => return Ok((at == self.text.len()).then_some(at)),
+                [] => return Ok(Some(position)),
+                [b'$'] => return Ok((position == self.text.len()).then_some(position)),
                 [b'(', b')', rest @ ..] => {
-                    return self.open(Capture::Position(at), at, rest, depth);
+                    return self.open(Capture::Position(position), position, rest, depth);
                 }
-                [b'(', rest @ ..] => return self.open(Capture::Open(at), at, rest, depth),
-                [b')', rest @ ..] => return self.close(at, rest, depth),
-                [b'%', b'b', open, close, rest @ ..] => (self.balanced(at, *open, *close)?, rest),
-                [b'%', b'b', ..] => return fail("unbalanced pattern"),
+                [b'(', rest @ ..] => {
+                    return self.open(Capture::Open(position), position, rest, depth);
+                }
+                [b')', rest @ ..] => return self.close(position, rest, depth),
+                [b'%', b'b', open, close, rest @ ..] => {
+                    (self.match_balanced(position, *open, *close)?, rest)
+                }
+                [b'%', b'b', ..] => return script_error("unbalanced pattern"),
                 [b'%', b'f', b'[', ..] => {
-                    let (set, rest) = self.first_item(&pattern[2..])?;
-                    let is_in = |at: usize| takes(set, self.text.get(at).copied().unwrap_or(0));
+                    let (set, rest) = self.split_first_item(&pattern[2..])?;
+                    let is_member = |position: usize| {
+                        item_matches(set, self.text.get(position).copied().unwrap_or(0))
+                    };
                     (
-                        (!is_in(at.wrapping_sub(1)) && is_in(at)).then_some(at),
+                        (!is_member(position.wrapping_sub(1)) && is_member(position))
+                            .then_some(position),
                         rest,
                     )
                 }
-                [b'%', b'f', ..] => return fail("missing '[' after '%f' in pattern"),
+                [b'%', b'f', ..] => return script_error("missing '[' after '%f' in pattern"),
                 [b'%', digit @ b'0'..=b'9', rest @ ..] => {
                     match self.captures.get(usize::from(digit.wrapping_sub(b'1'))) {
                         Some(&Capture::Closed(from, to)) => {
-                            (self.literal(at, &self.text[from..to])?, rest)
+                            (self.match_literal(position, &self.text[from..to])?, rest)
                         }
                         Some(Capture::Position(_)) => (None, rest),
-                        _ => return fail("invalid capture index"),
+                        _ => return script_error("invalid capture index"),
                     }
                 }
-                _ => match self.first_item(pattern)? {
-                    (item, [b'-', rest @ ..]) => return self.shortest(at, item, rest, depth),
-                    (item, [how @ (b'*' | b'+' | b'?'), rest @ ..]) => {
-                        return self.longest(at, item, *how, rest, depth);
+                _ => match self.split_first_item(pattern)? {
+                    (item, [b'-', rest @ ..]) => {
+                        return self.match_lazy(position, item, rest, depth);
                     }
-                    (item, rest) => (self.one(at, item)?.then_some(at + 1), rest),
+                    (item, [quantifier @ (b'*' | b'+' | b'?'), rest @ ..]) => {
+                        return self.match_greedy(position, item, *quantifier, rest, depth);
+                    }
+                    (item, rest) => (
+                        self.match_one(position, item)?.then_some(position + 1),
+                        rest,
+                    ),
                 },
             };
             let Some(next) = next else { return Ok(None) };
-            (at, pattern) = (next, rest);
+            (position, pattern) = (next, rest);
         }
     }
 
     /// Splits `pattern` into its first single-byte item (a literal, class or set) and the
     /// remainder.
-    fn first_item<'p>(&mut self, pattern: &'p [u8]) -> Done<(&'p [u8], &'p [u8])> {
-        let width = |at: usize| 1 + usize::from(pattern.get(at) == Some(&b'%'));
+    fn split_first_item<'p>(&mut self, pattern: &'p [u8]) -> RedisResult<(&'p [u8], &'p [u8])> {
+        let width = |position: usize| 1 + usize::from(pattern.get(position) == Some(&b'%'));
         let mut end = width(0);
         if pattern[0] == b'[' {
             end += usize::from(pattern.get(1) == Some(&b'^'));
@@ -129,99 +146,122 @@ impl Matcher<'_> {
                 end += width(end);
             }
             end += 1;
-            self.host.spend(2 * end)?;
+            self.host.charge(2 * end)?;
         }
         pattern
             .split_at_checked(end)
-            .map_or_else(|| fail("malformed pattern"), Ok)
+            .map_or_else(|| script_error("malformed pattern"), Ok)
     }
 
-    fn one(&mut self, at: usize, item: &[u8]) -> Done<bool> {
-        self.host.spend(STEP_COST + item.len())?;
-        Ok(self.text.get(at).is_some_and(|&byte| takes(item, byte)))
+    fn match_one(&mut self, position: usize, item: &[u8]) -> RedisResult<bool> {
+        self.host.charge(STEP_COST + item.len())?;
+        Ok(self
+            .text
+            .get(position)
+            .is_some_and(|&byte| item_matches(item, byte)))
     }
 
-    fn literal(&mut self, at: usize, wanted: &[u8]) -> End {
-        let equal = self.text[at..]
+    fn match_literal(&mut self, position: usize, expected: &[u8]) -> MatchResult {
+        let equal_bytes = self.text[position..]
             .iter()
-            .zip(wanted)
+            .zip(expected)
             .take_while(|(a, b)| a == b)
             .count();
-        self.host.spend(STEP_COST + equal)?;
-        Ok((equal == wanted.len()).then_some(at + equal))
+        self.host.charge(STEP_COST + equal_bytes)?;
+        Ok((equal_bytes == expected.len()).then_some(position + equal_bytes))
     }
 
-    fn longest(&mut self, at: usize, item: &[u8], how: u8, rest: &[u8], depth: usize) -> End {
+    fn match_greedy(
+        &mut self,
+        position: usize,
+        item: &[u8],
+        quantifier: u8,
+        rest: &[u8],
+        depth: usize,
+    ) -> MatchResult {
         let mut count = 0;
-        while (how != b'?' || count == 0) && self.one(at + count, item)? {
+        while (quantifier != b'?' || count == 0) && self.match_one(position + count, item)? {
             count += 1;
         }
-        for taken in (usize::from(how == b'+')..=count).rev() {
-            if let Some(end) = self.match_pattern(at + taken, rest, depth + 1)? {
+        for repeats in (usize::from(quantifier == b'+')..=count).rev() {
+            if let Some(end) = self.match_pattern(position + repeats, rest, depth + 1)? {
                 return Ok(Some(end));
             }
         }
         Ok(None)
     }
 
-    fn shortest(&mut self, mut at: usize, item: &[u8], rest: &[u8], depth: usize) -> End {
+    fn match_lazy(
+        &mut self,
+        mut position: usize,
+        item: &[u8],
+        rest: &[u8],
+        depth: usize,
+    ) -> MatchResult {
         loop {
-            let end = self.match_pattern(at, rest, depth + 1)?;
-            if end.is_some() || !self.one(at, item)? {
+            let end = self.match_pattern(position, rest, depth + 1)?;
+            if end.is_some() || !self.match_one(position, item)? {
                 return Ok(end);
             }
-            at += 1;
+            position += 1;
         }
     }
 
-    fn balanced(&mut self, at: usize, open: u8, close: u8) -> End {
-        if self.text.get(at) != Some(&open) {
+    fn match_balanced(&mut self, position: usize, open: u8, close: u8) -> MatchResult {
+        if self.text.get(position) != Some(&open) {
             return Ok(None);
         }
-        let mut level = 1;
-        let inner = self.text[at + 1..].iter().position(|&byte| {
-            level += if byte == close {
+        let mut nesting = 1;
+        let inner_len = self.text[position + 1..].iter().position(|&byte| {
+            nesting += if byte == close {
                 -1
             } else {
                 i32::from(byte == open)
             };
-            level == 0
+            nesting == 0
         });
-        self.host.spend(inner.unwrap_or(self.text.len() - at))?;
-        Ok(inner.map(|inner| at + inner + 2))
+        self.host
+            .charge(inner_len.unwrap_or(self.text.len() - position))?;
+        Ok(inner_len.map(|inner_len| position + inner_len + 2))
     }
 
-    fn open(&mut self, capture: Capture, at: usize, rest: &[u8], depth: usize) -> End {
+    fn open(
+        &mut self,
+        capture: Capture,
+        position: usize,
+        rest: &[u8],
+        depth: usize,
+    ) -> MatchResult {
         if self.captures.len() == CAPTURES_MAX {
-            return fail("too many captures");
+            return script_error("too many captures");
         }
         self.captures.push(capture);
-        let end = self.match_pattern(at, rest, depth + 1)?;
+        let end = self.match_pattern(position, rest, depth + 1)?;
         if end.is_none() {
             self.captures.pop();
         }
         Ok(end)
     }
 
-    fn close(&mut self, at: usize, rest: &[u8], depth: usize) -> End {
+    fn close(&mut self, position: usize, rest: &[u8], depth: usize) -> MatchResult {
         let last = self
             .captures
             .iter()
             .enumerate()
-            .rfind(|(_, each)| matches!(each, Capture::Open(_)));
-        let Some((place, &Capture::Open(from))) = last else {
-            return fail("invalid pattern capture");
+            .rfind(|(_, capture)| matches!(capture, Capture::Open(_)));
+        let Some((capture_index, &Capture::Open(from))) = last else {
+            return script_error("invalid pattern capture");
         };
-        self.captures[place] = Capture::Closed(from, at);
-        let end = self.match_pattern(at, rest, depth + 1)?;
+        self.captures[capture_index] = Capture::Closed(from, position);
+        let end = self.match_pattern(position, rest, depth + 1)?;
         if end.is_none() {
-            self.captures[place] = Capture::Open(from);
+            self.captures[capture_index] = Capture::Open(from);
         }
         Ok(end)
     }
 }
 
-fn takes(item: &[u8], byte: u8) -> bool {
+fn item_matches(item: &[u8], byte: u8) -> bool {
     match item {
         [b'.'] => true,
         [b'[', b'^', set @ .., b']'] => !is_in_set(set, byte),
@@ -231,20 +271,20 @@ fn takes(item: &[u8], byte: u8) -> bool {
 }
 
 fn is_in_set(mut set: &[u8], byte: u8) -> bool {
-    let mut is_in = false;
-    while !is_in {
-        (is_in, set) = match set {
+    let mut is_member = false;
+    while !is_member {
+        (is_member, set) = match set {
             [] => break,
             [b'%', class, rest @ ..] => (is_of_class(*class, byte), rest),
             [from, b'-', to, rest @ ..] => ((*from..=*to).contains(&byte), rest),
-            [plain, rest @ ..] => (*plain == byte, rest),
+            [literal, rest @ ..] => (*literal == byte, rest),
         };
     }
-    is_in
+    is_member
 }
 
 fn is_of_class(class: u8, byte: u8) -> bool {
-    let is = match class.to_ascii_lowercase() {
+    let is_in_class = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),
         b'c' => byte.is_ascii_control(),
         b'd' => byte.is_ascii_digit(),
@@ -257,5 +297,5 @@ fn is_of_class(class: u8, byte: u8) -> bool {
         b'z' => byte == 0,
         _ => return class == byte,
     };
-    is == class.is_ascii_lowercase()
+    is_in_class == class.is_ascii_lowercase()
 }

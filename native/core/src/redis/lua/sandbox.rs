@@ -15,13 +15,13 @@ use std::ptr::null_mut;
 
 use mlua_sys::*;
 
-use super::arena::{Arena, Image};
+use super::arena::{Arena, ArenaImage};
 use super::value::DEPTH_MAX;
-use super::{Done, Fault, Host, Value, fail, meter};
-use crate::redis::{TOO_COSTLY, refuse};
+use super::{RedisError, RedisResult, ScriptHost, Value, meter, script_error};
+use crate::redis::{BUDGET_EXCEEDED, command_error};
 
 const PRELUDE: &[u8] = include_bytes!("prelude.lua");
-const NOT_COMPILED: &str = "Error compiling script (new function)";
+const COMPILE_ERROR: &str = "Error compiling script (new function)";
 /// Size limit of the cache of compiled scripts. The whole cache is cleared when it is exceeded.
 const COMPILED_BYTES_MAX: usize = 16 * 1024 * 1024;
 
@@ -30,17 +30,17 @@ thread_local! {
 }
 
 /// Returns the cost of looking up a script in the cache and resetting the arena.
-pub(in crate::redis) fn cost_of_start(source: &[u8]) -> usize {
+pub(in crate::redis) fn startup_cost(source: &[u8]) -> usize {
     2048 + source.len()
 }
 
 /// Compiles a script without running it, and returns any compile error.
-pub(in crate::redis) fn check(code: &[u8], host: &mut dyn Host) -> Done<()> {
+pub(in crate::redis) fn check_compiles(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
     SANDBOX.with_borrow_mut(|sandbox| sandbox.load(code, host))
 }
 
 /// Runs a script. The script gets its arguments from `host` and passes its result to `host`.
-pub(in crate::redis) fn run(code: &[u8], host: &mut dyn Host) -> Done<()> {
+pub(in crate::redis) fn run(code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
     SANDBOX.with_borrow_mut(|sandbox| {
         sandbox.load(code, host)?;
         sandbox.call(host)
@@ -50,16 +50,16 @@ pub(in crate::redis) fn run(code: &[u8], host: &mut dyn Host) -> Done<()> {
 struct Sandbox {
     lua: *mut lua_State,
     /// Owned by the sandbox. The interpreter holds the same pointer as its allocator's user data.
-    shared: *mut Shared,
+    shared: *mut CallbackState,
     /// The arena after the prelude has run, with the prelude's `main` function on the stack.
-    fresh: Image,
+    initial_image: ArenaImage,
     /// By source code: the arena with the compiled script on the stack above `main`, and the cost
     /// of compiling it.
-    compiled: HashMap<Vec<u8>, (Image, usize)>,
+    compiled: HashMap<Vec<u8>, (ArenaImage, usize)>,
     compiled_bytes: usize,
 }
 
-struct Shared {
+struct CallbackState {
     arena: Arena,
     /// The results of a host call, which `call_host` pushes onto the Lua stack.
     results: Vec<Value<'static>>,
@@ -67,18 +67,18 @@ struct Shared {
     running: *mut c_void,
 }
 
-struct Running<'h> {
-    host: &'h mut dyn Host,
+struct RunningScript<'h> {
+    host: &'h mut dyn ScriptHost,
     /// The number of arena bytes that were already charged.
-    counted: usize,
+    charged_bytes: usize,
     cost: usize,
     /// Set once the script must be aborted: either an error, or the payload of a panic in the host.
-    end: Option<Result<Fault, Box<dyn Any + Send>>>,
+    abort_reason: Option<Result<RedisError, Box<dyn Any + Send>>>,
 }
 
 impl Sandbox {
     fn new() -> Sandbox {
-        let shared = Box::into_raw(Box::new(Shared {
+        let shared = Box::into_raw(Box::new(CallbackState {
             arena: Arena::new(),
             results: Vec::new(),
             running: null_mut(),
@@ -89,25 +89,25 @@ impl Sandbox {
             let lua = lua_newstate(allocate, shared.cast());
             lua_gc(lua, LUA_GCSTOP, 0);
             lua_checkstack(lua, 3 * DEPTH_MAX); // grow the stack once, not in every script
-            for open in [
+            for open_library in [
                 luaopen_base,
                 luaopen_table,
                 luaopen_string,
                 luaopen_math,
                 luaopen_debug,
             ] {
-                lua_pushcfunction(lua, open);
+                lua_pushcfunction(lua, open_library);
                 lua_call(lua, 0, 0);
             }
             assert_eq!(compile(lua, PRELUDE, c"=library"), 0);
             lua_pushcfunction(lua, call_host);
             lua_pushlightuserdata(lua, null_mut());
             assert_eq!(lua_pcall(lua, 2, 1, 0), 0, "the Lua prelude failed");
-            let fresh = (*shared).arena.image();
+            let initial_image = (*shared).arena.image();
             Sandbox {
                 lua,
                 shared,
-                fresh,
+                initial_image,
                 compiled: HashMap::new(),
                 compiled_bytes: 0,
             }
@@ -116,28 +116,29 @@ impl Sandbox {
 
     /// Resets the interpreter to the state in which it has compiled only this script. A cache hit
     /// is charged the same cost as compiling, because cache contents differ between replicas.
-    fn load(&mut self, code: &[u8], host: &mut dyn Host) -> Done<()> {
+    fn load(&mut self, code: &[u8], host: &mut dyn ScriptHost) -> RedisResult<()> {
         if code.starts_with(b"\x1b") {
             // Reject bytecode, because Lua does not verify it.
-            return refuse(format!("{NOT_COMPILED}: a script must be text"));
+            return command_error(format!("{COMPILE_ERROR}: a script must be text"));
         }
         // SAFETY: the interpreter is not running, and the images belong to its arena. Compiling is
         // a protected call, and leaves a string on the stack if it fails.
         unsafe {
             if let Some((image, cost)) = self.compiled.get(code) {
                 (*self.shared).arena.restore(image);
-                return host.spend(*cost);
+                return host.charge(*cost);
             }
-            (*self.shared).arena.restore(&self.fresh);
-            let (status, cost) = self.metered(host, |lua| compile(lua, code, c"@user_script"))?;
+            (*self.shared).arena.restore(&self.initial_image);
+            let (status, cost) =
+                self.run_metered(host, |lua| compile(lua, code, c"@user_script"))?;
             if status != 0 {
-                let why = CStr::from_ptr(lua_tostring(self.lua, -1)).to_string_lossy();
-                return refuse(format!("{NOT_COMPILED}: {why}"));
+                let message = CStr::from_ptr(lua_tostring(self.lua, -1)).to_string_lossy();
+                return command_error(format!("{COMPILE_ERROR}: {message}"));
             }
             if self.compiled_bytes > COMPILED_BYTES_MAX {
                 (self.compiled, self.compiled_bytes) = (HashMap::new(), 0);
             }
-            self.compiled_bytes += code.len() + (*self.shared).arena.used();
+            self.compiled_bytes += code.len() + (*self.shared).arena.used_bytes();
             self.compiled
                 .insert(code.to_vec(), ((*self.shared).arena.image(), cost));
         }
@@ -145,18 +146,18 @@ impl Sandbox {
     }
 
     /// Runs the script. Must directly follow `load`.
-    fn call(&mut self, host: &mut dyn Host) -> Done<()> {
+    fn call(&mut self, host: &mut dyn ScriptHost) -> RedisResult<()> {
         // SAFETY: `main` and the script are on the stack. The next use of the sandbox starts with
         // `load`, which restores the arena.
         let (status, _) = unsafe {
-            let done = self.metered(host, |lua| lua_pcall(lua, 1, 0, 0));
+            let outcome = self.run_metered(host, |lua| lua_pcall(lua, 1, 0, 0));
             (*self.shared).results.clear();
             (*self.shared).arena.trim();
-            done?
+            outcome?
         };
         // `main` catches all script errors, so a failure here means that a resource limit was
         // reached.
-        (status == 0).then_some(()).ok_or(TOO_COSTLY)
+        (status == 0).then_some(()).ok_or(BUDGET_EXCEEDED)
     }
 
     /// Runs `work` with metering. Returns its status code and the interpreter's cost.
@@ -164,28 +165,32 @@ impl Sandbox {
     /// # Safety
     /// `work` must be a single protected call. After an error, the arena must be restored before
     /// the interpreter is used again.
-    unsafe fn metered(
+    unsafe fn run_metered(
         &mut self,
-        host: &mut dyn Host,
+        host: &mut dyn ScriptHost,
         work: impl Fn(*mut lua_State) -> i32,
-    ) -> Done<(i32, usize)> {
+    ) -> RedisResult<(i32, usize)> {
         let (mut status, shared) = (0, self.shared);
-        let mut running = Running {
+        let mut running = RunningScript {
             host,
-            counted: 0,
+            charged_bytes: 0,
             cost: 0,
-            end: None,
+            abort_reason: None,
         };
         // SAFETY: the callbacks run only within this block, which does not access `running` while
         // they do.
         unsafe {
-            running.counted = (*shared).arena.used();
+            running.charged_bytes = (*shared).arena.used_bytes();
             (*shared).running = (&raw mut running).cast();
-            meter::run(&mut || status = work(self.lua), pay, shared.cast());
-            pay(shared.cast()); // charge the remaining cost
+            meter::run(
+                &mut || status = work(self.lua),
+                charge_callback,
+                shared.cast(),
+            );
+            charge_callback(shared.cast()); // charge the remaining cost
             (*shared).running = null_mut();
         }
-        match running.end {
+        match running.abort_reason {
             Some(Err(panic)) => resume_unwind(panic),
             Some(Ok(fault)) => Err(fault),
             None => Ok((status, running.cost)),
@@ -201,28 +206,29 @@ impl Drop for Sandbox {
     }
 }
 
-impl Running<'_> {
+impl RunningScript<'_> {
     /// Charges for the memory and work used since the last call, then runs `work`. On `Err`, the
     /// script must be aborted if `abort_reason` is set. Otherwise the message is raised as a Lua
     /// error.
-    fn attempt<T>(
+    fn charge_and_run<T>(
         &mut self,
         arena: &Arena,
-        work: impl FnOnce(&mut dyn Host) -> Done<T>,
+        work: impl FnOnce(&mut dyn ScriptHost) -> RedisResult<T>,
     ) -> Result<T, String> {
-        if self.end.is_none() {
-            let owed = meter::take() + arena.used() - replace(&mut self.counted, arena.used());
-            self.cost += owed;
-            let done = catch_unwind(AssertUnwindSafe(|| {
-                self.host.spend(owed)?;
-                match arena.has_refused() {
-                    true => Err(TOO_COSTLY),
+        if self.abort_reason.is_none() {
+            let pending_cost = meter::take_cost() + arena.used_bytes()
+                - replace(&mut self.charged_bytes, arena.used_bytes());
+            self.cost += pending_cost;
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                self.host.charge(pending_cost)?;
+                match arena.is_exhausted() {
+                    true => Err(BUDGET_EXCEEDED),
                     false => work(self.host),
                 }
             }));
-            self.end = match done {
+            self.abort_reason = match outcome {
                 Ok(Ok(result)) => return Ok(result),
-                Ok(Err(Fault::Error(why))) => return Err(why),
+                Ok(Err(RedisError::Error(message))) => return Err(message),
                 Ok(Err(fault)) => Some(Ok(fault)),
                 Err(panic) => Some(Err(panic)),
             };
@@ -240,47 +246,51 @@ unsafe fn compile(lua: *mut lua_State, code: &[u8], name: &CStr) -> i32 {
 unsafe extern "C" fn allocate(
     shared: *mut c_void,
     block: *mut c_void,
-    old: usize,
-    new: usize,
+    old_size: usize,
+    new_size: usize,
 ) -> *mut c_void {
     // SAFETY: `shared` is the pointer that was passed to `lua_newstate`. The arena is never
     // borrowed across a call that allocates.
     unsafe {
-        (*shared.cast::<Shared>())
+        (*shared.cast::<CallbackState>())
             .arena
-            .resize(block.cast(), old, new)
+            .resize(block.cast(), old_size, new_size)
             .cast()
     }
 }
 
-unsafe extern "C" fn pay(shared: *mut c_void) -> bool {
-    let shared = shared.cast::<Shared>();
+unsafe extern "C" fn charge_callback(shared: *mut c_void) -> bool {
+    let shared = shared.cast::<CallbackState>();
     // SAFETY: this runs only within `Sandbox::run_metered`. `dispatch_host_call`, the only other
     // user of `running`, sets the pointer to null while it uses it.
     unsafe {
-        let running = (*shared).running.cast::<Running<'_>>().as_mut();
-        running.is_none_or(|running| running.attempt(&(*shared).arena, |_| Ok(())).is_ok())
+        let running = (*shared).running.cast::<RunningScript<'_>>().as_mut();
+        running.is_none_or(|running| running.charge_and_run(&(*shared).arena, |_| Ok(())).is_ok())
     }
 }
 
 /// Calls the host with the arguments on the Lua stack, and stores its return values in `results`.
 /// On failure, stores the error message there and returns false. Never exits by `longjmp`.
-unsafe fn answer(lua: *mut lua_State, shared: *mut Shared) -> bool {
+unsafe fn dispatch_host_call(lua: *mut lua_State, shared: *mut CallbackState) -> bool {
     // SAFETY: reading values allocates nothing in Lua, and `charge_callback` never aborts while
     // `running` is null. The borrowed values do not outlive this call.
     unsafe {
         let running = replace(&mut (*shared).running, null_mut());
-        let done = (*running.cast::<Running<'_>>()).attempt(&(*shared).arena, |host| {
-            let read = |at| Value::read(lua, at, DEPTH_MAX, host);
-            match &(1..=lua_gettop(lua)).map(read).collect::<Done<Vec<_>>>()?[..] {
-                [Value::Text(name), args @ ..] => host.call(name, args),
-                _ => fail("no such function"),
-            }
-        });
+        let outcome =
+            (*running.cast::<RunningScript<'_>>()).charge_and_run(&(*shared).arena, |host| {
+                let read = |stack_index| Value::read(lua, stack_index, DEPTH_MAX, host);
+                match &(1..=lua_gettop(lua))
+                    .map(read)
+                    .collect::<RedisResult<Vec<_>>>()?[..]
+                {
+                    [Value::Text(name), args @ ..] => host.call(name, args),
+                    _ => script_error("no such function"),
+                }
+            });
         (*shared).running = running;
-        let is_done = done.is_ok();
-        (*shared).results = done.unwrap_or_else(|why| vec![Value::text(why)]);
-        is_done
+        let succeeded = outcome.is_ok();
+        (*shared).results = outcome.unwrap_or_else(|message| vec![Value::text(message)]);
+        succeeded
     }
 }
 
@@ -291,14 +301,14 @@ unsafe extern "C-unwind" fn call_host(lua: *mut lua_State) -> i32 {
         luaL_checkstack(lua, 2 * DEPTH_MAX, c"too many arguments".as_ptr());
         let mut shared = null_mut();
         lua_getallocf(lua, &mut shared);
-        let shared = shared.cast::<Shared>();
-        let is_done = answer(lua, shared);
-        meter::settle(); // does not return if the script was aborted
+        let shared = shared.cast::<CallbackState>();
+        let succeeded = dispatch_host_call(lua, shared);
+        meter::charge_pending(); // does not return if the script was aborted
         let results = &(*shared).results;
         for result in results {
             result.push(lua);
         }
-        if !is_done {
+        if !succeeded {
             lua_error(lua);
         }
         results.len() as i32

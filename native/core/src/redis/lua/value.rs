@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use mlua_sys::*;
 
-use super::{Done, Host, meter};
+use super::{RedisResult, ScriptHost, meter};
 
 /// The maximum nesting depth of tables.
 pub(super) const DEPTH_MAX: i32 = 128;
@@ -31,7 +31,7 @@ impl<'l> Value<'l> {
     pub fn list(items: impl Iterator<Item = Value<'l>>) -> Value<'l> {
         Value::Table(
             (1..)
-                .map(|at: i32| Value::Number(at.into()))
+                .map(|index: i32| Value::Number(index.into()))
                 .zip(items)
                 .collect(),
         )
@@ -39,7 +39,7 @@ impl<'l> Value<'l> {
 
     /// Returns the bytes of a string, or a number formatted with full precision. Returns `None` for
     /// other types.
-    pub fn as_word(&self) -> Option<Cow<'_, [u8]>> {
+    pub fn as_bytes(&self) -> Option<Cow<'_, [u8]>> {
         match self {
             Value::Text(text) => Some(Cow::Borrowed(text)),
             Value::Number(number) => Some(Cow::Owned(number.to_string().into())),
@@ -64,22 +64,22 @@ impl<'l> Value<'l> {
     /// each level of `depth`. `'l` must not outlive the script.
     pub(super) unsafe fn read(
         lua: *mut lua_State,
-        at: i32,
+        stack_index: i32,
         depth: i32,
-        host: &mut dyn Host,
-    ) -> Done<Value<'l>> {
-        host.spend(VALUE_COST + meter::take())?;
+        host: &mut dyn ScriptHost,
+    ) -> RedisResult<Value<'l>> {
+        host.charge(VALUE_COST + meter::take_cost())?;
         // SAFETY: each value is read as its own type, which allocates nothing. Strings remain valid
         // because garbage collection is disabled.
         unsafe {
-            Ok(match lua_type(lua, at) {
+            Ok(match lua_type(lua, stack_index) {
                 LUA_TNIL => Value::Nil,
                 LUA_TLIGHTUSERDATA => Value::Null,
-                LUA_TBOOLEAN => Value::Boolean(lua_toboolean(lua, at) != 0),
-                LUA_TNUMBER => Value::Number(lua_tonumber(lua, at)),
+                LUA_TBOOLEAN => Value::Boolean(lua_toboolean(lua, stack_index) != 0),
+                LUA_TNUMBER => Value::Number(lua_tonumber(lua, stack_index)),
                 LUA_TSTRING => {
                     let mut length = 0;
-                    let bytes = lua_tolstring(lua, at, &mut length);
+                    let bytes = lua_tolstring(lua, stack_index, &mut length);
                     Value::Text(Cow::Borrowed(std::slice::from_raw_parts(
                         bytes.cast(),
                         length,
@@ -90,8 +90,8 @@ impl<'l> Value<'l> {
                     let mut pairs = Vec::new();
                     lua_pushnil(lua);
                     let key = lua_gettop(lua);
-                    while lua_next(lua, at) != 0 {
-                        let mut read = |at| Value::read(lua, at, depth - 1, host);
+                    while lua_next(lua, stack_index) != 0 {
+                        let mut read = |stack_index| Value::read(lua, stack_index, depth - 1, host);
                         pairs.push((read(key)?, read(key + 1)?));
                         lua_pop(lua, 1);
                     }
@@ -114,7 +114,7 @@ impl<'l> Value<'l> {
             match self {
                 Value::Nil | Value::Function | Value::TooDeep => lua_pushnil(lua),
                 Value::Null => lua_pushlightuserdata(lua, std::ptr::null_mut()),
-                Value::Boolean(is) => lua_pushboolean(lua, (*is).into()),
+                Value::Boolean(boolean) => lua_pushboolean(lua, (*boolean).into()),
                 Value::Number(number) => lua_pushnumber(lua, *number),
                 Value::Text(text) => lua_pushlstring_(lua, text.as_ptr().cast(), text.len()),
                 Value::Table(pairs) => {
@@ -137,7 +137,7 @@ pub(in crate::redis) fn items<'v>(
 ) -> Vec<Option<&'v Value<'v>>> {
     let mut items = vec![None; count];
     for (key, value) in pairs {
-        if let Some(item) = key.as_index().and_then(|at| items.get_mut(at - 1)) {
+        if let Some(item) = key.as_index().and_then(|index| items.get_mut(index - 1)) {
             *item = Some(value);
         }
     }

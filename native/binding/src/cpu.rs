@@ -1,0 +1,37 @@
+//! CPU scheduling calls that Node.js does not offer. They support busy polling.
+
+use std::thread;
+
+use napi_derive::napi;
+
+/// Yields the CPU to another runnable thread, if there is one.
+#[napi(catch_unwind)]
+pub fn give_way() {
+    thread::yield_now();
+}
+
+/// Returns true if this process can busy-poll without slowing itself down: it has several CPUs, and
+/// no CPU quota below their number.
+#[napi(catch_unwind)]
+pub fn has_processors_to_spare() -> bool {
+    // respects the cgroup quota
+    let usable = thread::available_parallelism().map_or(1, usize::from);
+    usable > 1 && usable >= affinity_cpu_count()
+}
+
+/// Returns the number of CPUs in this process's affinity mask.
+#[cfg(target_os = "linux")]
+fn affinity_cpu_count() -> usize {
+    // SAFETY: a `cpu_set_t` is an array of integers, so all zeros is a valid value. The kernel
+    // writes at most the size passed to it.
+    unsafe {
+        let mut set: libc::cpu_set_t = std::mem::zeroed();
+        libc::sched_getaffinity(0, size_of_val(&set), &raw mut set);
+        libc::CPU_COUNT(&set) as usize
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+fn allowed() -> usize {
+    0
+}

@@ -1,0 +1,243 @@
+//! The JavaScript objects that infrequent calls return: identity, recovered state, digests and
+//! statistics.
+
+use eraft_core::engine::{GroupRecovery, Hex, Identity, Stats};
+use eraft_core::wal::DurableGroup;
+use napi::bindgen_prelude::{Float64Array, Uint8Array, Uint32Array};
+use napi_derive::napi;
+
+use crate::convert::to_js_number;
+
+/// The identity of a data directory.
+#[napi(object)]
+pub struct EngineIdentity {
+    /// 32 hexadecimal digits. Equal on all nodes that may bootstrap a cluster together.
+    pub founders: String,
+    pub replica: u32,
+    /// The directory id, chosen when the directory was formatted, as 16 hexadecimal digits.
+    pub uid: String,
+    /// True if the node has never voted or acknowledged an entry.
+    pub blank: bool,
+    /// 32 random hexadecimal digits, new at each start. They become the cluster id if this node
+    /// bootstraps the cluster.
+    pub drawn: String,
+}
+
+impl EngineIdentity {
+    pub fn new(identity: Identity, candidate_cluster_id: [u8; 16]) -> EngineIdentity {
+        EngineIdentity {
+            founders: identity.bootstrap_id_hex(),
+            replica: identity.node_id,
+            uid: identity.uid_hex(),
+            blank: identity.uninitialized,
+            drawn: Hex(&candidate_cluster_id).to_string(),
+        }
+    }
+}
+
+/// The state of one group in the WAL and the store at startup.
+#[napi(object)]
+pub struct EngineGroup {
+    pub group: u32,
+    pub term: f64,
+    pub vote: f64,
+    pub commit: f64,
+    pub compacted_index: f64,
+    pub compacted_term: f64,
+    pub last_index: f64,
+    /// Ascending (first index, term) pairs for the entries from compactedIndex + 1 to lastIndex.
+    pub term_runs: Float64Array,
+    /// The size in bytes of each record from compactedIndex + 1 to lastIndex.
+    pub sizes: Uint32Array,
+    /// The log time of the last entry, in milliseconds.
+    pub last_time: f64,
+    /// The lowest revision that the next entry may use.
+    pub next_revision: f64,
+    /// The index of `conf`. Zero if no configuration was saved.
+    pub conf_index: f64,
+    pub conf: Option<Uint8Array>,
+    /// The configuration entries in the log after `confIndex`, committed or not, in ascending
+    /// order.
+    pub conf_records: Vec<EngineConf>,
+    pub applied_index: f64,
+    pub applied_revision: f64,
+    pub flushed_index: f64,
+    /// Set if the log was damaged and `setRepaired` has not been called since.
+    pub damaged: Option<EngineDamage>,
+}
+
+/// A configuration entry in the log.
+#[napi(object)]
+pub struct EngineConf {
+    pub index: f64,
+    pub conf: Uint8Array,
+}
+
+/// An estimate of what a group's log contained before it was damaged.
+#[napi(object)]
+pub struct EngineDamage {
+    /// A human-readable description of the damage.
+    pub description: String,
+    /// The highest index for which there is evidence in the log or the store.
+    pub maybe_index: f64,
+    /// The highest term for which there is evidence; `maybeVote` is the vote in that term. The
+    /// recovered hard state includes both.
+    pub maybe_term: f64,
+    pub maybe_vote: f64,
+    /// False if later entries or votes may have been lost without a trace, so that these numbers
+    /// are only lower bounds.
+    pub known: bool,
+    /// True if the store was ahead of the salvaged log at this start. The log is now empty and
+    /// starts after the store's index.
+    pub store_ahead: bool,
+}
+
+impl From<&GroupRecovery> for EngineGroup {
+    fn from(recovered: &GroupRecovery) -> EngineGroup {
+        let log = &recovered.log;
+        let runs: Vec<f64> = log
+            .term_runs
+            .iter()
+            .flat_map(|&(first, term)| [to_js_number(first), to_js_number(term)])
+            .collect();
+        EngineGroup {
+            group: log.group,
+            term: to_js_number(log.hard_state.term),
+            vote: to_js_number(log.hard_state.vote),
+            commit: to_js_number(log.hard_state.commit),
+            compacted_index: to_js_number(log.compacted_index),
+            compacted_term: to_js_number(log.compacted_term),
+            last_index: to_js_number(log.last_index),
+            term_runs: Float64Array::new(runs),
+            sizes: Uint32Array::new(log.sizes.clone()),
+            last_time: to_js_number(log.last_time),
+            next_revision: to_js_number(log.next_revision),
+            conf_index: log
+                .conf
+                .as_ref()
+                .map_or(0.0, |(index, _)| to_js_number(*index)),
+            conf: log
+                .conf
+                .as_ref()
+                .map(|(_, bytes)| Uint8Array::new(bytes.clone())),
+            conf_records: log
+                .conf_records
+                .iter()
+                .map(|(index, conf)| EngineConf {
+                    index: to_js_number(*index),
+                    conf: Uint8Array::new(conf.clone()),
+                })
+                .collect(),
+            applied_index: to_js_number(recovered.applied.index),
+            applied_revision: to_js_number(recovered.applied.revision),
+            flushed_index: to_js_number(recovered.flushed),
+            damaged: log.damage.as_ref().map(|damage| EngineDamage {
+                description: damage.description.clone(),
+                maybe_index: to_js_number(damage.highest_index.max(recovered.applied.index)),
+                maybe_term: to_js_number(damage.highest_term),
+                maybe_vote: to_js_number(damage.highest_term_vote),
+                known: damage.is_exact,
+                store_ahead: recovered.store_ahead,
+            }),
+        }
+    }
+}
+
+/// The part of a group's log that completed syncs have made durable. A crash may preserve more.
+#[napi(object)]
+pub struct EngineDurable {
+    pub term: f64,
+    pub vote: f64,
+    pub commit: f64,
+    /// The first index in the log, or `last` + 1 if the log is empty.
+    pub first: f64,
+    pub last: f64,
+    pub last_term: f64,
+}
+
+impl From<DurableGroup> for EngineDurable {
+    fn from(durable: DurableGroup) -> EngineDurable {
+        EngineDurable {
+            term: to_js_number(durable.hard_state.term),
+            vote: to_js_number(durable.hard_state.vote),
+            commit: to_js_number(durable.hard_state.commit),
+            first: to_js_number(durable.first_index),
+            last: to_js_number(durable.last_index),
+            last_term: to_js_number(durable.last_term),
+        }
+    }
+}
+
+/// A hash of a group's state, for comparing replicas.
+#[napi(object)]
+pub struct EngineDigest {
+    /// The applied index at which the hash was computed.
+    pub applied: f64,
+    /// 24 hexadecimal digits, equal on all replicas at this index.
+    pub digest: String,
+}
+
+/// Statistics for metrics. Counters start at zero when the engine is opened.
+#[napi(object)]
+pub struct EngineStats {
+    pub log_bytes: f64,
+    pub log_segments: f64,
+    pub log_queued_bytes: f64,
+    pub log_tail_bytes: f64,
+    pub sync_count: f64,
+    pub sync_micros: f64,
+    /// A histogram of sync durations. `syncBucketMicros` has the upper bounds; the last bucket is
+    /// unbounded.
+    pub sync_buckets: Vec<f64>,
+    pub sync_bucket_micros: Vec<f64>,
+    pub store_bytes: f64,
+    pub store_memtable_bytes: f64,
+    pub store_cache_bytes: f64,
+    pub store_keys_estimate: f64,
+    pub store_flushes_running: f64,
+    pub store_compactions_running: f64,
+    pub store_compaction_pending_bytes: f64,
+    pub store_background_errors: f64,
+    /// The number of flushes that failed because the disk was full.
+    pub store_flush_refusals: f64,
+    pub store_stalled: bool,
+    /// The number of read snapshots that scans have pinned.
+    pub store_views: f64,
+    /// The number of sessions. Absent while an apply batch is being processed.
+    pub store_sessions: Option<f64>,
+}
+
+impl From<&Stats> for EngineStats {
+    fn from(stats: &Stats) -> EngineStats {
+        let (log, store) = (&stats.log, &stats.store);
+        EngineStats {
+            log_bytes: to_js_number(log.bytes),
+            log_segments: log.segments as f64,
+            log_queued_bytes: log.queued_bytes as f64,
+            log_tail_bytes: log.tail_bytes as f64,
+            sync_count: to_js_number(log.sync_count),
+            sync_micros: to_js_number(log.sync_micros),
+            sync_buckets: log
+                .sync_buckets
+                .iter()
+                .map(|&count| to_js_number(count))
+                .collect(),
+            sync_bucket_micros: eraft_core::wal::SYNC_BUCKET_MICROS
+                .iter()
+                .map(|&bound| to_js_number(bound))
+                .collect(),
+            store_bytes: store.bytes as f64,
+            store_memtable_bytes: store.memtable_bytes as f64,
+            store_cache_bytes: store.cache_bytes as f64,
+            store_keys_estimate: store.keys_estimate as f64,
+            store_flushes_running: store.flushes_running as f64,
+            store_compactions_running: store.compactions_running as f64,
+            store_compaction_pending_bytes: store.compaction_pending_bytes as f64,
+            store_background_errors: store.background_errors as f64,
+            store_flush_refusals: to_js_number(stats.flush_disk_full_count),
+            store_stalled: store.stalled,
+            store_views: store.read_snapshots as f64,
+            store_sessions: store.sessions.map(to_js_number),
+        }
+    }
+}

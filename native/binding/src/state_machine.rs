@@ -1,0 +1,271 @@
+//! The `Engine` methods for the state machine.
+
+use eraft_core::engine::{ErrorCode, Hex, ReadOutcome};
+use napi::Result;
+use napi::bindgen_prelude::Uint8ArraySlice;
+use napi_derive::napi;
+
+use crate::convert::{
+    check_disjoint, input_slice, output_slice, to_js_error, to_js_number, to_u64,
+};
+use crate::engine::Engine;
+use crate::objects::EngineDigest;
+
+#[napi]
+impl Engine {
+    /// Executes the committed, durable entries up to index `to`, and queues their results. Returns
+    /// true if this finished inline. Otherwise the work is queued, and `onProgress` reports its
+    /// completion.
+    ///
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
+    #[napi(catch_unwind)]
+    pub fn evaluate(&self, group: u32, to: f64) -> Result<bool, ErrorCode> {
+        self.attachment
+            .execute(group, to_u64("to", to)?)
+            .map_err(to_js_error)
+    }
+
+    /// Executes the committed, durable entries up to index `to`, and writes them to RocksDB.
+    /// Returns true if they are written when the call returns; an inline write is attempted only if
+    /// `isUrgent`. Otherwise the work is queued, and `applied` shows its progress.
+    ///
+    /// Throws ERAFT_BAD_REQUEST if `to` is not durable on this node.
+    #[napi(catch_unwind)]
+    pub fn apply(
+        &self,
+        group: u32,
+        to: f64,
+        want_results: bool,
+        is_urgent: bool,
+    ) -> Result<bool, ErrorCode> {
+        let to = to_u64("to", to)?;
+        let applied = if is_urgent {
+            self.attachment.apply(group, to, want_results)
+        } else {
+            self.attachment.apply_deferred(group, to, want_results)
+        };
+        applied.map_err(to_js_error)
+    }
+
+    /// Wakes the apply thread to start the non-urgent work that `apply` has queued. Does not wait.
+    #[napi(catch_unwind)]
+    pub fn write_late(&self) -> Result<(), ErrorCode> {
+        self.attachment.start_deferred_apply().map_err(to_js_error)
+    }
+
+    /// Takes the results of executed entries, in log order. Each entry has the header { index u64,
+    /// term u64, batches u32, bytes u32, group u32, zero u32 }, followed for each batch by { length
+    /// u32, zero u32, ResultBatch, padding to 8 }. Only whole entries are written. Returns the
+    /// bytes written, 0 if there are no results, or -n if n bytes of space are needed.
+    #[napi(catch_unwind)]
+    pub fn results(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
+        Ok(self
+            .attachment
+            .take_results(output_slice(&mut out, out_start)?))
+    }
+
+    /// Runs ReadBatches on one read snapshot. Both slab[start..end) and `out` hold frames of {
+    /// length u32, tag u32, bytes, padding to 8 }. Serves batches in order until `out` is full, and
+    /// returns the bytes written. An empty output frame means that the response arrives later
+    /// through `takeResponses`, from the same read snapshot. Returns -n, and does nothing, if the
+    /// first response needs n bytes of space.
+    #[napi(catch_unwind)]
+    pub fn read(
+        &self,
+        group: u32,
+        slab: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+        mut out: Uint8ArraySlice<'_>,
+        out_start: u32,
+    ) -> Result<i64, ErrorCode> {
+        check_disjoint(&slab, &out)?;
+        let outcome = self.attachment.read(
+            group,
+            input_slice(&slab, start, end)?,
+            output_slice(&mut out, out_start)?,
+        );
+        Ok(match outcome.map_err(to_js_error)? {
+            ReadOutcome::Written(bytes) => bytes as i64,
+            ReadOutcome::NeedsBytes(bytes) => -(bytes as i64),
+        })
+    }
+
+    /// Requests one page for the ScanRequest in slab[start..end). The ScanPage arrives through
+    /// `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn scan(
+        &self,
+        group: u32,
+        tag: u32,
+        slab: Uint8ArraySlice<'_>,
+        start: u32,
+        end: u32,
+    ) -> Result<(), ErrorCode> {
+        self.attachment
+            .scan(group, tag, input_slice(&slab, start, end)?)
+            .map_err(to_js_error)
+    }
+
+    /// Requests one page of the group's change log. The ChangePage arrives through `takeResponses`
+    /// with `tag`.
+    #[napi(catch_unwind)]
+    pub fn changes(
+        &self,
+        group: u32,
+        tag: u32,
+        request: Uint8ArraySlice<'_>,
+    ) -> Result<(), ErrorCode> {
+        self.attachment
+            .changes(group, tag, &request)
+            .map_err(to_js_error)
+    }
+
+    /// Scans about `bytes` of keys and values, starting at the key `first`. Their live size and the
+    /// last key arrive through `takeResponses` with `tag`.
+    #[napi(catch_unwind)]
+    pub fn weigh(
+        &self,
+        group: u32,
+        tag: u32,
+        first: Uint8ArraySlice<'_>,
+        bytes: u32,
+    ) -> Result<(), ErrorCode> {
+        self.attachment
+            .measure_size(group, tag, &first, bytes as usize)
+            .map_err(to_js_error)
+    }
+
+    /// Searches for expired keys. A CommandBatch that deletes some of them arrives through
+    /// `takeResponses` with `tag`. The response is empty if there are none.
+    #[napi(catch_unwind)]
+    pub fn expired(&self, group: u32, tag: u32) -> Result<(), ErrorCode> {
+        self.attachment.expired(group, tag).map_err(to_js_error)
+    }
+
+    /// Returns the log time before which no key of the group expires, or Infinity if no key has a
+    /// TTL.
+    #[napi(catch_unwind)]
+    pub fn due_at(&self, group: u32) -> Result<f64, ErrorCode> {
+        let expiry = self.attachment.next_expiry(group).map_err(to_js_error)?;
+        Ok(expiry.map_or(f64::INFINITY, |time| time as f64))
+    }
+
+    /// Adds the group's applied state to a cross-shard snapshot.
+    #[napi(catch_unwind)]
+    pub fn pin_cut(&self, cut: f64, group: u32) -> Result<(), ErrorCode> {
+        self.attachment
+            .pin_cross_shard_snapshot(to_u64("cut", cut)?, group)
+            .map_err(to_js_error)
+    }
+
+    /// Releases a cross-shard snapshot. Unknown ids are ignored.
+    #[napi(catch_unwind)]
+    pub fn close_cut(&self, cut: f64) -> Result<(), ErrorCode> {
+        self.attachment
+            .close_cross_shard_snapshot(to_u64("cut", cut)?)
+            .map_err(to_js_error)
+    }
+
+    /// Releases a scan's read snapshot. Unknown ids are ignored.
+    #[napi(catch_unwind)]
+    pub fn close_view(&self, view: f64) -> Result<(), ErrorCode> {
+        self.attachment
+            .close_read_snapshot(to_u64("view", view)?)
+            .map_err(to_js_error)
+    }
+
+    /// Takes the responses to asynchronous requests such as `fetch`, `read` and `scan`. Each is {
+    /// length u32, tag u32, status u32, zero u32, bytes, padding to 8 }. A non-zero status is an
+    /// error's wire code, and the bytes are then its message. Only whole responses are written.
+    /// Returns the bytes written, 0 if there are no responses, or -n if n bytes of space are
+    /// needed.
+    #[napi(catch_unwind)]
+    pub fn answers(&self, mut out: Uint8ArraySlice<'_>, out_start: u32) -> Result<i64, ErrorCode> {
+        Ok(self
+            .attachment
+            .take_responses(output_slice(&mut out, out_start)?))
+    }
+
+    /// Reads a value from memory only, into `out`. Returns the value's length, or:
+    /// - -1 if the key does not exist;
+    /// - -2 if the value is not in memory, or acknowledged writes are not yet visible;
+    /// - -3 - n if `out` needs n bytes.
+    #[napi(catch_unwind)]
+    pub fn peek(
+        &self,
+        group: u32,
+        key: Uint8ArraySlice<'_>,
+        mut out: Uint8ArraySlice<'_>,
+    ) -> Result<i64, ErrorCode> {
+        check_disjoint(&key, &out)?;
+        self.attachment
+            .get_cached(group, &key, output_slice(&mut out, 0)?)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the index of the last executed entry.
+    #[napi(catch_unwind)]
+    pub fn evaluated(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.attachment
+            .executed(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the index of the last entry written to RocksDB.
+    #[napi(catch_unwind)]
+    pub fn applied(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.attachment
+            .applied(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the last applied revision.
+    #[napi(catch_unwind)]
+    pub fn revision(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.attachment
+            .revision(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns the applied cluster id as 32 hexadecimal digits, or an empty string if the cluster
+    /// has no id yet.
+    #[napi(catch_unwind)]
+    pub fn cluster(&self, group: u32) -> Result<String, ErrorCode> {
+        let cluster = self.attachment.cluster_id(group).map_err(to_js_error)?;
+        Ok(match cluster == [0; 16] {
+            true => String::new(),
+            false => Hex(&cluster).to_string(),
+        })
+    }
+
+    /// Returns the last index that the store has flushed to disk. The log may be compacted up to
+    /// it.
+    #[napi(catch_unwind)]
+    pub fn flushed(&self, group: u32) -> Result<f64, ErrorCode> {
+        self.attachment
+            .flushed(group)
+            .map(to_js_number)
+            .map_err(to_js_error)
+    }
+
+    /// Returns a hash of the group's state, for comparing replicas. Reads all of the group's data,
+    /// and may wait for the disk.
+    #[napi(catch_unwind)]
+    pub fn digest(&self, group: u32) -> Result<EngineDigest, ErrorCode> {
+        let (applied, digest) = self.attachment.digest(group).map_err(to_js_error)?;
+        Ok(EngineDigest {
+            applied: to_js_number(applied),
+            digest,
+        })
+    }
+
+    /// Starts a flush of the store. `flushRuns` in `poll` counts completed flushes.
+    #[napi(catch_unwind)]
+    pub fn flush(&self) -> Result<(), ErrorCode> {
+        self.attachment.flush().map_err(to_js_error)
+    }
+}

@@ -1,0 +1,82 @@
+//! Fault injection: flips bits in durable WAL frames on an in-memory disk.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::error::{EngineError, ErrorCode};
+use super::memory_disk;
+use crate::sys::{MemoryFileSystem, Prng};
+use crate::wal::{FrameLocation, durable_frames};
+
+/// Maximum number of bits flipped at a time. CRC32C always detects up to three flipped bits in a
+/// record.
+const BITS_MAX: u64 = 3;
+
+/// Flips a few bits in one WAL frame on the named disk. `seed` picks the frame among those that
+/// later WAL data proves to be durable. Returns a one-line description, or an empty string if there
+/// is no such frame.
+///
+/// @throws ERAFT_DATA_LOCKED if the disk is open
+pub fn inject_bit_rot(name: &str, seed: u64) -> Result<String, EngineError> {
+    let files = memory_disk::disk(name)?.files;
+    if files.is_locked() {
+        return Err(EngineError::new(
+            ErrorCode::DataLocked,
+            format!("cannot inject bit rot into the disk '{name}' while it is open"),
+        ));
+    }
+    let frames = corruptible_frames(&files)?;
+    if frames.is_empty() {
+        return Ok(String::new());
+    }
+    let mut random = Prng::new(seed);
+    let frame = &frames[random.below(frames.len() as u64) as usize];
+    let flip_count = 1 + random.below(BITS_MAX);
+    let length = frame.bytes.end - frame.bytes.start;
+    let bits: BTreeSet<(u64, u8)> = (0..flip_count)
+        .map(|_| {
+            (
+                frame.bytes.start + random.below(length),
+                random.below(8) as u8,
+            )
+        })
+        .collect();
+    for &(offset, bit) in &bits {
+        files.flip_bits(&frame.file, offset, 1 << bit);
+    }
+    Ok(describe(frame, &bits))
+}
+
+fn corruptible_frames(files: &MemoryFileSystem) -> Result<Vec<FrameLocation>, EngineError> {
+    let paths = files.paths();
+    let segments = paths
+        .iter()
+        .filter(|path| path.extension().is_some_and(|name| name == "log"));
+    let dirs: BTreeSet<&Path> = segments.filter_map(|path| path.parent()).collect();
+    let files_copy = files.clean_copy(); // a copy, so reads are not counted as operations
+    let mut frames = Vec::new();
+    for dir in dirs {
+        let found = durable_frames(&files_copy, dir)
+            .map_err(|error| EngineError::new(ErrorCode::Io, error.to_string()))?;
+        frames.extend(found);
+    }
+    Ok(frames)
+}
+
+fn describe(frame: &FrameLocation, bits: &BTreeSet<(u64, u8)>) -> String {
+    let positions: Vec<String> = bits
+        .iter()
+        .map(|(offset, bit)| format!("{offset}.{bit}"))
+        .collect();
+    let FrameLocation { file, header, .. } = frame;
+    let contents = match (header.first_index, header.last_index) {
+        (0, _) => format!("{:?}", header.kind),
+        (first, last) => format!("entries {first} to {last} of group {}", header.group),
+    };
+    format!(
+        "bits {} of {}, in frame {} ({contents})",
+        positions.join(", "),
+        file.display(),
+        header.sequence
+    )
+}

@@ -1,0 +1,331 @@
+//! The completion queues of one JavaScript thread: *results* of executed commands, and *responses*
+//! to tagged asynchronous requests.
+//!
+//! Notifications are coalesced: after one `notify` call, there is no other until `poll` re-arms it.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+
+use parking_lot::{Condvar, Mutex};
+
+use super::error::{EngineError, ErrorCode};
+
+/// Called from any thread when there is something to poll. Must neither block nor panic.
+pub type Notify = Box<dyn Fn() + Send + Sync>;
+
+/// The size of the header that precedes one entry's results, as JavaScript receives them:
+///
+/// ```text
+/// 0       8      16        20      24      28
+/// | index | term | batches | bytes | group | zero | results of each batch …
+/// ```
+/// `bytes` is the length after the header. The store writes the first 24 bytes, and `take_results`
+/// adds the group.
+pub const RESULT_HEAD_BYTES: usize = 32;
+const STORE_HEAD_BYTES: usize = 24;
+
+/// The size of a response header: `length u32, tag u32, status u32, zero u32`. `length` bytes
+/// follow, padded to a multiple of 8.
+pub const RESPONSE_HEAD_BYTES: usize = 16;
+
+/// The results of consecutive entries of one group. The first `taken` bytes have been delivered.
+struct ResultRun {
+    group: u32,
+    bytes: Vec<u8>,
+    taken: usize,
+}
+
+#[derive(Default)]
+struct ResponseQueue {
+    ready: VecDeque<Vec<u8>>,
+    /// Requests that have no response yet. They and their reserved bytes count against the limits.
+    in_flight: usize,
+    in_flight_bytes: usize,
+}
+
+/// The completion queues of one handle. Their size is bounded; see `has_results_capacity` and
+/// `reserve_response`.
+pub struct CompletionQueues {
+    notify: Option<Notify>,
+    armed: AtomicBool,
+    results: Mutex<VecDeque<ResultRun>>,
+    results_bytes: AtomicUsize,
+    results_bytes_max: usize,
+    results_taken: Condvar,
+    detached: AtomicBool,
+    responses: Mutex<ResponseQueue>,
+    responses_taken: Condvar,
+    responses_bytes: AtomicUsize,
+    responses_bytes_max: usize,
+}
+
+/// Maximum number of in-flight requests plus untaken responses.
+pub const PENDING_RESPONSES_MAX: usize = 65_536;
+
+impl CompletionQueues {
+    pub fn new(
+        notify: Option<Notify>,
+        results_bytes_max: usize,
+        responses_bytes_max: usize,
+    ) -> CompletionQueues {
+        CompletionQueues {
+            notify,
+            armed: AtomicBool::new(true),
+            results: Mutex::default(),
+            results_bytes: AtomicUsize::new(0),
+            results_bytes_max,
+            results_taken: Condvar::new(),
+            detached: AtomicBool::new(false),
+            responses: Mutex::default(),
+            responses_taken: Condvar::new(),
+            responses_bytes: AtomicUsize::new(0),
+            responses_bytes_max,
+        }
+    }
+
+    /// Lets the next event call `notify` again. Call it before reading the counters, so that a
+    /// concurrent event is either seen by that read or triggers a notification.
+    pub fn arm(&self) {
+        self.armed.store(true, Ordering::SeqCst);
+    }
+
+    /// Notifies the JavaScript thread, unless it has been notified since the last `arm`.
+    pub fn wake(&self) {
+        if let Some(notify) = &self.notify
+            && self.armed.swap(false, Ordering::SeqCst)
+        {
+            notify();
+        }
+    }
+
+    /// Marks the handle as detached, and wakes the threads that wait for its queues to drain.
+    pub fn detach(&self) {
+        self.detached.store(true, Ordering::SeqCst);
+        self.armed.store(false, Ordering::SeqCst);
+        let mut results = self.results.lock();
+        results.clear();
+        self.results_bytes.store(0, Ordering::Relaxed);
+        self.results_taken.notify_all();
+        drop(results);
+        let _guard = self.responses.lock();
+        self.responses_taken.notify_all();
+    }
+
+    pub fn is_detached(&self) -> bool {
+        self.detached.load(Ordering::SeqCst)
+    }
+
+    /// Returns true if more results may be queued. The limit is soft: the push that exceeds it is
+    /// still accepted.
+    pub fn has_results_capacity(&self) -> bool {
+        self.detached.load(Ordering::Relaxed)
+            || self.results_bytes.load(Ordering::Relaxed) < self.results_bytes_max
+    }
+
+    /// Blocks the apply thread until there is capacity for results or `should_stop` returns true.
+    pub fn wait_for_results_capacity(&self, should_stop: &dyn Fn() -> bool) {
+        let mut results = self.results.lock();
+        while !self.has_results_capacity() && !should_stop() {
+            self.results_taken.wait(&mut results);
+        }
+    }
+
+    /// Wakes the threads that wait for capacity, so that they check `should_stop` again.
+    pub fn interrupt(&self) {
+        let guard = self.results.lock();
+        self.results_taken.notify_all();
+        drop(guard);
+        let _guard = self.responses.lock();
+        self.responses_taken.notify_all();
+    }
+
+    /// Queues the store's output for `group`: the results of whole entries, each with a 24-byte
+    /// header.
+    pub fn push_results(&self, group: u32, bytes: Vec<u8>) {
+        let mut results = self.results.lock();
+        if bytes.is_empty() || self.detached.load(Ordering::Relaxed) {
+            return;
+        }
+        self.results_bytes.fetch_add(bytes.len(), Ordering::Relaxed);
+        results.push_back(ResultRun {
+            group,
+            bytes,
+            taken: 0,
+        });
+    }
+
+    /// Moves the results of as many whole entries as fit into `out`, oldest first.
+    ///
+    /// Returns the bytes written, 0 if there are no results, or -n if the first entry needs n
+    /// bytes.
+    pub fn take_results(&self, out: &mut [u8]) -> i64 {
+        let mut results = self.results.lock();
+        let mut written = 0;
+        let mut taken_total = 0;
+        while let Some(run) = results.front_mut() {
+            let (copied, taken) = copy_records(run, &mut out[written..]);
+            written += copied;
+            taken_total += taken;
+            if run.taken < run.bytes.len() {
+                break;
+            }
+            results.pop_front();
+        }
+        let needed = match results.front() {
+            Some(run) if written == 0 => {
+                record_bytes(&run.bytes[run.taken..]) + RESULT_HEAD_BYTES - STORE_HEAD_BYTES
+            }
+            _ => 0,
+        };
+        self.results_bytes.fetch_sub(taken_total, Ordering::Relaxed);
+        if self.has_results_capacity() {
+            self.results_taken.notify_all();
+        }
+        if needed > 0 {
+            -(needed as i64)
+        } else {
+            written as i64
+        }
+    }
+
+    pub fn results_bytes(&self) -> usize {
+        self.results_bytes.load(Ordering::Relaxed)
+    }
+
+    /// Reserves capacity for a request. The `bytes` stay reserved until `push_response`.
+    ///
+    /// @throws ERAFT_OVERLOADED if too many requests or responses are pending; nothing is reserved
+    ///   then
+    pub fn reserve_response(&self, bytes: usize) -> Result<(), EngineError> {
+        let mut responses = self.responses.lock();
+        let pending_count = responses.in_flight + responses.ready.len();
+        let pending_bytes =
+            responses.in_flight_bytes + self.responses_bytes.load(Ordering::Relaxed);
+        if pending_count >= PENDING_RESPONSES_MAX || pending_bytes >= self.responses_bytes_max {
+            return Err(EngineError::new(
+                ErrorCode::Overloaded,
+                "too many reads are pending; retry later",
+            ));
+        }
+        responses.in_flight += 1;
+        responses.in_flight_bytes += bytes;
+        Ok(())
+    }
+
+    /// Blocks until the untaken responses are below the byte limit or `should_stop` returns true. A
+    /// small request can have a large response, so read threads call this before each request.
+    pub fn wait_for_responses_capacity(&self, should_stop: &dyn Fn() -> bool) {
+        let mut responses = self.responses.lock();
+        while self.responses_bytes.load(Ordering::Relaxed) >= self.responses_bytes_max
+            && !self.detached.load(Ordering::Relaxed)
+            && !should_stop()
+        {
+            self.responses_taken.wait(&mut responses);
+        }
+    }
+
+    /// Queues a response and releases the request's `reserved` bytes. `reserved` is `None` if the
+    /// request was rejected without a reservation.
+    pub fn push_response(&self, response: Response, reserved: Option<usize>) {
+        let bytes = response.finish();
+        let mut responses = self.responses.lock();
+        if let Some(bytes) = reserved {
+            responses.in_flight -= 1;
+            responses.in_flight_bytes -= bytes;
+        }
+        if !self.detached.load(Ordering::Relaxed) {
+            self.responses_bytes
+                .fetch_add(bytes.len(), Ordering::Relaxed);
+            responses.ready.push_back(bytes);
+        }
+        drop(responses);
+        self.wake();
+    }
+
+    /// Like `take_results`, for responses.
+    pub fn take_responses(&self, out: &mut [u8]) -> i64 {
+        let mut responses = self.responses.lock();
+        let mut written = 0;
+        while let Some(response) = responses.ready.front() {
+            if response.len() > out.len() - written {
+                break;
+            }
+            out[written..written + response.len()].copy_from_slice(response);
+            written += response.len();
+            responses.ready.pop_front();
+        }
+        self.responses_bytes.fetch_sub(written, Ordering::Relaxed);
+        self.responses_taken.notify_all();
+        match responses.ready.front() {
+            Some(response) if written == 0 => -(response.len() as i64),
+            _ => written as i64,
+        }
+    }
+
+    pub fn responses_bytes(&self) -> usize {
+        self.responses_bytes.load(Ordering::Relaxed)
+    }
+}
+
+/// Copies the results of whole entries from `run` to `out`, adding the group to each header.
+/// Returns (bytes written, bytes consumed).
+fn copy_records(run: &mut ResultRun, out: &mut [u8]) -> (usize, usize) {
+    let start = run.taken;
+    let mut written = 0;
+    while run.taken < run.bytes.len() {
+        let record = &run.bytes[run.taken..];
+        let length = record_bytes(record);
+        let output_length = length + RESULT_HEAD_BYTES - STORE_HEAD_BYTES;
+        if output_length > out.len() - written {
+            break;
+        }
+        let target = &mut out[written..written + output_length];
+        target[..STORE_HEAD_BYTES].copy_from_slice(&record[..STORE_HEAD_BYTES]);
+        target[24..28].copy_from_slice(&run.group.to_le_bytes());
+        target[28..32].fill(0);
+        target[RESULT_HEAD_BYTES..].copy_from_slice(&record[STORE_HEAD_BYTES..length]);
+        written += output_length;
+        run.taken += length;
+    }
+    (written, run.taken - start)
+}
+
+/// Returns the length, including the header, of the first entry's results in the store's output.
+fn record_bytes(record: &[u8]) -> usize {
+    STORE_HEAD_BYTES + u32::from_le_bytes([record[20], record[21], record[22], record[23]]) as usize
+}
+
+/// A response under construction. `bytes` starts with space for the header, and the producer
+/// appends the payload.
+pub struct Response {
+    tag: u32,
+    status: u16,
+    pub bytes: Vec<u8>,
+}
+
+impl Response {
+    pub fn new(tag: u32) -> Response {
+        Response {
+            tag,
+            status: 0,
+            bytes: vec![0; RESPONSE_HEAD_BYTES],
+        }
+    }
+
+    /// Builds an error response, whose payload is the error message.
+    pub fn from_error(tag: u32, error: &EngineError) -> Response {
+        let mut response = Response::new(tag);
+        response.status = error.code.wire();
+        response.bytes.extend_from_slice(error.message.as_bytes());
+        response
+    }
+
+    fn finish(mut self) -> Vec<u8> {
+        let length = self.bytes.len() - RESPONSE_HEAD_BYTES;
+        self.bytes.resize(self.bytes.len().next_multiple_of(8), 0);
+        self.bytes[0..4].copy_from_slice(&(length as u32).to_le_bytes());
+        self.bytes[4..8].copy_from_slice(&self.tag.to_le_bytes());
+        self.bytes[8..12].copy_from_slice(&u32::from(self.status).to_le_bytes());
+        self.bytes
+    }
+}

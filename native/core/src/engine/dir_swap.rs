@@ -1,0 +1,154 @@
+//! The directory swap that ends an unsafe recovery: a new data directory, built inside the old one,
+//! replaces its contents.
+//!
+//! ```text
+//! recovering/        being built; deleted and rebuilt after an interruption
+//! recovered/         complete; the next start swaps it in
+//! before-recovery/   the old contents, which eraft no longer needs
+//! ```
+//! Everything stays inside the data directory, which may be a mount point and the only place where
+//! eraft can write.
+//!
+//! SAFETY: the swap is atomic, even on power loss.
+//! Claim:   `open` sees either all of the old data or all of the new data.
+//! Why:     the commit point is the rename of `recovering` to `recovered`, after its contents are
+//!          durable. Until then the old files are untouched. Afterwards, `open` first moves the old
+//!          files out and then the new files in. In both moves the identity file goes last, once
+//!          the other renames are durable. The location of the old identity file therefore shows
+//!          how far an interrupted swap got.
+//! Assumes: the directory lock is held; `before-recovery` does not exist at the start (`prepare`
+//!          checks this).
+//! Tested:  tests/engine/unsafe_recovery.rs, which interrupts the swap before each operation.
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::error::{EngineError, ErrorCode};
+use super::identity::IDENTITY_FILE;
+use super::incarnations::INCARNATIONS_FILE;
+use super::lock::io_error;
+use super::open::{LOG_DIR, STORE_DIR};
+use super::reserve::RESERVE_FILE;
+use super::restore::RESTORING_FILE;
+use super::snapshots::SNAPSHOT_DIR;
+use crate::sys::FileSystem;
+
+const STAGING_DIR: &str = "recovering";
+const COMMITTED_DIR: &str = "recovered";
+/// The subdirectory in which the old data is kept.
+pub const OLD_DATA_DIR: &str = "before-recovery";
+
+/// All files and subdirectories of a node, except for the identity file.
+const NODE_FILES: [&str; 6] = [
+    LOG_DIR,
+    STORE_DIR,
+    SNAPSHOT_DIR,
+    INCARNATIONS_FILE,
+    RESERVE_FILE,
+    RESTORING_FILE,
+];
+
+/// Checks that `dir` can be swapped, and returns the path at which to build the new directory.
+///
+/// @throws ERAFT_CONFIG if a swap is not possible
+pub(super) fn prepare(fs: &dyn FileSystem, dir: &Path) -> Result<PathBuf, EngineError> {
+    let reject = |reason: &str, remedy: &str| {
+        let summary = format!("cannot recover {}", dir.display());
+        let data_impact = "nothing was changed";
+        Err(EngineError::detailed(
+            ErrorCode::Config,
+            &summary,
+            reason,
+            remedy,
+            data_impact,
+        ))
+    };
+    let old_dir = dir.join(OLD_DATA_DIR);
+    if exists(fs, &old_dir)? {
+        let reason = "it still contains the old data from an earlier recovery";
+        let remedy = format!("delete {}, or move it elsewhere", old_dir.display());
+        return reject(reason, &remedy);
+    }
+    let device = |path: &Path| fs.id(path).map(|id| id.0).map_err(|e| io_error(path, &e));
+    for name in [LOG_DIR, STORE_DIR] {
+        if device(&dir.join(name))? != device(dir)? {
+            let reason = format!(
+                "its {name} directory is on another file system, so it cannot be moved by a rename"
+            );
+            let remedy = "copy the whole data directory to one file system, and recover the copy";
+            return reject(&reason, remedy);
+        }
+    }
+    let staging_dir = dir.join(STAGING_DIR);
+    remove_dir_if_exists(&staging_dir)?;
+    Ok(staging_dir)
+}
+
+/// Deletes an incomplete new directory. If that fails, the next `prepare` deletes it.
+pub(super) fn abort(dir: &Path) {
+    let _ = remove_dir_if_exists(&dir.join(STAGING_DIR));
+}
+
+/// Commits the swap, once the new directory is complete and durable.
+pub(super) fn commit(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+    fs.rename(&dir.join(STAGING_DIR), &dir.join(COMMITTED_DIR))
+        .and_then(|()| fs.sync_dir(dir))
+        .map_err(|e| io_error(dir, &e))
+}
+
+/// Returns true if a committed swap is waiting to be completed.
+pub(super) fn is_committed(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
+    exists(fs, &dir.join(COMMITTED_DIR))
+}
+
+/// Completes a committed swap, if there is one. The caller must hold the lock of `dir`.
+///
+/// @throws ERAFT_IO; the next call resumes the swap
+pub fn complete_dir_swap(fs: &dyn FileSystem, dir: &Path) -> Result<(), EngineError> {
+    if !is_committed(fs, dir)? {
+        return Ok(());
+    }
+    let (new_dir, old_dir) = (dir.join(COMMITTED_DIR), dir.join(OLD_DATA_DIR));
+    if !exists(fs, &old_dir.join(IDENTITY_FILE))? {
+        fs.create_dir(&old_dir)
+            .and_then(|()| fs.sync_dir(dir))
+            .map_err(|e| io_error(&old_dir, &e))?;
+        move_node_files(fs, dir, &old_dir)?;
+    }
+    move_node_files(fs, &new_dir, dir)?;
+    remove_dir_if_exists(&new_dir)?;
+    fs.sync_dir(dir).map_err(|e| io_error(dir, &e))
+}
+
+fn move_node_files(fs: &dyn FileSystem, from: &Path, to: &Path) -> Result<(), EngineError> {
+    for names in [&NODE_FILES[..], &[IDENTITY_FILE]] {
+        for name in names {
+            match fs.rename(&from.join(name), &to.join(name)) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(io_error(&from.join(name), &error));
+                }
+                _ => {} // moved now, moved earlier, or never existed
+            }
+        }
+        for directory in [to, from] {
+            fs.sync_dir(directory)
+                .map_err(|e| io_error(directory, &e))?;
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn exists(fs: &dyn FileSystem, path: &Path) -> Result<bool, EngineError> {
+    match fs.id(path) {
+        Ok(_) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(io_error(path, &error)),
+    }
+}
+
+fn remove_dir_if_exists(path: &Path) -> Result<(), EngineError> {
+    match std::fs::remove_dir_all(path) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(io_error(path, &error)),
+        _ => Ok(()),
+    }
+}

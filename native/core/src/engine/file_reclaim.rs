@@ -1,0 +1,182 @@
+//! Frees the space of large deleted files gradually.
+//!
+//! RocksDB deletes 64 MiB files after each compaction, and old snapshots are deleted too. Freeing
+//! that much at once stalls the file system (see `sys/file_shrinker.rs`). This thread therefore keeps
+//! large files open, so that deleting one only unlinks it. `FileReclaimer` then truncates the file
+//! in small steps.
+//!
+//! SAFETY: a file that is in use is never truncated.
+//! Claim:   only files without any link are truncated.
+//! Why:     an unlinked file can never be linked or opened again, and the engine unlinks a file
+//!          only after its last reader has finished. RocksDB keeps a file while a version or an
+//!          iterator references it, and a snapshot is held while it is read
+//!          (`snapshots/catalog.rs`). Another process that still has the file open does see it
+//!          truncated.
+//! Assumes: WAL segments are not handled here (see `wal/prealloc.rs`).
+//! Tested:  the test below.
+
+use std::collections::HashMap;
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+
+use super::core::Core;
+use super::snapshots;
+use crate::sys::{FileShrinker, IO_CHUNK_BYTES, restrict_to_owner};
+
+/// How often to scan for new and unlinked files.
+const SCAN_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause between two truncation steps.
+const TRUNCATE_INTERVAL: Duration = Duration::from_millis(6);
+/// Smaller files are cheap to delete, and are ignored.
+const LARGE_FILE_BYTES: u64 = 8 * IO_CHUNK_BYTES;
+/// Maximum number of file descriptors held open.
+const OPEN_FILES_MAX: usize = 256;
+/// Maximum number of files waiting to be truncated. Beyond that, the oldest are freed at once.
+const QUEUED_FILES_MAX: usize = 32;
+
+/// Wakes the reclaim thread when the engine stops.
+#[derive(Default)]
+pub(crate) struct StopSignal {
+    lock: Mutex<()>,
+    wake: Condvar,
+}
+
+impl StopSignal {
+    pub fn interrupt(&self) {
+        let _guard = self.lock.lock();
+        self.wake.notify_all();
+    }
+}
+
+/// Body of the reclaim thread. Returns when the engine stops, which frees the remaining files at
+/// once.
+pub(crate) fn run(core: &Core) {
+    let mut reclaimer = FileReclaimer::new(vec![
+        core.dir.join("store"),
+        snapshots::snapshot_dir_path(&core.dir),
+    ]);
+    while !core.stopped() {
+        if reclaimer.shrinking.is_empty() {
+            reclaimer.scan();
+        }
+        let in_progress = reclaimer.shrinking.shrink_next_chunk();
+        if core.store_full.load(Ordering::Relaxed) {
+            reclaimer.shrinking.keep_newest(0);
+        }
+        let mut guard = core.reclaim_signal.lock.lock();
+        if !core.stopped() {
+            core.reclaim_signal.wake.wait_for(
+                &mut guard,
+                if in_progress {
+                    TRUNCATE_INTERVAL
+                } else {
+                    SCAN_INTERVAL
+                },
+            );
+        }
+    }
+}
+
+struct FileReclaimer {
+    dirs: Vec<PathBuf>,
+    open_files: HashMap<PathBuf, File>,
+    shrinking: FileShrinker<File>,
+}
+
+impl FileReclaimer {
+    fn new(dirs: Vec<PathBuf>) -> FileReclaimer {
+        FileReclaimer {
+            dirs,
+            open_files: HashMap::new(),
+            shrinking: FileShrinker::new(File::set_len),
+        }
+    }
+
+    /// Queues unlinked files for truncation, and opens new large files. Skips files that cannot be
+    /// accessed.
+    fn scan(&mut self) {
+        let unlinked: Vec<_> = self
+            .open_files
+            .extract_if(|_, file| file.metadata().is_ok_and(|metadata| metadata.nlink() == 0))
+            .collect();
+        for (_, file) in unlinked {
+            let bytes = file.metadata().map_or(0, |metadata| metadata.len());
+            self.shrinking.push(file, bytes);
+        }
+        self.shrinking.keep_newest(QUEUED_FILES_MAX);
+        for dir in self.dirs.clone() {
+            self.open_large_files(&dir);
+        }
+    }
+
+    fn open_large_files(&mut self, dir: &Path) {
+        for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+            let path = entry.path();
+            let Ok(metadata) = entry.metadata() else {
+                continue;
+            };
+            restrict_to_owner(&path, &metadata);
+            let is_large = metadata.is_file() && metadata.len() >= LARGE_FILE_BYTES;
+            if !is_large
+                || self.open_files.len() >= OPEN_FILES_MAX
+                || self.open_files.contains_key(&path)
+            {
+                continue;
+            }
+            let file = OpenOptions::new()
+                .write(true)
+                .custom_flags(libc::O_NOFOLLOW)
+                .open(&path);
+            if let Ok(file) = file {
+                self.open_files.insert(path, file);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn create_file(path: &Path, bytes: u64) {
+        File::create(path).unwrap().set_len(bytes).unwrap();
+    }
+
+    #[test]
+    fn a_large_file_is_truncated_in_steps_after_its_last_link_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        let [large_file, small, link] =
+            ["000001.sst", "000002.sst", "link"].map(|n| dir.path().join(n));
+        create_file(&large_file, LARGE_FILE_BYTES);
+        create_file(&small, LARGE_FILE_BYTES - 1);
+        let mut reclaimer = FileReclaimer::new(vec![dir.path().into(), dir.path().join("missing")]);
+        reclaimer.scan();
+        assert_eq!(
+            reclaimer.open_files.keys().collect::<Vec<_>>(),
+            [&large_file]
+        );
+        let observer = File::open(&large_file).unwrap();
+        let bytes = || observer.metadata().unwrap().len();
+
+        fs::hard_link(&large_file, &link).unwrap();
+        fs::remove_file(&large_file).unwrap();
+        fs::rename(&link, dir.path().join("x").with_extension("tiny")).unwrap();
+        reclaimer.scan();
+        assert!(!reclaimer.shrinking.shrink_next_chunk());
+        assert_eq!(bytes(), LARGE_FILE_BYTES, "the file still has another link");
+
+        fs::remove_file(dir.path().join("x.tiny")).unwrap();
+        reclaimer.scan();
+        assert!(reclaimer.shrinking.shrink_next_chunk());
+        assert_eq!(bytes(), LARGE_FILE_BYTES - IO_CHUNK_BYTES);
+        while reclaimer.shrinking.shrink_next_chunk() {}
+        assert!(bytes() <= IO_CHUNK_BYTES && !dir.path().join("x.tiny").exists());
+        reclaimer.scan();
+        assert!(reclaimer.open_files.is_empty() && reclaimer.shrinking.is_empty());
+    }
+}

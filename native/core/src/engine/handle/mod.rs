@@ -1,0 +1,241 @@
+//! `EngineHandle`, the entry point of every call across the native boundary.
+
+mod log;
+mod snapshots;
+mod state_machine;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use parking_lot::Mutex;
+
+pub use self::state_machine::ReadOutcome;
+use super::completions::{CompletionQueues, Notify};
+use super::core::Core;
+use super::error::EngineError;
+use super::identity::Identity;
+use super::lock::write_error;
+use super::{Engine, GroupRecovery, apply, maintenance, reads, snapshots as making};
+use crate::store::StoreStatus;
+use crate::wal::WalStatus;
+
+/// One JavaScript thread's access to an engine. Each handle has its own completion queues.
+pub struct EngineHandle {
+    engine: Arc<Engine>,
+    completions: Arc<CompletionQueues>,
+    scratch: Mutex<Vec<u8>>,
+    attached: AtomicBool,
+}
+
+/// The result of `poll`. Mirrors `Progress` in ts/storage.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Progress {
+    /// All submissions up to this WAL sequence number are durable.
+    pub durable: u64,
+    /// The terms and votes of all submissions up to this WAL sequence number are durable. They are
+    /// written ahead of queued records.
+    pub durable_votes: u64,
+    /// The wire code of the error that stopped the engine. Zero while the engine is healthy.
+    pub failed: u16,
+    pub disk_full: bool,
+    /// How long the oldest unfinished sync has been running. Zero if no sync is running.
+    pub sync_pending_micros: u64,
+    pub results_bytes: u64,
+    pub responses_bytes: u64,
+    pub log_bytes: u64,
+    pub store_bytes: u64,
+    /// Bytes submitted to the WAL that are not yet durable.
+    pub queued_bytes: u64,
+    pub apply_runs: u64,
+    pub flush_runs: u64,
+    /// The number of groups that splits have created since the engine was opened.
+    pub split_count: u64,
+}
+
+/// Statistics for metrics.
+pub struct Stats {
+    pub log: WalStatus,
+    pub store: StoreStatus,
+    pub flush_disk_full_count: u64,
+}
+
+impl EngineHandle {
+    pub fn new(engine: Arc<Engine>, notify: Option<Notify>) -> Result<EngineHandle, EngineError> {
+        let completions = engine.with_core(|core| {
+            let notify = notify.filter(|_| !core.options.stepped);
+            let (results_max, responses_max) = (
+                core.options.results_bytes_max,
+                core.options.responses_bytes_max,
+            );
+            let completions = Arc::new(CompletionQueues::new(notify, results_max, responses_max));
+            core.subscribers.add(&completions);
+            Ok(completions)
+        })?;
+        engine.handle_count.fetch_add(1, Ordering::SeqCst);
+        Ok(EngineHandle {
+            engine,
+            completions,
+            scratch: Mutex::default(),
+            attached: AtomicBool::new(true),
+        })
+    }
+
+    pub fn engine(&self) -> &Arc<Engine> {
+        &self.engine
+    }
+
+    /// Releases the handle: no further notifications or results are delivered. Detaching the last
+    /// handle closes the engine. Idempotent.
+    pub fn detach(&self) {
+        if self.attached.swap(false, Ordering::SeqCst) {
+            self.completions.detach();
+            if self.engine.handle_count.fetch_sub(1, Ordering::SeqCst) == 1 {
+                self.engine.close(false);
+                return;
+            }
+            let result = self.engine.with_core(|core| {
+                core.snapshots.close_abandoned_streams();
+                Ok(())
+            });
+            let _ = result; // fails only if the engine is closed, which ends all streams
+        }
+    }
+
+    pub(super) fn with_core<R>(
+        &self,
+        work: impl FnOnce(&Core) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
+        if !self.attached.load(Ordering::SeqCst) {
+            return Err(EngineError::closed());
+        }
+        self.engine.with_core(work)
+    }
+
+    /// Like `with_core`, but returns an error once the engine has failed.
+    pub(super) fn with_healthy_core<R>(
+        &self,
+        work: impl FnOnce(&Core) -> Result<R, EngineError>,
+    ) -> Result<R, EngineError> {
+        self.with_core(|core| {
+            core.check_healthy()?;
+            work(core)
+        })
+    }
+
+    pub fn recovered(&self) -> &[GroupRecovery] {
+        self.engine.recovered()
+    }
+
+    pub fn identity(&self) -> Result<Identity, EngineError> {
+        self.with_core(|core| Ok(*core.identity.lock()))
+    }
+
+    /// Returns a random id, new at each start, that becomes the cluster id if this node bootstraps
+    /// the cluster.
+    pub fn candidate_cluster_id(&self) -> Result<[u8; 16], EngineError> {
+        self.with_core(|core| Ok(core.options.random_id()))
+    }
+
+    /// Durably clears the `uninitialized` flag. Call it before the node first votes or acknowledges
+    /// an entry.
+    ///
+    /// @throws ERAFT_IO, ERAFT_DISK_FULL; the flag then stays set
+    pub fn mark_initialized(&self) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            let mut identity = core.identity.lock();
+            if identity.uninitialized {
+                let initialized = Identity {
+                    uninitialized: false,
+                    ..*identity
+                };
+                let written = initialized.write_io(&*core.fs, &core.dir);
+                written.map_err(|error| write_error(&core.dir, &error))?;
+                *identity = initialized;
+            }
+            Ok(())
+        })
+    }
+
+    /// Re-arms the notification and returns the engine's progress. A closed engine reports the
+    /// failure ERAFT_CLOSED.
+    pub fn poll(&self) -> Progress {
+        self.completions.arm();
+        let progress = self.with_core(|core| {
+            let log = core.wal.progress();
+            Ok(Progress {
+                durable: log.durable_seq,
+                durable_votes: log.durable_votes_seq,
+                failed: core.failure().map_or(0, |error| error.code.wire()),
+                disk_full: log.disk_full
+                    || core.store_full.load(Ordering::Relaxed)
+                    || core.is_reserve_short.load(Ordering::Relaxed),
+                sync_pending_micros: log.sync_pending_micros,
+                results_bytes: self.completions.results_bytes() as u64,
+                responses_bytes: self.completions.responses_bytes() as u64,
+                log_bytes: log.bytes,
+                store_bytes: core.maintenance.store_bytes.load(Ordering::Relaxed),
+                queued_bytes: log.queued_bytes as u64,
+                apply_runs: core.maintenance.apply_runs.load(Ordering::Acquire),
+                flush_runs: core.maintenance.flush_runs.load(Ordering::Relaxed),
+                split_count: core.split_children.count.load(Ordering::Acquire),
+            })
+        });
+        progress.unwrap_or_else(|error| Progress {
+            failed: error.code.wire(),
+            ..Progress::default()
+        })
+    }
+
+    pub fn failure(&self) -> Option<EngineError> {
+        self.with_core(|core| Ok(core.failure().cloned()))
+            .unwrap_or_else(Some)
+    }
+
+    pub fn stats(&self) -> Result<Stats, EngineError> {
+        self.with_core(|core| {
+            let flush_disk_full_count = core
+                .maintenance
+                .flush_disk_full_count
+                .load(Ordering::Relaxed);
+            Ok(Stats {
+                log: core.wal.status(),
+                store: core.store.status(),
+                flush_disk_full_count,
+            })
+        })
+    }
+
+    /// Runs one unit of work in stepped mode, from the first of these that has any: WAL, apply,
+    /// reads, snapshots, maintenance. Returns false if all are idle.
+    pub fn step(&self) -> Result<bool, EngineError> {
+        self.with_core(|core| {
+            if !core.options.stepped {
+                return Err(EngineError::bad_request(
+                    "step() requires stepped mode, but this engine runs threads",
+                ));
+            }
+            let has_failed = core.failure().is_some();
+            Ok(!has_failed
+                && (core.wal.step()
+                    || apply::step(core)
+                    || reads::step(core)
+                    || making::step(core)
+                    || maintenance::step(core)))
+        })
+    }
+
+    /// Sets the simulated clock in stepped mode. It drives read snapshot expiry and sync latency
+    /// measurement.
+    pub fn set_now(&self, ms: u64) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.clock.set_ms(ms);
+            Ok(())
+        })
+    }
+}
+
+impl Drop for EngineHandle {
+    fn drop(&mut self) {
+        self.detach();
+    }
+}

@@ -1,0 +1,168 @@
+//! The snapshot methods of `EngineHandle` (create, read, receive, install), and replica removal. A
+//! method that takes a `tag` is asynchronous: its response arrives later with that tag.
+
+use super::super::core::Core;
+use super::super::error::EngineError;
+use super::super::reads;
+use super::super::snapshots::{SnapshotInfo, SnapshotRequest};
+use super::EngineHandle;
+use crate::snapshot::{Announcement, PART_BYTES_MAX, SnapshotId};
+
+impl EngineHandle {
+    /// Creates a snapshot of the applied state in the background. The empty response arrives when
+    /// the snapshot is durable, or immediately if the latest snapshot is up to date.
+    pub fn create_snapshot(&self, group: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::Create { group }, tag)
+    }
+
+    /// Opens a backup stream over the cross-shard snapshot `cross_shard_id`, or over the applied
+    /// state if that is 0. The response is the stream's id as a u32.
+    pub fn open_stream(
+        &self,
+        group: u32,
+        cross_shard_id: u64,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.submit_snapshot_request(
+            SnapshotRequest::OpenStream {
+                group,
+                cross_shard_id,
+            },
+            tag,
+        )
+    }
+
+    /// Requests the stream's next bytes. An empty response marks the end of the stream.
+    pub fn read_stream(&self, stream: u32, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::ReadStream { stream }, tag)
+    }
+
+    /// Closes the stream and releases its read snapshot.
+    pub fn close_stream(&self, stream: u32) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.snapshots.close_stream(stream);
+            Ok(())
+        })
+    }
+
+    /// Returns the group's most recently completed snapshot.
+    pub fn latest_snapshot(&self, group: u32) -> Result<Option<SnapshotInfo>, EngineError> {
+        self.with_core(|core| {
+            let catalog = core.snapshots.catalog.lock();
+            Ok(catalog.latest(group).map(|reader| SnapshotInfo::of(reader)))
+        })
+    }
+
+    /// Protects a snapshot from deletion until a matching `release_snapshot`. Holds are counted.
+    /// Returns false if the snapshot no longer exists.
+    pub fn hold_snapshot(&self, id: &SnapshotId) -> Result<bool, EngineError> {
+        self.with_core(|core| Ok(core.snapshots.catalog.lock().hold(id)))
+    }
+
+    pub fn release_snapshot(&self, id: &SnapshotId) -> Result<(), EngineError> {
+        self.with_core(|core| {
+            core.snapshots.update(|catalog| catalog.release(id));
+            Ok(())
+        })
+    }
+
+    /// Requests one part of a snapshot. The response holds its bytes as they are stored in the
+    /// file.
+    pub fn read_snapshot(
+        &self,
+        id: &SnapshotId,
+        part_number: u32,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            let bytes = average_part_bytes(core, id);
+            let request = reads::ReadRequest::SnapshotPart {
+                id: *id,
+                number: part_number,
+                bytes,
+            };
+            core.read_queue.submit(request, tag, &self.completions);
+            Ok(())
+        })
+    }
+
+    /// Starts or resumes receiving a snapshot. The response is the number of the next part to send,
+    /// as a u32. It equals the part count once the snapshot is complete.
+    pub fn receive_snapshot(
+        &self,
+        group: u32,
+        announced: Announcement,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::BeginReceive { group, announced }, tag)
+    }
+
+    /// Copies and queues one part of the snapshot that the group is receiving. Responds like
+    /// `receive_snapshot`.
+    pub fn receive_part(
+        &self,
+        group: u32,
+        part_number: u32,
+        bytes: &[u8],
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        if bytes.len() > PART_BYTES_MAX {
+            return Err(EngineError::bad_request(
+                "the snapshot part exceeds the maximum part size",
+            ));
+        }
+        let bytes = bytes.to_vec();
+        let request = SnapshotRequest::ReceivePart {
+            group,
+            number: part_number,
+            bytes,
+        };
+        self.submit_snapshot_request(request, tag)
+    }
+
+    /// Replaces the group's state and log with a received snapshot. `conf` is an index and a
+    /// ConfState to record instead of the snapshot's own. The empty response arrives when the
+    /// install is durable; the caller must not append or apply until then.
+    pub fn install_snapshot(
+        &self,
+        group: u32,
+        index: u64,
+        term: u64,
+        conf: Option<(u64, Vec<u8>)>,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        let request = SnapshotRequest::Install {
+            group,
+            index,
+            term,
+            conf,
+        };
+        self.submit_snapshot_request(request, tag)
+    }
+
+    /// Permanently removes this node's replica of the group, and tombstones all replica ids up to
+    /// `replica_id`. The empty response arrives when the removal is durable; the rows are deleted
+    /// later. The caller must not use the group until then.
+    pub fn remove_group(&self, group: u32, replica_id: u64, tag: u32) -> Result<(), EngineError> {
+        self.submit_snapshot_request(SnapshotRequest::RemoveReplica { group, replica_id }, tag)
+    }
+
+    fn submit_snapshot_request(
+        &self,
+        request: SnapshotRequest,
+        tag: u32,
+    ) -> Result<(), EngineError> {
+        self.with_healthy_core(|core| {
+            core.snapshots.submit(request, tag, &self.completions);
+            Ok(())
+        })
+    }
+}
+
+/// Estimates the size of the response to `read_snapshot`.
+fn average_part_bytes(core: &Core, id: &SnapshotId) -> usize {
+    let catalog = core.snapshots.catalog.lock();
+    catalog.find(id).map_or(0, |reader| {
+        (reader.bytes() / u64::from(reader.parts().max(1))) as usize
+    })
+}

@@ -1,0 +1,116 @@
+//! Startup checks of a data directory's identity. An empty directory receives a new identity.
+
+use std::io;
+use std::path::Path;
+
+use super::cause::Cause;
+use super::data_dir;
+use super::error::{EngineError, ErrorCode};
+use super::identity::{IDENTITY_FILE, Identity};
+use super::incarnations::{INCARNATIONS_FILE, Incarnations};
+use super::lock::io_error;
+use super::open::{LOG_DIR, STORE_DIR};
+use super::options::Options;
+use super::restore::{self, RESTORING_FILE};
+use crate::sys::FileSystem;
+
+/// Returns true if a node has ever been started in `dir`.
+pub(super) fn has_identity_file(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
+    has_file(fs, dir, IDENTITY_FILE)
+}
+
+/// Durably records a new incarnation, if incarnations are tracked. This must happen before the node
+/// sends any message.
+pub(super) fn begin_incarnation(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    options: &Options,
+) -> Result<Incarnations, EngineError> {
+    if !options.track_incarnations {
+        return Ok(Incarnations::default());
+    }
+    let mut incarnations = Incarnations::read(fs, dir)?;
+    incarnations.begin(options.entropy_u64(24).rotate_left(16));
+    incarnations
+        .write(fs, dir)
+        .map_err(|e| io_error(&dir.join(INCARNATIONS_FILE), &e))?;
+    Ok(incarnations)
+}
+
+/// Reads and validates the directory's identity, or creates one if the directory is empty.
+pub(super) fn load_or_create_identity(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    options: &Options,
+) -> Result<Identity, EngineError> {
+    if let Some(identity) = Identity::read(fs, dir)? {
+        identity.check(dir, options.node_id, options.bootstrap_id)?;
+        if has_file(fs, dir, RESTORING_FILE)? {
+            restore::remove_restore_marker(fs, dir)?;
+        }
+        if !identity.uninitialized && !has_files(fs, &dir.join(LOG_DIR))? {
+            return Err(incomplete_dir_error(
+                dir,
+                Cause::LogMissing,
+                "the log is missing, including the votes and entries that this node has acknowledged",
+            ));
+        }
+        return Ok(identity);
+    }
+    if has_file(fs, dir, RESTORING_FILE)? {
+        return Err(incomplete_dir_error(
+            dir,
+            Cause::RestoreInterrupted,
+            "a restore into this directory was interrupted; run the restore again",
+        ));
+    }
+    for subdirectory in [LOG_DIR, STORE_DIR] {
+        if has_files(fs, &dir.join(subdirectory))? {
+            return Err(incomplete_dir_error(
+                dir,
+                Cause::IdentityMissing { subdirectory },
+                &format!("it has a {subdirectory} directory but no identity file"),
+            ));
+        }
+    }
+    if options.node_id == 0 {
+        return Err(data_dir::no_store_error(dir));
+    }
+    let identity = Identity {
+        bootstrap_id: options.bootstrap_id.unwrap_or_else(|| options.random_id()),
+        node_id: options.node_id,
+        uid: options.new_uid(),
+        uninitialized: true,
+        origin_id: [0; 16],
+    };
+    identity.write(fs, dir)?;
+    Ok(identity)
+}
+
+fn has_file(fs: &dyn FileSystem, dir: &Path, name: &str) -> Result<bool, EngineError> {
+    let names = fs.list(dir).map_err(|e| io_error(dir, &e))?;
+    Ok(names.iter().any(|entry| entry == name))
+}
+
+fn has_files(fs: &dyn FileSystem, dir: &Path) -> Result<bool, EngineError> {
+    match fs.list(dir) {
+        Ok(names) => Ok(!names.is_empty()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(io_error(dir, &error)),
+    }
+}
+
+/// Builds the error for a data directory whose log, store and identity do not match.
+pub(super) fn incomplete_dir_error(dir: &Path, cause: Cause, reason: &str) -> EngineError {
+    EngineError::detailed(
+        ErrorCode::DataDamaged,
+        &format!(
+            "cannot open {}: the data directory is incomplete",
+            dir.display()
+        ),
+        reason,
+        "put the complete data directory back, or restore a backup",
+        "nothing was changed",
+    )
+    .with_cause(cause)
+}

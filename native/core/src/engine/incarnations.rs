@@ -1,0 +1,147 @@
+//! The incarnations file: this data directory's recent starts, and the node's record of its peers.
+//!
+//! Each start has an id made of a counter and 40 random bits. Nodes exchange these ids and remember
+//! the latest one of each peer. If a directory is replaced by an older copy of itself, its peers
+//! remember an incarnation that the copy does not contain, which shows that it may have lost votes
+//! and entries. ts/host/members/openings.ts handles that case.
+//!
+//! ```text
+//! 0       8         12      16              20              24
+//! | magic | version | count | record length | reason length | ids u64 …, membership record …, rollback reason … | crc32c |
+//! ```
+//! Little-endian; lengths are in bytes. A corrupt or missing file counts as empty, so peers treat
+//! the node as rolled back.
+
+use std::io;
+use std::path::Path;
+
+use super::error::EngineError;
+use super::lock::io_error;
+use crate::sys::{self, FileSystem};
+
+pub const INCARNATIONS_FILE: &str = "openings";
+const MAGIC: [u8; 8] = *b"eraft op";
+const VERSION: u32 = 1;
+const HEADER_BYTES: usize = 24;
+/// The number of low bits of an incarnation id that are random.
+const RANDOM_BITS: u32 = 40;
+/// Older incarnations are dropped. No peer is expected to miss this many restarts.
+const INCARNATIONS_MAX: usize = 1024;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Incarnations {
+    /// Incarnation ids, oldest first.
+    ids: Vec<u64>,
+    /// The multi-Raft layer's opaque record about the other nodes.
+    pub membership_record: Vec<u8>,
+    /// The reason to suspect that this directory was rolled back. Empty if there is none, or once
+    /// all groups are repaired.
+    pub rollback_reason: String,
+}
+
+impl Incarnations {
+    /// @throws ERAFT_IO
+    pub fn read(fs: &dyn FileSystem, dir: &Path) -> Result<Incarnations, EngineError> {
+        let path = dir.join(INCARNATIONS_FILE);
+        match sys::read_file(fs, &path) {
+            Ok(bytes) => Ok(Incarnations::decode(&bytes).unwrap_or_default()),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Incarnations::default()),
+            Err(error) => Err(io_error(&path, &error)),
+        }
+    }
+
+    /// Durably replaces the file.
+    pub fn write(&self, fs: &dyn FileSystem, dir: &Path) -> io::Result<()> {
+        sys::write_file_durably(fs, &dir.join(INCARNATIONS_FILE), &self.encode())
+    }
+
+    /// Adds a new incarnation.
+    pub fn begin(&mut self, random: u64) {
+        let previous_count = self.ids.last().map_or(0, |last| last >> RANDOM_BITS);
+        let count = (previous_count + 1).min(u64::MAX >> RANDOM_BITS);
+        self.ids
+            .push(count << RANDOM_BITS | random >> (u64::BITS - RANDOM_BITS));
+        let excess = self.ids.len().saturating_sub(INCARNATIONS_MAX);
+        self.ids.drain(..excess);
+    }
+
+    /// Returns the current incarnation id, or 0 if there is none.
+    pub fn current(&self) -> u64 {
+        self.ids.last().copied().unwrap_or(0)
+    }
+
+    /// Returns true if the incarnation belongs to this directory. Also true for any incarnation
+    /// older than the oldest one retained.
+    pub fn contains(&self, incarnation: u64) -> bool {
+        let oldest = self.ids.first().map_or(0, |first| first >> RANDOM_BITS);
+        incarnation >> RANDOM_BITS < oldest || self.ids.contains(&incarnation)
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut bytes = MAGIC.to_vec();
+        let lengths = [
+            self.ids.len(),
+            self.membership_record.len(),
+            self.rollback_reason.len(),
+        ];
+        bytes.extend(VERSION.to_le_bytes());
+        bytes.extend(
+            lengths
+                .iter()
+                .flat_map(|length| (*length as u32).to_le_bytes()),
+        );
+        bytes.extend(
+            self.ids
+                .iter()
+                .flat_map(|incarnation| incarnation.to_le_bytes()),
+        );
+        bytes.extend(&self.membership_record);
+        bytes.extend(self.rollback_reason.as_bytes());
+        bytes.extend(crc32c::crc32c(&bytes).to_le_bytes());
+        bytes
+    }
+
+    pub(super) fn decode(bytes: &[u8]) -> Option<Incarnations> {
+        let (body, checksum) = bytes.split_last_chunk::<4>()?;
+        let u32_at = |at: usize| Some(u32::from_le_bytes(body.get(at..at + 4)?.try_into().ok()?));
+        if crc32c::crc32c(body) != u32::from_le_bytes(*checksum)
+            || !body.starts_with(&MAGIC)
+            || u32_at(8)? != VERSION
+        {
+            return None;
+        }
+        let [count, record, reason_length] =
+            [u32_at(12)?, u32_at(16)?, u32_at(20)?].map(|n| n as usize);
+        let (ids, rest) = body.get(HEADER_BYTES..)?.split_at_checked(count * 8)?;
+        let (record, rest) = rest.split_at_checked(record)?;
+        let decode_u64 = |bytes: &[u8]| u64::from_le_bytes(bytes.try_into().expect("eight bytes"));
+        (rest.len() == reason_length).then(|| Incarnations {
+            ids: ids.chunks_exact(8).map(decode_u64).collect(),
+            membership_record: record.to_vec(),
+            rollback_reason: String::from_utf8_lossy(rest).into_owned(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A supervisor can restart a crash-looping node a thousand times within an hour or two.
+    #[test]
+    fn an_old_copy_is_detected_after_any_number_of_restarts() {
+        let mut original = Incarnations::default();
+        for start in 0..3 * INCARNATIONS_MAX as u64 {
+            let mut copy = original.clone();
+            original.begin(start << 50);
+            copy.begin(!start);
+            assert!(original.contains(original.current()) && !copy.contains(original.current()));
+            assert!(original.ids.iter().all(|&id| original.contains(id)));
+        }
+        assert!(
+            original.contains(1 << RANDOM_BITS),
+            "an incarnation older than the retained ones is accepted"
+        );
+        assert_eq!(Incarnations::decode(&original.encode()), Some(original));
+    }
+}

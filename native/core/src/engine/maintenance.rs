@@ -1,0 +1,313 @@
+//! Background maintenance: flushes the store, compacts the log, and manages the reserve file.
+//!
+//! SAFETY: the log is never compacted past the store's flushed index (safety rule 5).
+//! Claim:   after a crash at any time, the log contains every entry after the store's applied
+//!          index.
+//! Why:     `compact_logs` uses the minimum of the index that the caller allows and the flushed
+//!          index, which is read from RocksDB's persisted tier.
+//! Assumes: `Store::flushed` never runs ahead of the disk.
+//! Tested:  tests/engine/crash.rs, which crashes between any two steps.
+
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use parking_lot::{Condvar, Mutex};
+use rustc_hash::FxHashSet;
+
+use super::cause::Cause;
+use super::core::Core;
+use super::error::{EngineError, ErrorCode};
+use super::reserve;
+use crate::store::StoreError;
+
+/// How often maintenance runs without a request. Polling is needed because RocksDB also flushes on
+/// its own when a memtable is full.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Maintenance {
+    requests: Mutex<Requests>,
+    wake: Condvar,
+    /// Groups whose logs have not yet been compacted as far as the caller allows.
+    groups_to_compact: Mutex<FxHashSet<u32>>,
+    /// Log bytes executed since this counter last triggered a flush.
+    unflushed_bytes: AtomicU64,
+    /// When to retry a flush that failed on a full disk, on the engine's clock. Zero if no retry is
+    /// pending.
+    flush_retry_at_ms: AtomicU64,
+    pub apply_runs: AtomicU64,
+    pub flush_runs: AtomicU64,
+    pub flush_disk_full_count: AtomicU64,
+    /// The store's `written_bytes` at the last check of free space.
+    written_at_space_check: AtomicU64,
+    /// Serializes writes of the incarnations file, which the JavaScript thread also writes.
+    pub incarnations_file_lock: Mutex<()>,
+    /// The store's size on disk at the last maintenance run.
+    pub store_bytes: AtomicU64,
+}
+
+#[derive(Default)]
+struct Requests {
+    flush: bool,
+    compact: bool,
+    write_incarnations: bool,
+    check_space: bool,
+}
+
+/// Free space is checked again after this many bytes have been written to the store.
+const SPACE_CHECK_BYTES: u64 = 1024 * 1024;
+
+impl Maintenance {
+    pub fn interrupt(&self) {
+        let _guard = self.requests.lock();
+        self.wake.notify_all();
+    }
+
+    pub fn request_flush(&self) {
+        self.requests.lock().flush = true;
+        self.wake.notify_all();
+    }
+
+    /// Schedules compaction of the group's log, and cleanup of obsolete snapshots.
+    pub fn request_compaction(&self, group: u32) {
+        self.groups_to_compact.lock().insert(group);
+        self.requests.lock().compact = true;
+        self.wake.notify_all();
+    }
+
+    /// Schedules a write of the incarnations file.
+    pub fn request_incarnations_write(&self) {
+        self.requests.lock().write_incarnations = true;
+        self.wake.notify_all();
+    }
+
+    /// Called after each store write. Checks that the disk still has space to flush the memtables;
+    /// if not, new writes are rejected.
+    pub fn on_store_write(&self, core: &Core) {
+        let written = core.store.written_bytes();
+        let last_checked = self.written_at_space_check.load(Ordering::Relaxed);
+        let checked_recently = (last_checked..last_checked + SPACE_CHECK_BYTES).contains(&written);
+        if checked_recently || core.options.memory_disk.is_some() {
+            return;
+        }
+        self.written_at_space_check
+            .store(written, Ordering::Relaxed);
+        let unflushed = core.store.unflushed_bytes();
+        if unflushed >= self.jittered_threshold(core, core.options.memtable_bytes as u64) {
+            self.request_flush();
+        }
+        let is_low = reserve::is_space_low(&core.dir, unflushed);
+        if is_low {
+            core.is_reserve_short.store(true, Ordering::Relaxed);
+        }
+        if is_low || core.reserved_bytes.load(Ordering::Relaxed) < reserve::target_bytes(unflushed)
+        {
+            self.requests.lock().check_space = true;
+            self.wake.notify_all();
+        }
+    }
+
+    /// Returns a flush threshold between `max / 2` and `max` that changes with each flush. Replicas
+    /// receive the same writes, so with a fixed threshold they would all flush at once and no fast
+    /// quorum would remain. In-memory disks use `max`, because their flushes take no time.
+    fn jittered_threshold(&self, core: &Core, max: u64) -> u64 {
+        if core.options.memory_disk.is_some() {
+            return max;
+        }
+        let mut hasher = DefaultHasher::new();
+        let runs = self.flush_runs.load(Ordering::Relaxed);
+        (core.options.random_id(), runs).hash(&mut hasher);
+        max - hasher.finish() % (max / 2).max(1)
+    }
+
+    /// Counts executed log bytes, and requests a flush when they reach the threshold.
+    pub fn on_executed(&self, core: &Core, bytes: usize) {
+        let unflushed = self
+            .unflushed_bytes
+            .fetch_add(bytes as u64, Ordering::Relaxed)
+            + bytes as u64;
+        if unflushed >= self.jittered_threshold(core, core.options.flush_log_bytes) {
+            self.unflushed_bytes.store(0, Ordering::Relaxed);
+            self.request_flush();
+        }
+    }
+}
+
+/// Returns true if it is time to retry a flush that failed on a full disk.
+///
+/// SAFETY: the disk-full state ends when space is available again.
+/// Claim:   the store does not keep reporting a full disk after space has been freed.
+/// Why:     callers reject writes while the disk is reported full, so no write would discover the
+///          free space. The failed flush is therefore retried on a timer, and a successful flush
+///          clears the state.
+/// Tested:  tests/engine/memory_disk.rs, a_store_that_was_full_finds_out_by_itself.
+fn is_flush_retry_due(core: &Core) -> bool {
+    let retry_at = core.maintenance.flush_retry_at_ms.load(Ordering::Relaxed);
+    retry_at != 0 && core.clock.ms() >= retry_at
+}
+
+/// Body of the maintenance thread. Returns when the engine stops.
+pub(crate) fn run(core: &Core) {
+    while !core.stopped() {
+        let requests = {
+            let mut requests = core.maintenance.requests.lock();
+            let idle = !requests.flush
+                && !requests.compact
+                && !requests.write_incarnations
+                && !requests.check_space;
+            if idle && !core.stopped() {
+                core.maintenance.wake.wait_for(&mut requests, POLL_INTERVAL);
+            }
+            std::mem::take(&mut *requests)
+        };
+        if !core.stopped() {
+            if requests.write_incarnations {
+                write_incarnations(core);
+            }
+            let is_emergency_flush = release_reserve_if_low(core);
+            run_once(
+                core,
+                requests.flush || is_emergency_flush || is_flush_retry_due(core),
+            );
+            refill_reserve(core);
+        }
+    }
+}
+
+/// Writes any pending change of the incarnations file when the engine closes.
+pub(super) fn finish(core: &Core) {
+    if std::mem::take(&mut core.maintenance.requests.lock().write_incarnations) {
+        write_incarnations(core);
+    }
+}
+
+/// Writes the incarnations file. Errors are ignored, because peers send their incarnations again
+/// when they reconnect.
+fn write_incarnations(core: &Core) {
+    let _file_lock = core.maintenance.incarnations_file_lock.lock();
+    let incarnations = core.incarnations.lock().clone();
+    let _ = incarnations.write(&*core.fs, &core.dir);
+}
+
+/// Releases the reserve if the disk is running out of space. Returns true if it did, in which case
+/// the store must be flushed now.
+fn release_reserve_if_low(core: &Core) -> bool {
+    let is_low = core.reserved_bytes.load(Ordering::Relaxed) > reserve::RESERVE_BYTES
+        && reserve::is_space_low(&core.dir, core.store.unflushed_bytes());
+    if is_low {
+        reserve::release(&*core.fs, &core.dir);
+        core.reserved_bytes.store(0, Ordering::Relaxed);
+        core.is_reserve_short.store(true, Ordering::Relaxed);
+    }
+    is_low
+}
+
+/// Grows the reserve file to its target size, as far as free space allows.
+fn refill_reserve(core: &Core) {
+    let target = match &core.options.memory_disk {
+        None => reserve::target_bytes(core.store.unflushed_bytes()),
+        Some(_) => reserve::RESERVE_BYTES,
+    };
+    if core.reserved_bytes.load(Ordering::Relaxed) < target {
+        let reserved = reserve::reserve_up_to(&*core.fs, &core.dir, target);
+        core.reserved_bytes.store(reserved, Ordering::Relaxed);
+        let is_short = reserved < target;
+        if core.is_reserve_short.swap(is_short, Ordering::Relaxed) != is_short {
+            core.subscribers.wake_all();
+        }
+    }
+}
+
+/// Runs the requested maintenance in stepped mode. Returns false if none was requested.
+pub(crate) fn step(core: &Core) -> bool {
+    let requests = std::mem::take(&mut *core.maintenance.requests.lock());
+    let flush = requests.flush || is_flush_retry_due(core);
+    if requests.write_incarnations {
+        write_incarnations(core);
+    }
+    if flush || requests.compact || requests.write_incarnations {
+        run_once(core, flush);
+        return true;
+    }
+    false
+}
+
+fn run_once(core: &Core, flush: bool) {
+    if let Err(error) = core.dir_watch.check(&*core.fs) {
+        return core.fail(error);
+    }
+    let outcome = if flush {
+        core.store.flush()
+    } else {
+        core.store.refresh_flushed()
+    };
+    match outcome {
+        Ok(()) if flush => {
+            core.maintenance
+                .flush_retry_at_ms
+                .store(0, Ordering::Relaxed);
+            core.set_store_full(false);
+            core.maintenance.flush_runs.fetch_add(1, Ordering::Relaxed);
+        }
+        Ok(()) => {}
+        Err(StoreError::DiskFull { .. }) => {
+            let retry_at = core.clock.ms() + POLL_INTERVAL.as_millis() as u64;
+            core.maintenance
+                .flush_retry_at_ms
+                .store(retry_at, Ordering::Relaxed);
+            core.set_store_full(true);
+            core.maintenance
+                .flush_disk_full_count
+                .fetch_add(1, Ordering::Relaxed);
+        }
+        Err(error) => {
+            return core.fail(
+                EngineError::detailed(
+                    ErrorCode::Failed,
+                    "cannot flush the store; this node has stopped",
+                    &error.to_string(),
+                    "check the disk, then restart the node",
+                    "no acknowledged write was lost",
+                )
+                .with_cause(Cause::StoreFlushFailed),
+            );
+        }
+    };
+    compact_logs(core);
+    core.store.expire_scan_snapshots(core.clock.ms());
+    let flushed = |group| core.store.flushed_index(group);
+    core.snapshots.drop_idle(core.clock.ms(), &flushed);
+    let _ = core.store.collect_garbage(); // retried in the next run
+    core.store.update_compaction_throttle();
+    core.maintenance
+        .store_bytes
+        .store(core.store.status().bytes, Ordering::Relaxed);
+    if flush {
+        core.subscribers.wake_all();
+    }
+}
+
+/// Compacts the logs of the groups with a pending request, without visiting the other groups, and
+/// drops obsolete snapshots.
+fn compact_logs(core: &Core) {
+    let groups = std::mem::take(&mut *core.maintenance.groups_to_compact.lock());
+    for id in groups {
+        let Some(group) = core.groups.read().get(&id).cloned() else {
+            continue;
+        };
+        let target = group.compactable.load(Ordering::Relaxed);
+        let to = target.min(core.store.flushed_index(id));
+        if to > 0 {
+            core.wal.compact(id, to);
+        }
+        if to < target {
+            core.maintenance.groups_to_compact.lock().insert(id);
+        }
+    }
+    let applied = |group| core.store.applied(group).index;
+    core.snapshots.cancel_obsolete_receives(&applied);
+    let first_index = |group| core.wal.group(group).map_or(0, |log| log.first_index);
+    core.snapshots
+        .drop_compacted(&|group| first_index(group).saturating_sub(1));
+}

@@ -1,0 +1,125 @@
+//! Named in-memory disks for tests and the simulator. A disk outlives its engine, so a simulated
+//! node can crash and restart.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::error::{EngineError, ErrorCode};
+use super::identity::IDENTITY_FILE;
+use super::incarnations::Incarnations;
+use super::open::STORE_DIR;
+use crate::store::MemoryDisk;
+use crate::sys::MemoryFileSystem;
+
+/// One disk. `store` holds RocksDB's files, and `files` holds all others, including the WAL.
+#[derive(Clone)]
+pub(crate) struct NamedDisk {
+    pub files: Arc<MemoryFileSystem>,
+    pub store: MemoryDisk,
+}
+
+static DISKS: Mutex<BTreeMap<String, NamedDisk>> = Mutex::new(BTreeMap::new());
+
+/// Returns the named disk, creating an empty one if it does not exist.
+pub(crate) fn disk(name: &str) -> Result<NamedDisk, EngineError> {
+    let mut disks = DISKS.lock();
+    if let Some(disk) = disks.get(name) {
+        return Ok(disk.clone());
+    }
+    let store = MemoryDisk::new().map_err(|e| super::core::store_error(&e))?;
+    let disk = NamedDisk {
+        files: Arc::new(MemoryFileSystem::new()),
+        store,
+    };
+    disks.insert(name.to_owned(), disk.clone());
+    Ok(disk)
+}
+
+/// Replaces the disk's files with those that survived a simulated crash.
+pub(crate) fn replace_files(name: &str, files: MemoryFileSystem) {
+    if let Some(disk) = DISKS.lock().get_mut(name) {
+        disk.files = Arc::new(files);
+    }
+}
+
+/// Returns the disk's file system, so that tests can count operations and inject faults.
+pub fn memory_files(name: &str) -> Result<Arc<MemoryFileSystem>, EngineError> {
+    Ok(disk(name)?.files)
+}
+
+/// Returns the disk's RocksDB files, so that tests can inject faults.
+pub fn memory_store(name: &str) -> Result<MemoryDisk, EngineError> {
+    Ok(disk(name)?.store)
+}
+
+/// Limits the disk's file system and its RocksDB tables to `bytes` each. `None` removes the limit.
+pub fn limit_memory_disk(name: &str, bytes: Option<u64>) -> Result<(), EngineError> {
+    let disk = disk(name)?;
+    disk.files.set_capacity(bytes);
+    disk.store.set_capacity(bytes);
+    Ok(())
+}
+
+/// Overrides `SESSIONS_MAX`, the sessions kept per group, for stores that are later opened on the
+/// disk.
+pub fn limit_memory_sessions(name: &str, sessions: usize) -> Result<(), EngineError> {
+    disk(name)?.store.set_sessions_max(sessions);
+    Ok(())
+}
+
+/// Simulates a power loss on a disk that no engine has open, such as after a failed `open`.
+pub fn crash_memory_disk(name: &str, seed: u64) -> Result<(), EngineError> {
+    let crashed = disk(name)?.files.crash(seed);
+    replace_files(name, crashed);
+    Ok(())
+}
+
+/// Copies a disk, as an operator might copy the data directory of a stopped node.
+///
+/// @throws ERAFT_DATA_LOCKED if the disk is open, ERAFT_DATA_MISSING if it has no data directory
+pub fn copy_memory_disk(from: &str, to: &str) -> Result<(), EngineError> {
+    let NamedDisk { files, store } = disk(from)?;
+    let dir = find_data_dir(from, &files)?;
+    if files.is_locked() {
+        return Err(EngineError::new(
+            ErrorCode::DataLocked,
+            format!("cannot copy the disk '{from}' while it is open"),
+        ));
+    }
+    let store = store.copy(&dir.join(STORE_DIR));
+    let copy = NamedDisk {
+        files: Arc::new(files.clean_copy()),
+        store: store.map_err(|e| super::core::store_error(&e))?,
+    };
+    DISKS.lock().insert(to.to_owned(), copy);
+    Ok(())
+}
+
+/// Returns the membership record that is persisted on the disk.
+///
+/// @throws ERAFT_DATA_MISSING if the disk has no data directory
+pub fn memory_membership_record(name: &str) -> Result<Vec<u8>, EngineError> {
+    let files = disk(name)?.files.clean_copy(); // a copy, so reads are not counted as operations
+    let dir = find_data_dir(name, &files)?;
+    Ok(Incarnations::read(&files, &dir)?.membership_record)
+}
+
+fn find_data_dir(name: &str, files: &MemoryFileSystem) -> Result<PathBuf, EngineError> {
+    let paths = files.paths();
+    let identity = paths.iter().find(|path| path.ends_with(IDENTITY_FILE));
+    let dir = identity.and_then(|path| path.parent());
+    dir.map(Path::to_path_buf).ok_or_else(|| {
+        EngineError::new(
+            ErrorCode::DataMissing,
+            format!("the disk '{name}' has no data directory"),
+        )
+    })
+}
+
+/// Deletes the disk and its contents.
+pub fn delete_memory_disk(name: &str) {
+    DISKS.lock().remove(name);
+}

@@ -1,0 +1,157 @@
+//! Startup reconciliation of the WAL and the store. Completes the snapshot installs, splits and
+//! replica removals that a crash interrupted, before any group is reported to the caller.
+//!
+//! SAFETY: a group created by a split is never lost.
+//! Claim:   after opening, the store has state for every group whose log starts after a split.
+//! Why:     RocksDB runs without its own WAL, so a crash can lose the child's state although the
+//!          child's log is already durable. A split writes the parent's and the child's state
+//!          atomically, so the crash has also reverted the parent. The parent's log still contains
+//!          the split entry, because a log is compacted only up to the flushed index and a replica
+//!          removal flushes first. The split was applied here before, so it and all earlier entries
+//!          are committed, and it is safe to apply them again.
+//! Assumes: `engine/maintenance.rs` and `store/removal.rs` keep that order. If no log contains the split
+//!          entry, `open` rejects the data directory.
+//! Tested:  tests/engine/split.rs and tests/engine/remove.rs, with a power loss at every file
+//!          operation.
+
+use std::path::Path;
+
+use super::core::store_error;
+use super::durable::await_durable;
+use super::error::{EngineError, ErrorCode};
+use super::open::{LOG_DIR, log_error};
+use super::replay::replay;
+use super::snapshots::{apply_pending_log_bases, remove_snapshot_files};
+use crate::command::Split;
+use crate::record::{self, KIND_SPLIT};
+use crate::store::Store;
+use crate::sys::FileSystem;
+use crate::wal::{GroupState, Wal, WalError};
+
+/// An open WAL and the recovered log state of each group.
+pub(super) type OpenedWal = (Wal, Vec<GroupState>);
+type AwaitDurable<'a> = dyn Fn(Result<u64, WalError>) -> Result<(), EngineError> + 'a;
+
+/// Opens the WAL with `open_wal` and completes all interrupted operations. Blocks.
+pub(super) fn open_and_reconcile(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    store: &Store,
+    stepped: bool,
+    open_wal: &dyn Fn() -> Result<OpenedWal, EngineError>,
+) -> Result<OpenedWal, EngineError> {
+    let (mut wal, mut logs) = open_wal()?;
+    loop {
+        let changed = {
+            let wait_durable = |submitted| {
+                await_durable(&wal, stepped, submitted)
+                    .map_err(|error| reconcile_error(dir, &error))
+            };
+            finish_removals(fs, dir, (store, &wal), &logs, &wait_durable)?
+                | apply_pending_log_bases(store, &wal, &logs, &wait_durable)?
+        };
+        if changed {
+            wal.close().map_err(|e| log_error(&dir.join(LOG_DIR), &e))?;
+            drop(wal);
+            (wal, logs) = open_wal()?;
+        }
+        let mut rebuilt = false;
+        for log in &logs {
+            rebuilt |= rebuild_split_child(store, &wal, &logs, log)?;
+        }
+        store.take_split_children(); // `open` reports these children with all other groups
+        if !rebuilt {
+            return Ok((wal, logs));
+        }
+    }
+}
+
+/// Deletes the logs and snapshot files of removed replicas. Returns true if there were any.
+///
+/// A group that was created again after its removal has either state in the store or only a vote.
+/// If a tombstoned group has log entries but no state, the entries belong to the removed replica
+/// and have reappeared because of WAL corruption.
+fn finish_removals(
+    fs: &dyn FileSystem,
+    dir: &Path,
+    (store, wal): (&Store, &Wal),
+    logs: &[GroupState],
+    wait_durable: &AwaitDurable<'_>,
+) -> Result<bool, EngineError> {
+    let in_progress = store.unfinished_removals();
+    let removed = store.removed_replicas();
+    let is_leftover = |log: &GroupState| {
+        log.last_index > 0
+            && store.applied(log.group).index == 0
+            && removed.iter().any(|(group, _)| *group == log.group)
+    };
+    let leftovers = logs.iter().filter(|log| is_leftover(log));
+    let mut groups: Vec<u32> = leftovers.map(|log| log.group).chain(in_progress).collect();
+    groups.sort_unstable();
+    groups.dedup();
+    for group in &groups {
+        wait_durable(wal.remove_group(*group))?;
+        wal.clear_damage(*group)
+            .map_err(|e| EngineError::new(ErrorCode::Io, e.to_string()))?;
+        remove_snapshot_files(fs, dir, *group)?;
+        store.finish_removal(*group).map_err(|e| store_error(&e))?;
+    }
+    Ok(!groups.is_empty())
+}
+
+/// Rebuilds the lost state of a split child by replaying its parent's log. Returns false if the
+/// child already has state, or if no log contains the split entry.
+fn rebuild_split_child(
+    store: &Store,
+    wal: &Wal,
+    logs: &[GroupState],
+    child: &GroupState,
+) -> Result<bool, EngineError> {
+    let has_state =
+        |log: &GroupState| log.compacted_index == 0 || store.applied(log.group).index > 0;
+    if has_state(child) {
+        return Ok(false);
+    }
+    let Some(parent) = logs.iter().find(|log| contains_split(wal, log, child)) else {
+        return Ok(false);
+    };
+    // The parent may itself be the child of an earlier split. The recursion ends because each step
+    // moves to an earlier split.
+    if !has_state(parent) && !rebuild_split_child(store, wal, logs, parent)? {
+        return Ok(false);
+    }
+    replay(wal, store, parent.group, child.compacted_index)?;
+    Ok(has_state(child))
+}
+
+/// Returns true if `parent`'s log contains the split entry after which `child`'s log starts.
+fn contains_split(wal: &Wal, parent: &GroupState, child: &GroupState) -> bool {
+    let index = child.compacted_index;
+    if index <= parent.compacted_index || index > parent.last_index {
+        return false;
+    }
+    let Ok(bytes) = wal.read(parent.group, index, index, 0) else {
+        return false;
+    };
+    record::records_trusted(&bytes).flatten().any(|record| {
+        let header = record.header();
+        let split = (header.kind == KIND_SPLIT).then(|| Split::decode(record.payload()));
+        header.term == child.compacted_term
+            && split
+                .flatten()
+                .is_some_and(|split| split.group == child.group)
+    })
+}
+
+fn reconcile_error(dir: &Path, error: &EngineError) -> EngineError {
+    EngineError::detailed(
+        error.code,
+        &format!(
+            "cannot open {}: failed to complete an interrupted snapshot install, split or replica removal",
+            dir.display()
+        ),
+        &error.message,
+        "check the disk and its free space, then start again",
+        "no data was lost; the operation resumes at the next start",
+    )
+}

@@ -1,0 +1,102 @@
+//! Makes a corrupt log consistent with the store again, when a data directory is opened for log
+//! repair.
+//!
+//! SAFETY: applied entries are never requested again, and never replaced by entries from the
+//! salvaged log.
+//! Claim:   after opening, compacted <= applied <= last index, and the log is contiguous.
+//! Why:     the store contains only committed entries. If the salvaged log has the same term at the
+//!          store's flushed index, it agrees with the store on all earlier entries (Raft's Log
+//!          Matching property). The log is restarted after that index, durably and before it is
+//!          used, in three cases. (1) The log ends before that index. (2) It has a different term
+//!          there: an uncommitted entry whose replacement was lost in the corruption. (3) It ends
+//!          at that index, but its last time and revision come from later, lost entries. The node
+//!          must have seen the term of the applied entry, so the hard state is raised to that term.
+//!          A vote in that term is lost; the multi-Raft layer consults its peers before it votes
+//!          again.
+//! Assumes: `Wal::rebase`; a replica that is reported as damaged neither votes nor acknowledges
+//!          until it is repaired.
+//! Tested:  tests/engine/repair.rs.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::durable::await_durable;
+use super::error::EngineError;
+use crate::store::Store;
+use crate::wal::{Batch, GroupState, Wal, WalError};
+
+/// Restarts each damaged log after the store's flushed index, if the salvaged log does not match
+/// the store there. Returns the groups whose log lacked the flushed entry. Blocks.
+///
+/// @throws ERAFT_IO, ERAFT_DISK_FULL
+pub(super) fn rebase_damaged_logs(
+    dir: &Path,
+    wal: &Wal,
+    stepped: bool,
+    store: &Store,
+    logs: &mut [GroupState],
+) -> Result<BTreeSet<u32>, EngineError> {
+    let mut store_ahead = BTreeSet::new();
+    for log in logs {
+        if log.damage.is_none() {
+            continue;
+        }
+        let (applied, flushed) = (store.applied(log.group), store.flushed_index(log.group));
+        let (time, next_revision) = (applied.time, applied.revision + 1);
+        let term_matches = term_at(log, flushed) == Some(applied.term);
+        let tail_is_consistent =
+            flushed < log.last_index || (log.last_time, log.next_revision) == (time, next_revision);
+        let wait_durable = |submitted: Result<u64, WalError>| {
+            await_durable(wal, stepped, submitted).map_err(|error| repair_error(dir, &error))
+        };
+        if log.hard_state.term < applied.term {
+            (log.hard_state.term, log.hard_state.vote) = (applied.term, 0);
+            let hard_states = vec![(log.group, log.hard_state)];
+            wait_durable(wal.submit(Batch {
+                hard_states,
+                ..Batch::default()
+            }))?;
+        }
+        if flushed == 0 || flushed < log.compacted_index || term_matches && tail_is_consistent {
+            continue;
+        }
+        wait_durable(wal.rebase(log.group, flushed, applied.term, time, next_revision, None))?;
+        (log.compacted_index, log.compacted_term) = (flushed, applied.term);
+        (log.last_index, log.last_time) = (flushed, time);
+        log.next_revision = next_revision;
+        log.hard_state.commit = log.hard_state.commit.max(flushed);
+        log.term_runs.clear();
+        log.sizes.clear();
+        if !term_matches {
+            store_ahead.insert(log.group);
+        }
+    }
+    Ok(store_ahead)
+}
+
+/// Returns the term of the entry at `index`, or `None` if it is compacted or beyond the end of the
+/// log.
+fn term_at(log: &GroupState, index: u64) -> Option<u64> {
+    if index == log.compacted_index {
+        return Some(log.compacted_term);
+    }
+    let runs = log.term_runs.iter().rev();
+    let run = runs
+        .into_iter()
+        .find(|(first_index, _)| *first_index <= index);
+    run.filter(|_| index <= log.last_index)
+        .map(|(_, term)| *term)
+}
+
+fn repair_error(dir: &Path, error: &EngineError) -> EngineError {
+    EngineError::detailed(
+        error.code,
+        &format!(
+            "cannot prepare the damaged data directory {} for repair",
+            dir.display()
+        ),
+        &error.message,
+        "check the disk and its free space, then start again",
+        "the damaged files were set aside, and this attempt lost no data",
+    )
+}

@@ -1,0 +1,198 @@
+//! Creates a snapshot of the applied state in the background, one chunk at a time, from a read
+//! snapshot of the store.
+//!
+//! SAFETY: a snapshot holds exactly the state after its last entry.
+//! Claim:   its rows, index and revision come from one point between two apply batches, and exclude
+//!          later writes.
+//! Why:     the rows and the applied index are read from one RocksDB snapshot, and an apply batch
+//!          is written atomically. Term, time and revision are stored with the index. The
+//!          configuration is the latest one saved at or before that index.
+//! Assumes: `store/store.rs`.
+//! Tested:  tests/engine/snapshot.rs, which applies entries between any two chunks.
+
+use super::{
+    CREATING_SUFFIX, Responder, StepOutcome, Task, Worker, busy_error, delete_dropped_files,
+    snapshot_dir_path, snapshot_error, snapshot_path, with_suffix,
+};
+use crate::engine::core::{Core, store_error};
+use crate::engine::error::EngineError;
+use crate::engine::lock::io_error;
+use crate::snapshot::{Header, Reader, SnapshotId, Writer};
+use crate::store::{Export, KeyRange};
+
+pub(super) struct CreateTask {
+    export: Export,
+    writer: Writer,
+    header: Header,
+}
+
+/// No snapshot is started while this many tasks run, because each one pins overwritten data on
+/// disk.
+const CONCURRENT_TASKS_MAX: usize = 4;
+
+impl CreateTask {
+    pub(super) fn group(&self) -> u32 {
+        self.header.group
+    }
+
+    /// Cancels the task and deletes its temporary file.
+    pub(super) fn abandon(self, core: &Core) {
+        self.writer.abandon(&*core.fs);
+    }
+}
+
+/// Whether a new snapshot is needed.
+enum Plan {
+    Create(Box<CreateTask>),
+    /// The latest snapshot is already at the applied index.
+    UpToDate,
+}
+
+pub(super) fn begin(core: &Core, worker: &mut Worker, group: u32, responder: Responder) {
+    if worker.task_of(group).is_some() {
+        return responder.respond(Err(&busy_error(
+            "another snapshot operation on this group is in progress",
+        )));
+    }
+    if worker.tasks.len() >= CONCURRENT_TASKS_MAX {
+        return responder.respond(Err(&busy_error(
+            "too many snapshot operations are in progress; retry later",
+        )));
+    }
+    match plan(core, group, worker.started_count) {
+        Ok(Plan::UpToDate) => responder.respond(Ok(&[])),
+        Ok(Plan::Create(task)) => {
+            worker.started_count += 1;
+            worker.tasks.push_back((Task::Create(task), responder));
+        }
+        Err(error) => responder.respond(Err(&error)),
+    }
+}
+
+/// Writes the next chunk, then requeues the task or responds.
+pub(super) fn step(
+    core: &Core,
+    worker: &mut Worker,
+    mut task: Box<CreateTask>,
+    responder: Responder,
+) -> StepOutcome {
+    match write_next_chunk(&mut task) {
+        Ok(false) => worker.tasks.push_back((Task::Create(task), responder)),
+        Ok(true) => responder.respond(finish(core, *task).as_ref().map(|()| &[][..])),
+        Err(error) => {
+            task.abandon(core);
+            responder.respond(Err(&error));
+        }
+    }
+    StepOutcome::Progress
+}
+
+fn plan(core: &Core, group: u32, sequence: u64) -> Result<Plan, EngineError> {
+    let export = export(core, group)?;
+    let header = build_header(core, group, &export, sequence);
+    let latest = core
+        .snapshots
+        .catalog
+        .lock()
+        .latest(group)
+        .map(|reader| reader.header().index);
+    if latest == Some(header.index) {
+        return Ok(Plan::UpToDate);
+    }
+    let snapshot_dir = snapshot_dir_path(&core.dir);
+    core.fs
+        .create_dir(&snapshot_dir)
+        .map_err(|e| io_error(&snapshot_dir, &e))?;
+    let path = snapshot_path(&core.dir, (group, header.index, header.term));
+    let writer = Writer::begin(
+        &*core.fs,
+        &path,
+        &with_suffix(&path, CREATING_SUFFIX),
+        &header,
+    );
+    Ok(Plan::Create(Box::new(CreateTask {
+        export,
+        writer: writer.map_err(|e| snapshot_error(&e))?,
+        header,
+    })))
+}
+
+/// @throws ERAFT_BAD_REQUEST if the group has no state on this node
+pub(super) fn export(core: &Core, group: u32) -> Result<Export, EngineError> {
+    let message = "cannot create a snapshot: the group has not applied any entries";
+    let export = core.store.export(group);
+    export.ok_or_else(|| EngineError::bad_request(message))
+}
+
+/// Builds the header for `export`. `sequence` is the number of snapshots started earlier.
+pub(super) fn build_header(core: &Core, group: u32, export: &Export, sequence: u64) -> Header {
+    let applied = export.applied();
+    let identity = *core.identity.lock();
+    let (conf_index, conf) = core.group(group).conf_at(applied.index).unwrap_or_default();
+    let KeyRange { start, end, system } = export.key_range().clone();
+    Header {
+        bootstrap_id: identity.bootstrap_id,
+        cluster: applied.cluster_id,
+        group,
+        id: generate_id(core, identity.uid, applied.index, sequence),
+        index: applied.index,
+        term: applied.term,
+        time: applied.time,
+        revision: applied.revision,
+        next_revision: applied.revision + 1,
+        conf_index,
+        conf,
+        start,
+        end,
+        system,
+    }
+}
+
+/// Generates an id that differs for each start, node and snapshot.
+fn generate_id(core: &Core, uid: u64, index: u64, sequence: u64) -> SnapshotId {
+    let mix = |number: u64| number.wrapping_mul(0x9E37_79B9_7F4A_7C15).rotate_left(29);
+    let first = core.options.entropy_u64(8) ^ mix(uid ^ mix(index));
+    let second = core.options.entropy_u64(0) ^ mix(first ^ mix(sequence));
+    let mut id = [0; 16];
+    id[..8].copy_from_slice(&first.to_le_bytes());
+    id[8..].copy_from_slice(&second.to_le_bytes());
+    id
+}
+
+/// Returns true if this was the last chunk.
+fn write_next_chunk(task: &mut CreateTask) -> Result<bool, EngineError> {
+    let writer = &mut task.writer;
+    let is_done = task
+        .export
+        .rows(&mut |key, value| writer.add_row(key, value))
+        .map_err(|e| store_error(&e))?;
+    task.writer.end_chunk().map_err(|e| snapshot_error(&e))?;
+    Ok(is_done)
+}
+
+fn finish(core: &Core, task: CreateTask) -> Result<(), EngineError> {
+    let CreateTask {
+        writer,
+        header,
+        export,
+    } = task;
+    drop(export); // lets RocksDB discard overwritten data
+    let fs = &*core.fs;
+    let path = snapshot_path(&core.dir, (header.group, header.index, header.term));
+    let finished = writer.finish(fs).and_then(|_| Reader::open(fs, &path));
+    match finished {
+        Ok(reader) => {
+            core.snapshots.catalog.lock().add(reader);
+            delete_dropped_files(core);
+            Ok(())
+        }
+        Err(error) => {
+            // The file may have either name. If deleting it fails, the next start deletes it or
+            // finds it complete.
+            let _ = fs
+                .remove(&with_suffix(&path, CREATING_SUFFIX))
+                .or_else(|_| fs.remove(&path));
+            Err(snapshot_error(&error))
+        }
+    }
+}

@@ -1,0 +1,211 @@
+//! The snapshot thread. It handles requests and advances long-running tasks round-robin.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use super::create::CreateTask;
+use super::install::InstallTask;
+use super::remove::RemoveTask;
+use super::stream::Stream;
+use super::{
+    Job, Responder, SnapshotRequest, create, delete_dropped_files, install, receive, remove, stream,
+};
+use crate::engine::core::Core;
+use crate::snapshot::Receiver;
+
+/// The backoff for a task that is waiting for disk space, WAL durability or an apply batch.
+const BACKOFF_MIN: Duration = Duration::from_millis(2);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+
+/// Upper bound of the pause after a step, so that a step that waited for the disk does not cause a
+/// long pause.
+const THROTTLE_MAX: Duration = Duration::from_millis(50);
+/// The rate limit for the keys and values that an install writes to the store.
+const INSTALL_BYTES_PER_SECOND: f64 = 32.0 * 1024.0 * 1024.0;
+
+/// The state of running tasks, streams and receives. Only the snapshot thread accesses it.
+#[derive(Default)]
+pub(super) struct Worker {
+    /// The number of snapshots and streams started since the engine was opened.
+    pub(super) started_count: u64,
+    /// At most one task per group, in round-robin order.
+    pub(super) tasks: VecDeque<(Task, Responder)>,
+    pub(super) streams: Vec<Stream>,
+    pub(super) receiving: BTreeMap<u32, Receiver>,
+    /// If true, a task runs next, before another job.
+    pub(super) last_job_was_stream_read: bool,
+}
+
+/// An operation that takes many steps.
+pub(super) enum Task {
+    Create(Box<CreateTask>),
+    Install(Box<InstallTask>),
+    Remove(RemoveTask),
+}
+
+impl Task {
+    pub(super) fn group(&self) -> u32 {
+        match self {
+            Task::Create(task) => task.group(),
+            Task::Install(installing) => installing.group(),
+            Task::Remove(task) => task.group,
+        }
+    }
+}
+
+impl Worker {
+    pub(super) fn task_of(&self, group: u32) -> Option<&Task> {
+        let mut tasks = self.tasks.iter().map(|(task, _)| task);
+        tasks.find(|task| task.group() == group)
+    }
+
+    pub(super) fn is_installing(&self, group: u32) -> bool {
+        matches!(self.task_of(group), Some(Task::Install(_)))
+    }
+}
+
+/// The outcome of one step of the worker.
+pub(super) enum StepOutcome {
+    Progress,
+    /// This many bytes of keys and values were written to the store.
+    Wrote(usize),
+    /// There is work, but it cannot proceed now.
+    RetryLater,
+    Idle,
+}
+
+/// Body of the snapshot thread. Returns when the engine stops.
+///
+/// Snapshot work is throttled, because it competes with client requests. After each step the thread
+/// pauses for as long as the step took. Installs are limited to `INSTALL_BYTES_PER_SECOND`, because
+/// of the store's write amplification.
+pub(crate) fn run(core: &Core) {
+    let mut backoff = BACKOFF_MIN;
+    while !core.stopped() {
+        let started = Instant::now();
+        match outcome(core) {
+            StepOutcome::Progress => {
+                backoff = BACKOFF_MIN;
+                sleep_unless_woken(core, started.elapsed().min(THROTTLE_MAX));
+            }
+            StepOutcome::Wrote(bytes) => {
+                backoff = BACKOFF_MIN;
+                let min_duration = Duration::from_secs_f64(bytes as f64 / INSTALL_BYTES_PER_SECOND);
+                sleep_unless_woken(core, min_duration.saturating_sub(started.elapsed()));
+            }
+            StepOutcome::RetryLater => {
+                sleep_unless_woken(core, backoff);
+                backoff = (backoff * 2).min(BACKOFF_MAX);
+            }
+            StepOutcome::Idle => {
+                let mut jobs = core.snapshots.jobs.lock();
+                if jobs.is_empty() && !core.stopped() {
+                    core.snapshots.wake.wait(&mut jobs);
+                }
+            }
+        }
+    }
+}
+
+fn sleep_unless_woken(core: &Core, duration: Duration) {
+    let mut jobs = core.snapshots.jobs.lock();
+    if jobs.is_empty() && !core.stopped() {
+        core.snapshots.wake.wait_for(&mut jobs, duration);
+    }
+}
+
+/// Handles one request or advances one task in stepped mode. Returns false if nothing can make
+/// progress.
+pub(crate) fn step(core: &Core) -> bool {
+    matches!(outcome(core), StepOutcome::Progress | StepOutcome::Wrote(_))
+}
+
+fn outcome(core: &Core) -> StepOutcome {
+    let worker = &mut *core.snapshots.worker.lock();
+    // Alternate between stream reads and tasks, so that backup readers cannot starve a snapshot
+    // that a follower needs.
+    if std::mem::take(&mut worker.last_job_was_stream_read) {
+        let outcome = step_next_task(core, worker);
+        if matches!(outcome, StepOutcome::Progress | StepOutcome::Wrote(_)) {
+            return outcome;
+        }
+    }
+    let job = core.snapshots.jobs.lock().pop_front();
+    if let Some(job) = job {
+        worker.last_job_was_stream_read =
+            matches!(job, Job::Request(SnapshotRequest::ReadStream { .. }, _));
+        handle_job(core, worker, job);
+        return StepOutcome::Progress;
+    }
+    step_next_task(core, worker)
+}
+
+/// Advances the first task, in round-robin order, that can make progress.
+fn step_next_task(core: &Core, worker: &mut Worker) -> StepOutcome {
+    let mut outcome = StepOutcome::Idle;
+    for _ in 0..worker.tasks.len() {
+        let Some((task, responder)) = worker.tasks.pop_front() else {
+            break;
+        };
+        outcome = match task {
+            Task::Install(installing) => install::outcome(core, worker, installing, responder),
+            Task::Create(making) => create::step(core, worker, making, responder),
+            Task::Remove(task) => remove::outcome(core, worker, task, responder),
+        };
+        if !matches!(outcome, StepOutcome::RetryLater) {
+            break;
+        }
+    }
+    outcome
+}
+
+fn handle_job(core: &Core, worker: &mut Worker, job: Job) {
+    let (request, responder) = match job {
+        Job::Request(request, responder) => (request, responder),
+        Job::CloseStream(number) => return stream::close(worker, number),
+        Job::CloseAbandonedStreams => return stream::close_abandoned(worker),
+        Job::DeleteFiles => return delete_dropped_files(core),
+        Job::CancelReceive(group) => return receive::cancel(core, worker, group),
+    };
+    match request {
+        SnapshotRequest::Create { group } => create::begin(core, worker, group, responder),
+        SnapshotRequest::OpenStream {
+            group,
+            cross_shard_id,
+        } => {
+            let opened = stream::open(
+                core,
+                worker,
+                group,
+                cross_shard_id,
+                responder.completions.clone(),
+            );
+            responder.respond(opened.as_ref().map(|number| &number[..]));
+        }
+        SnapshotRequest::ReadStream { stream } => {
+            let bytes = stream::read_next(worker, stream);
+            responder.respond(bytes.as_ref().map(|bytes| &bytes[..]));
+        }
+        SnapshotRequest::BeginReceive { group, announced } => {
+            let next = receive::begin(core, worker, group, announced);
+            responder.respond(next.as_ref().map(|next| &next[..]));
+        }
+        SnapshotRequest::ReceivePart {
+            group,
+            number,
+            bytes,
+        } => {
+            let next = receive::receive_part(core, worker, group, (number, &bytes));
+            responder.respond(next.as_ref().map(|next| &next[..]));
+        }
+        SnapshotRequest::Install {
+            group,
+            index,
+            term,
+            conf,
+        } => install::begin(core, worker, (group, index, term), conf, responder),
+        SnapshotRequest::RemoveReplica { group, replica_id } => {
+            remove::begin(core, worker, (group, replica_id), responder)
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! Finishes splits that the store has applied: starts each child's log after the split entry, and
+//! reports the child to the multi-Raft layer.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+
+use super::core::Core;
+use super::error::{EngineError, ErrorCode};
+use super::snapshots::submit_log_base;
+use crate::store::{LogBase, SplitChild};
+use crate::wal::{Batch, HardState, WalError};
+
+#[derive(Default)]
+pub(crate) struct SplitChildren {
+    unreported: Mutex<Vec<SplitChild>>,
+    pub count: AtomicU64,
+}
+
+impl SplitChildren {
+    /// Takes the children that have not been reported yet.
+    pub fn take(&self) -> Vec<SplitChild> {
+        std::mem::take(&mut self.unreported.lock())
+    }
+}
+
+/// Returns true if a split has created a child that has not been reported yet. This includes
+/// children that are still with the store, which exposes a split just before `publish_children`
+/// runs. A caller that has seen the parent's shortened range therefore always learns of the child.
+pub(super) fn has_unreported_child(core: &Core) -> bool {
+    let unreported = core.split_children.unreported.lock();
+    !unreported.is_empty() || core.store.has_split_children()
+}
+
+/// Takes the new split children from the store and starts their logs. Call it after each store
+/// write and before advancing the parent's applied index, so that a thread that sees that index
+/// also finds the child.
+///
+/// The child's log base may become durable later. This is safe because later submissions for the
+/// child are ordered after it, and the store keeps a copy of the base for crash recovery.
+pub(super) fn publish_children(core: &Core) -> Result<(), EngineError> {
+    // Hold the lock throughout, so that `has_unreported_child` always finds a child either in the
+    // store or in this list.
+    let mut unreported = core.split_children.unreported.lock();
+    for child in core.store.take_split_children() {
+        let started = start_child_log(core, &child);
+        let is_superseded = core.store.applied(child.group).index > child.applied.index;
+        match started {
+            // The child has since installed a snapshot or been removed.
+            Err(WalError::InvalidBatch { .. }) if is_superseded => continue,
+            Err(WalError::Closed) => return Err(EngineError::closed()),
+            Err(error) => return Err(start_log_error(&child, &error)),
+            Ok(()) => {}
+        }
+        let log = core.wal.group(child.group);
+        let last = log.map_or(0, |log| log.last_index);
+        let conf = (child.applied.index, child.conf.clone());
+        let conf = Some(conf).filter(|(_, conf)| !conf.is_empty());
+        core.group(child.group)
+            .reset_to_snapshot(&child.applied, conf, last);
+        unreported.push(child);
+        core.split_children.count.fetch_add(1, Ordering::Release);
+        core.subscribers.wake_all();
+    }
+    Ok(())
+}
+
+fn start_child_log(core: &Core, child: &SplitChild) -> Result<(), WalError> {
+    let SplitChild {
+        group,
+        applied,
+        conf,
+        ..
+    } = child;
+    let base = LogBase::after(applied, (applied.index, conf.clone()));
+    submit_log_base(&core.wal, *group, &base)?;
+    // The child's replica may have voted before it had any state. Never overwrite that vote.
+    let durable = core.wal.durable_group(*group).unwrap_or_default();
+    if durable.hard_state.term < applied.term {
+        let state = HardState {
+            term: applied.term,
+            vote: 0,
+            commit: applied.index,
+        };
+        let submitted = core.wal.submit(Batch {
+            hard_states: vec![(*group, state)],
+            ..Batch::default()
+        });
+        match submitted {
+            Err(WalError::InvalidBatch { .. }) => {} // a newer hard state is already queued
+            submitted => drop(submitted?),
+        }
+    }
+    Ok(())
+}
+
+fn start_log_error(child: &SplitChild, error: &WalError) -> EngineError {
+    EngineError::detailed(
+        ErrorCode::Failed,
+        &format!(
+            "cannot start the log of group {}, created by a split; this node has stopped",
+            child.group
+        ),
+        &error.to_string(),
+        "check the disk, then restart the node; the split resumes at startup",
+        "no acknowledged write was lost",
+    )
+}

@@ -1,0 +1,197 @@
+//! Unsafe recovery: creates a new cluster from one surviving node, after the old cluster has
+//! permanently lost its quorum.
+//!
+//! SAFETY: no data that the survivor holds is lost.
+//! Claim:   for every shard with a replica on the survivor, the new state includes all entries up
+//!          to the end of its log.
+//! Why:     the applied state is copied, and all later entries are applied on top of it, even if
+//!          they are not known to be committed. The lost quorum may have committed any of them.
+//! Assumes: the caller lists every snapshot that was received but not installed and that is ahead
+//!          of its group's log.
+//! Tested:  tests/engine/unsafe_recovery.rs; test/cli/recover.test.ts.
+//!
+//! SAFETY: the survivor remains a valid member of the old cluster until the directory swap.
+//! Claim:   after an aborted or interrupted recovery, the survivor can be started as before.
+//! Why:     the old cluster may still replace uncommitted entries, so they are applied only to the
+//!          store of a new directory (`dir_swap`), never to the old store.
+//! Tested:  the same tests.
+
+use std::path::PathBuf;
+
+use super::Engine;
+use super::core::{Core, store_error};
+use super::dir_swap;
+use super::error::EngineError;
+use super::identity::restored_bootstrap_id;
+use super::open::META_GROUP;
+use super::options::Options;
+use super::replay::replay;
+use super::restore::{self, check_restorable, create_cluster_dir};
+use super::snapshots::{scope_of, snapshot_error};
+use crate::snapshot::{Reader, SnapshotId};
+use crate::store::{AppliedPosition, KeyRange, StagedState, Store};
+
+/// The bytes of rows that are copied in one write.
+const COPY_BATCH_BYTES: usize = 4 * 1024 * 1024;
+
+/// Builds the data directory of a new cluster from all data of `survivor`, with the configuration
+/// `conf`. It replaces the survivor's directory at the next start. Returns the path at which the
+/// old data will be kept. Blocks.
+///
+/// `snapshots` lists the survivor's snapshots that are ahead of their group's log. The `dir`,
+/// `node_id` and `bootstrap_id` of `options` are ignored.
+///
+/// @throws ERAFT_CONFIG, ERAFT_DATA_DAMAGED, ERAFT_CANNOT_APPLY, ERAFT_IO, ERAFT_DISK_FULL; nothing
+///   is changed then
+pub fn recover_data_dir(
+    survivor: &Engine,
+    snapshots: &[SnapshotId],
+    conf: Vec<u8>,
+    options: Options,
+) -> Result<PathBuf, EngineError> {
+    survivor.with_core(|core| {
+        if core.options.memory_disk.is_some() {
+            return Err(EngineError::bad_request(
+                "an in-memory disk cannot be recovered",
+            ));
+        }
+        let identity = *core.identity.lock();
+        let old_data_dir = core.dir.join(dir_swap::OLD_DATA_DIR);
+        if identity.uninitialized && dir_swap::exists(&*core.fs, &old_data_dir)? {
+            return Ok(old_data_dir); // an interrupted earlier call already did the work
+        }
+        let groups = core.store.groups();
+        let applied = groups.iter().map(|group| core.store.applied(*group));
+        let applied = applied
+            .reduce(AppliedPosition::max_with)
+            .unwrap_or_default();
+        check_restorable(applied, &conf, &core.dir)?;
+        let options = Options {
+            dir: dir_swap::prepare(&*core.fs, &core.dir)?,
+            node_id: identity.node_id,
+            bootstrap_id: Some(restored_bootstrap_id(
+                identity.bootstrap_id,
+                identity.origin_id,
+            )),
+            ..options
+        };
+        let mut origin: [u8; 16] = options.random_id();
+        // Preserve the first half of the bootstrap id, which identifies the kind of cluster.
+        origin[..8].fill(0);
+        create_cluster_dir(options, origin, |store| {
+            let merged = store.create_staged_state();
+            for shard in &mut surviving_shards(core, snapshots)? {
+                recover_shard(core, store, &merged, shard)?;
+            }
+            store
+                .merge_shards(META_GROUP, &merged)
+                .map_err(|e| store_error(&e))?;
+            Ok(conf)
+        })
+        .inspect_err(|_| dir_swap::abort(&core.dir))?;
+        dir_swap::commit(&*core.fs, &core.dir)?;
+        Ok(old_data_dir)
+    })
+}
+
+/// The survivor's data for one shard.
+struct SurvivingShard {
+    group: u32,
+    scope: KeyRange,
+    /// A snapshot that is newer than the shard's store and log.
+    received_snapshot: Option<Reader>,
+}
+
+/// Lists the shards in key order. Of two shards with the same start key, the older one comes first,
+/// so that the newer one, which took over the keys, overwrites it.
+fn surviving_shards(
+    core: &Core,
+    snapshots: &[SnapshotId],
+) -> Result<Vec<SurvivingShard>, EngineError> {
+    let mut surviving_shards = Vec::new();
+    for id in snapshots {
+        let found = core.snapshots.catalog.lock().find(id).cloned();
+        let Some(found) = found else {
+            return Err(EngineError::bad_request("the snapshot does not exist"));
+        };
+        let reader = Reader::open(&*core.fs, found.path()).map_err(|e| snapshot_error(&e))?;
+        surviving_shards.push(SurvivingShard {
+            group: reader.header().group,
+            scope: scope_of(reader.header()),
+            received_snapshot: Some(reader),
+        });
+    }
+    let mut groups = core.store.groups();
+    if !groups.contains(&META_GROUP) {
+        groups.push(META_GROUP); // its data may be entirely in the log
+    }
+    groups.retain(|group| surviving_shards.iter().all(|shard| shard.group != *group));
+    surviving_shards.extend(groups.into_iter().map(|group| SurvivingShard {
+        group,
+        scope: core.store.place(group).unwrap_or_default().0,
+        received_snapshot: None,
+    }));
+    surviving_shards.sort_by(|a, b| (&a.scope.start, a.group).cmp(&(&b.scope.start, b.group)));
+    Ok(surviving_shards)
+}
+
+/// Copies the shard into `store` under the same group id. Replaying its log may create further
+/// groups there through splits.
+fn recover_shard(
+    core: &Core,
+    store: &Store,
+    merged: &StagedState,
+    shard: &mut SurvivingShard,
+) -> Result<(), EngineError> {
+    let staged = store.stage_shard_for_merge(merged, &shard.scope, shard.group == META_GROUP);
+    let staged = staged.map_err(|e| store_error(&e))?;
+    if let Some(reader) = &mut shard.received_snapshot {
+        return restore::load_snapshot(store, shard.group, &staged, reader);
+    }
+    copy_applied_state(core, store, shard.group, &staged)?;
+    let last = core
+        .group(shard.group)
+        .durable_index(core.wal.durable_seq());
+    replay(&core.wal, store, shard.group, last)
+}
+
+/// Copies the group's applied state into `store`.
+fn copy_applied_state(
+    core: &Core,
+    store: &Store,
+    group: u32,
+    staged: &StagedState,
+) -> Result<(), EngineError> {
+    let Some(mut export) = core.store.export(group) else {
+        let (scope, applied) = (KeyRange::default(), AppliedPosition::default());
+        return activate_state(store, group, staged, scope, applied); // all data is in the log
+    };
+    let mut is_done = false;
+    while !is_done {
+        let (mut rows, mut bytes) = (Vec::new(), 0);
+        let exported = export.rows(&mut |key, value| {
+            bytes += key.len() + value.len();
+            rows.push((key.to_vec(), value.to_vec()));
+            bytes >= COPY_BATCH_BYTES
+        });
+        is_done = exported.map_err(|e| store_error(&e))?;
+        let mut rows = rows.iter().map(|(key, value)| (&key[..], &value[..]));
+        store
+            .add_rows(staged, &mut rows)
+            .map_err(|e| store_error(&e))?;
+    }
+    let (scope, applied) = (export.key_range().clone(), export.applied());
+    activate_state(store, group, staged, scope, applied)
+}
+
+fn activate_state(
+    store: &Store,
+    group: u32,
+    staged: &StagedState,
+    scope: KeyRange,
+    applied: AppliedPosition,
+) -> Result<(), EngineError> {
+    store
+        .install_state(group, staged, scope, applied, &[])
+        .map_err(|e| store_error(&e))
+}

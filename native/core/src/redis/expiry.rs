@@ -1,0 +1,166 @@
+//! Commands that read or set a key's TTL. An absolute Unix time is first converted to a duration,
+//! using the clock of the node that received the request, and then to log time.
+
+use super::arguments::{SYNTAX_ERROR, integer, lowercase_name};
+use super::{Event, RedisResult, Reply, Request, command_error};
+
+#[derive(Clone, Copy)]
+pub(super) struct TimeUnit {
+    ms: i64,
+    is_absolute: bool,
+}
+
+impl TimeUnit {
+    pub(super) const EX: TimeUnit = TimeUnit::new(1000, false);
+    pub(super) const PX: TimeUnit = TimeUnit::new(1, false);
+    pub(super) const EXAT: TimeUnit = TimeUnit::new(1000, true);
+    pub(super) const PXAT: TimeUnit = TimeUnit::new(1, true);
+
+    const fn new(ms: i64, is_absolute: bool) -> TimeUnit {
+        TimeUnit { ms, is_absolute }
+    }
+
+    pub(super) fn from_option(option: &str) -> Option<TimeUnit> {
+        match option {
+            "ex" => Some(TimeUnit::EX),
+            "px" => Some(TimeUnit::PX),
+            "exat" => Some(TimeUnit::EXAT),
+            "pxat" => Some(TimeUnit::PXAT),
+            _ => None,
+        }
+    }
+}
+
+fn invalid_expire_time<T>(name: &str) -> RedisResult<T> {
+    command_error(format!("invalid expire time in '{name}' command"))
+}
+
+impl Request<'_> {
+    /// Converts a TTL or timestamp argument to an expiry time in log time. A time in the past
+    /// yields the current log time.
+    fn expiry_time(&self, name: &str, unit: TimeUnit, time: i64) -> RedisResult<u64> {
+        let origin_ms = if unit.is_absolute {
+            0
+        } else {
+            self.received_at_ms
+        };
+        match time
+            .checked_mul(unit.ms)
+            .and_then(|ms| ms.checked_add(origin_ms))
+        {
+            Some(unix_ms) => {
+                Ok(self.keys.now() + unix_ms.saturating_sub(self.received_at_ms).max(0) as u64)
+            }
+            None => invalid_expire_time(name),
+        }
+    }
+
+    pub(super) fn positive_expiry_time(
+        &self,
+        name: &str,
+        unit: TimeUnit,
+        time: &[u8],
+    ) -> RedisResult<u64> {
+        match integer(time)? {
+            time @ 1.. => self.expiry_time(name, unit, time),
+            _ => invalid_expire_time(name),
+        }
+    }
+
+    fn set_expiry(&mut self, key: &[u8], expires_at: u64) -> RedisResult<()> {
+        if expires_at > self.keys.now() {
+            return self.keys.set_expiry(key, Some(expires_at), Event::Plain);
+        }
+        self.keys.delete(key, Event::Plain)?;
+        Ok(())
+    }
+
+    pub(super) fn expire(
+        &mut self,
+        name: &str,
+        key: &[u8],
+        unit: TimeUnit,
+        time: &[u8],
+        conditions: &[&[u8]],
+    ) -> RedisResult {
+        let mut is_set = [false; 4];
+        for condition in conditions {
+            match ["nx", "xx", "gt", "lt"]
+                .iter()
+                .position(|option| *option == lowercase_name(condition))
+            {
+                Some(position) => is_set[position] = true,
+                None => {
+                    return command_error(format!(
+                        "Unsupported option {}",
+                        String::from_utf8_lossy(condition)
+                    ));
+                }
+            }
+        }
+        let [nx, xx, gt, lt] = is_set;
+        if nx && (xx || gt || lt) {
+            return command_error(
+                "NX and XX, GT or LT options at the same time are not compatible",
+            );
+        }
+        if gt && lt {
+            return command_error("GT and LT options at the same time are not compatible");
+        }
+        let expires_at = self.expiry_time(name, unit, integer(time)?)?;
+        let conditions_hold = self
+            .keys
+            .get(key)?
+            .is_some_and(|entry| match entry.expires {
+                None => !xx && !gt,
+                Some(old) => !nx && (!gt || expires_at > old) && (!lt || expires_at < old),
+            });
+        if conditions_hold {
+            self.set_expiry(key, expires_at)?;
+        }
+        Ok(Reply::count(conditions_hold))
+    }
+
+    pub(super) fn persist(&mut self, key: &[u8]) -> RedisResult {
+        let has_ttl = self.value_or_empty(key)?.1.is_some();
+        if has_ttl {
+            self.keys.set_expiry(key, None, Event::Persist)?;
+        }
+        Ok(Reply::count(has_ttl))
+    }
+
+    pub(super) fn get_ex(&mut self, key: &[u8], options: &[&[u8]]) -> RedisResult {
+        let old = self.keys.get(key)?;
+        let option = lowercase_name(options.first().copied().unwrap_or_default());
+        match (options, TimeUnit::from_option(&option)) {
+            ([], _) => {}
+            ([_], _) if option == "persist" => drop(self.persist(key)?),
+            ([_, time], Some(unit)) => {
+                let expires_at = self.positive_expiry_time("getex", unit, time)?;
+                if old.is_some() {
+                    self.set_expiry(key, expires_at)?;
+                }
+            }
+            _ => return command_error(SYNTAX_ERROR),
+        }
+        Ok(Reply::value(old))
+    }
+
+    pub(super) fn ttl(&mut self, key: &[u8], unit: TimeUnit) -> RedisResult {
+        Ok(Reply::Integer(
+            match self.keys.get(key)?.map(|entry| entry.expires) {
+                None => -2,
+                Some(None) => -1,
+                Some(Some(expires_at)) => {
+                    let origin_ms = if unit.is_absolute {
+                        self.received_at_ms
+                    } else {
+                        0
+                    };
+                    (origin_ms + unit.ms / 2).saturating_add_unsigned(expires_at - self.keys.now())
+                        / unit.ms
+                }
+            },
+        ))
+    }
+}

@@ -1,0 +1,168 @@
+//! The open apply batch: the in-memory effects of all records executed since the previous apply
+//! batch was closed.
+//!
+//! It depends only on the committed log. Results may therefore be sent before it is written,
+//! because replaying the log after a crash rebuilds it.
+
+use std::sync::Arc;
+
+use super::AppliedPosition;
+use super::change_log::{ChangeLog, ChangeLogHead};
+use super::empty_ranges::EmptyRanges;
+use super::keys::session_prefix;
+use super::overlay::{self, Overlay};
+use super::results::ResultBuilder;
+use super::sessions::SessionTable;
+use super::staged_sessions::StagedSessions;
+use super::txn::TxnLocks;
+use super::write_batch::WriteBatchBuilder;
+use crate::command::{BatchView, Split};
+
+#[derive(Default)]
+pub(super) struct ApplyBatch {
+    pub(super) overlay: Overlay,
+    /// Writes to timer rows. The `revision` of each write holds the log time at which the timer is
+    /// due.
+    pub(super) timers: Overlay,
+    pub(super) users: Overlay,
+    /// All transaction locks of the group, not only those that this apply batch changed.
+    pub(super) txn_locks: Arc<TxnLocks>,
+    pub(super) change_log: ChangeLog,
+    pub(super) staged_sessions: StagedSessions,
+    pub(super) empty_ranges: EmptyRanges,
+    /// The last executed record, which may belong to an earlier apply batch.
+    pub(super) applied: AppliedPosition,
+    /// The split that the last record requested. If set, the apply batch must be written before
+    /// another record is executed.
+    pub(super) split: Option<Split>,
+    /// The size of the results that sessions store for duplicate batches.
+    session_result_bytes: usize,
+}
+
+/// The state at the start of a `Store::execute` call.
+pub(super) struct Savepoint {
+    keys: [overlay::Savepoint; 2],
+    users: overlay::Savepoint,
+    txn_locks: Arc<TxnLocks>,
+    change_log: ChangeLogHead,
+    applied: AppliedPosition,
+    session_result_bytes: usize,
+}
+
+impl ApplyBatch {
+    /// Creates an empty apply batch that follows `applied`. `overlay` must be empty; its memory is
+    /// reused.
+    pub(super) fn new(
+        applied: AppliedPosition,
+        table: &SessionTable,
+        overlay: Overlay,
+        empty_ranges: EmptyRanges,
+        change_log: ChangeLog,
+        txn_locks: Arc<TxnLocks>,
+    ) -> ApplyBatch {
+        ApplyBatch {
+            overlay,
+            timers: Overlay::default(),
+            users: Overlay::default(),
+            txn_locks,
+            change_log,
+            staged_sessions: StagedSessions::new(table),
+            empty_ranges,
+            applied,
+            split: None,
+            session_result_bytes: 0,
+        }
+    }
+
+    /// Returns the number of sessions after the last executed record.
+    pub(super) fn session_count(&self) -> usize {
+        self.staged_sessions.live_count()
+    }
+
+    /// Returns the approximate memory use.
+    pub(super) fn bytes(&self) -> usize {
+        self.overlay.memory_bytes()
+            + self.timers.memory_bytes()
+            + self.users.memory_bytes()
+            + self.change_log.new_bytes()
+            + self.session_result_bytes
+    }
+
+    /// Records the results of a client batch that `StagedSessions::admit` accepted.
+    pub(super) fn record_session_results(
+        &mut self,
+        batch: &BatchView<'_>,
+        first_revision: u64,
+        result_builder: &ResultBuilder,
+    ) {
+        self.staged_sessions
+            .record_applied(batch, first_revision, result_builder);
+        if !batch.is_plain {
+            self.session_result_bytes +=
+                result_builder.results().len() + result_builder.data().len();
+        }
+    }
+
+    /// Returns a savepoint of data and timers, for a command that may have to be rolled back.
+    pub(super) fn key_savepoint(&self) -> [overlay::Savepoint; 2] {
+        [self.overlay.savepoint(), self.timers.savepoint()]
+    }
+
+    pub(super) fn rollback_keys(&mut self, [data, timers]: [overlay::Savepoint; 2]) {
+        self.overlay.undo(data);
+        self.timers.undo(timers);
+    }
+
+    pub(super) fn begin(&mut self) -> Savepoint {
+        self.staged_sessions.begin();
+        self.empty_ranges.begin();
+        Savepoint {
+            keys: self.key_savepoint(),
+            users: self.users.savepoint(),
+            txn_locks: self.txn_locks.clone(),
+            change_log: self.change_log.head(),
+            applied: self.applied,
+            session_result_bytes: self.session_result_bytes,
+        }
+    }
+
+    /// Reverts all changes since `begin`.
+    pub(super) fn undo(&mut self, savepoint: Savepoint) {
+        self.staged_sessions.undo();
+        self.empty_ranges.undo();
+        self.rollback_keys(savepoint.keys);
+        self.users.undo(savepoint.users);
+        self.txn_locks = savepoint.txn_locks;
+        self.change_log.undo(savepoint.change_log);
+        self.applied = savepoint.applied;
+        self.split = None; // `Store::execute` never starts while a split is pending
+        self.session_result_bytes = savepoint.session_result_bytes;
+    }
+
+    /// Adds the change log, users and sessions to `batch`, and commits the sessions to `table`. The
+    /// caller adds the group state, transaction locks, data and timers.
+    ///
+    /// Returns the next apply batch, which uses the empty `spare_overlay`, and the data overlay of
+    /// this one.
+    pub(super) fn close(
+        mut self,
+        table: &mut SessionTable,
+        session_keyspace: u32,
+        batch: &mut WriteBatchBuilder,
+        spare_overlay: Overlay,
+    ) -> (ApplyBatch, Overlay) {
+        self.staged_sessions.close(table, session_keyspace, batch);
+        self.empty_ranges.close(&mut self.overlay);
+        batch.overlay(&session_prefix(session_keyspace), &self.users);
+        self.change_log.close(session_keyspace, batch);
+        let next = ApplyBatch::new(
+            self.applied,
+            table,
+            spare_overlay,
+            self.empty_ranges,
+            self.change_log,
+            self.txn_locks,
+        );
+        (next, self.overlay)
+    }
+}

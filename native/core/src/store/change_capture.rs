@@ -1,0 +1,73 @@
+//! Adds the effects of commands to the change log.
+
+use super::StoreError;
+use super::change_log::{Change, change};
+use super::executor::Executor;
+use crate::command::limits::HISTORY_BYTES_MAX;
+
+/// A record whose changes exceed the capacity of the change log stops the recording. A small record
+/// can do this, because every append logs the whole value.
+const RECORD_BYTES_MAX: usize = HISTORY_BYTES_MAX;
+/// The most bytes per record that are copied into the change log during inline execution
+/// (`no_slowdown`).
+const INLINE_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+impl Executor<'_> {
+    /// Logs the writes of a finished command, which begin at overlay position `first_write`.
+    #[inline]
+    pub(super) fn capture_writes(&mut self, first_write: usize) -> Result<(), StoreError> {
+        if !self.open_batch.change_log.is_recording() || self.context.descriptor.key_range.system {
+            return Ok(());
+        }
+        let (overlay, change_log) = (&self.open_batch.overlay, &mut self.open_batch.change_log);
+        for write in &overlay.writes()[first_write..] {
+            let (kind, value) = match overlay.resolve(write.value) {
+                None => (change::DELETE, &[][..]),
+                Some(_) if write.is_touch => (change::TOUCH, &[][..]),
+                Some(value) => (change::PUT, value),
+            };
+            let change = Change {
+                kind,
+                cause: write.cause,
+                revision: write.revision,
+                key: overlay.key(write),
+                value,
+            };
+            self.change_log_bytes += change.bytes();
+            if self.context.mode.no_slowdown && self.change_log_bytes > INLINE_BYTES_MAX {
+                return Err(StoreError::Busy);
+            }
+            match self.change_log_bytes <= RECORD_BYTES_MAX {
+                true => change_log.push(change, self.time),
+                false => change_log.stop_recording(),
+            }
+        }
+        Ok(())
+    }
+
+    /// Logs an event that is not a write. Rolling back a command does not remove the event, so call
+    /// this only once the command is certain to succeed.
+    pub(super) fn emit_event(&mut self, kind: u8, revision: u64, key: &[u8], value: &[u8]) {
+        let change = Change {
+            kind,
+            cause: 0,
+            revision,
+            key,
+            value,
+        };
+        self.open_batch.change_log.push(change, self.time);
+    }
+
+    /// Extends the recording period, and adds a result with the end position of the change log. The
+    /// result's value is the group id, the cluster id and the end of the key range.
+    pub(super) fn return_change_log_position(&mut self) {
+        let position = self.open_batch.change_log.extend_recording(self.time);
+        let (group, end) = (
+            self.context.group.to_le_bytes(),
+            &self.context.descriptor.key_range.end,
+        );
+        let shard_info = [&group[..], &self.open_batch.applied.cluster_id, end].concat();
+        self.result_builder
+            .push_entry(Some((position, &shard_info)));
+    }
+}

@@ -1,0 +1,68 @@
+//! Keyspaces: the numeric prefixes of RocksDB keys. A replacement state for a group is written into
+//! a new keyspace, next to the old one. Rows that no group owns any more are deleted in the
+//! background.
+
+use std::sync::Arc;
+
+use super::keys::RowRange;
+
+/// A reference-counted keyspace id. Every group and reader that uses the keyspace holds a clone.
+/// Keyspace 0 holds only metadata.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(super) struct Keyspace(Arc<u32>);
+
+impl Keyspace {
+    pub(super) fn id(&self) -> u32 {
+        *self.0
+    }
+}
+
+/// Rows that no group owns any more.
+pub(super) struct Garbage {
+    pub(super) keyspace: Keyspace,
+    /// The range to delete, or `None` for the whole keyspace.
+    pub(super) rows: Option<RowRange>,
+    /// True if the change of ownership is flushed. Until then, a crash may return the rows to their
+    /// group.
+    pub(super) is_durable: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Keyspaces {
+    /// The highest id in use so far.
+    last_id: u32,
+    garbage: Vec<Garbage>,
+}
+
+impl Keyspaces {
+    /// Registers a keyspace that was found when the store was opened.
+    pub(super) fn register_existing(&mut self, id: u32) -> Keyspace {
+        self.last_id = self.last_id.max(id);
+        Keyspace(Arc::new(id))
+    }
+
+    /// Returns a new, empty keyspace.
+    pub(super) fn allocate(&mut self) -> Keyspace {
+        let next = self.last_id.checked_add(1);
+        self.register_existing(next.expect("keyspace ids are exhausted"))
+    }
+
+    pub(super) fn add_garbage(&mut self, garbage: Garbage) {
+        if garbage.rows.is_none() {
+            self.garbage
+                .retain(|queued| queued.keyspace != garbage.keyspace);
+        }
+        self.garbage.push(garbage);
+    }
+
+    /// Removes and returns garbage that can be deleted now. A whole keyspace must have no readers,
+    /// because its files are deleted. A range of rows can be deleted at any time, because it stays
+    /// visible to existing snapshots.
+    pub(super) fn take_deletable_garbage(&mut self) -> Option<Garbage> {
+        let is_deletable = |garbage: &Garbage| {
+            garbage.rows.is_some() || Arc::strong_count(&garbage.keyspace.0) == 1
+        };
+        let index = self.garbage.iter().position(is_deletable)?;
+        Some(self.garbage.swap_remove(index))
+    }
+}

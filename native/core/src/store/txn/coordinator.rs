@@ -1,0 +1,85 @@
+//! The coordinator's steps of a cross-shard transaction: import, decide and forget.
+
+use std::sync::Arc;
+
+use super::StepResult;
+use super::lock_table::{TXN_LOCKS_MAX, TxnLock};
+use super::payload::{LockId, TxnPayload, decode_items};
+use crate::command::Command;
+use crate::store::executor::Executor;
+
+impl Executor<'_> {
+    /// Imports a participant's read set. Succeeds only in the term of the leader that requested the
+    /// lock, and only at a revision above all revisions of the locked keys.
+    pub(super) fn import(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
+        let TxnPayload {
+            lock_id,
+            number: time,
+            decode_items: items,
+            ..
+        } = TxnPayload::decode(command.value)?;
+        let imported = &self.open_batch.txn_locks.imported;
+        let is_new =
+            lock_id.coordinator() == self.context.group && !imported.contains_key(&lock_id);
+        let is_current = command.number as u64 == self.term && lock_id.revision() < revision;
+        if !is_new || !is_current || imported.len() >= TXN_LOCKS_MAX {
+            return None;
+        }
+        let lock = TxnLock::new(time, self.term, items.to_vec())?;
+        Arc::make_mut(&mut self.open_batch.txn_locks)
+            .imported
+            .insert(lock_id, Arc::new(lock));
+        Some(Default::default())
+    }
+
+    /// Ends the use of the imported keys. Returns the requested chunk of the write set, and the
+    /// highest revision in it. An unknown lock has an empty write set.
+    pub(super) fn decide(&mut self, command: &Command<'_>) -> StepResult {
+        let (lock_id, chunk_index) = (
+            LockId(command.value.try_into().ok()?),
+            command.number as u64,
+        );
+        let undecided = self
+            .open_batch
+            .txn_locks
+            .imported
+            .get(&lock_id)
+            .filter(|lock| lock.stage != 0);
+        if let Some(decided) = undecided.map(|lock| lock.decided()) {
+            Arc::make_mut(&mut self.open_batch.txn_locks)
+                .imported
+                .insert(lock_id, Arc::new(decided));
+        }
+        let chunks = self
+            .open_batch
+            .txn_locks
+            .imported
+            .get(&lock_id)
+            .and_then(|lock| lock.write_set().get(chunk_index as usize..));
+        let (chunk, remaining_chunks) = match chunks {
+            Some([chunk, rest @ ..]) => (&chunk[..], rest.len() as u32),
+            _ => (&[][..], 0),
+        };
+        self.budget.charge(chunk.len());
+        let highest_revision = decode_items(chunk).map(|item| item.entry.revision).max();
+        Some((
+            highest_revision.unwrap_or(0),
+            TxnPayload {
+                lock_id,
+                number: chunk_index,
+                count: remaining_chunks,
+                decode_items: chunk,
+            }
+            .encode(),
+        ))
+    }
+
+    /// Deletes the coordinator's record of a lock, after all its keys are resolved.
+    pub(super) fn forget(&mut self, command: &Command<'_>) -> StepResult {
+        let lock_id = LockId(command.value.try_into().ok()?);
+        Arc::make_mut(&mut self.open_batch.txn_locks)
+            .imported
+            .remove(&lock_id);
+        Some(Default::default())
+    }
+}

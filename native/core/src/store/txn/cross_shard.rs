@@ -1,0 +1,220 @@
+//! Executes cross-shard batches, and decides which batches are blocked by transaction locks.
+//!
+//! A cross-shard command runs through the same code as any other command. First its imported
+//! entries are staged in the overlay. After it has run, the overlay is rolled back, and each of its
+//! writes is routed: a write to a local key goes into the overlay again, and a write to an imported
+//! key goes into that lock's write set.
+
+use std::sync::Arc;
+
+use super::TxnLocks;
+use super::payload::{ItemState, TxnItem, decode_items};
+use crate::command::{BatchView, Command, Commands, flag, kind};
+use crate::store::executor::Executor;
+use crate::store::results::{OVER_LIMIT, Outcome, RETRY_LATER, ResultBuilder};
+use crate::store::{KeyRange, StoreError};
+
+/// If a command's writes exceed this size, only the last write of each key is kept. Every append,
+/// even of one byte, counts as a write of the whole value.
+const WRITE_SET_COMPACT_BYTES: usize = 8 * 1024 * 1024;
+
+/// The most bytes that a coordinator imports for one attempt (ts/kv/loans/attempt.ts). A command
+/// that needs more fails with `OVER_LIMIT`, because a retry could not succeed.
+const READ_SET_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+impl TxnLocks {
+    /// Returns true if the batch uses a locked key, or is cross-shard and uses a remote key that is
+    /// not imported.
+    pub(in crate::store) fn blocks_batch(
+        &self,
+        batch: &BatchView<'_>,
+        key_range: &KeyRange,
+        term: u64,
+    ) -> bool {
+        if !batch.cross_shard && !self.has_locked_keys() {
+            return false;
+        }
+        let is_missing = |key: &[u8]| {
+            batch.cross_shard
+                && !key.is_empty()
+                && !key_range.contains_client_key(key)
+                && self.find_imported(key, term).is_none()
+        };
+        batch
+            .commands()
+            .any(|command| is_missing(command.key) || self.blocks_command(&command))
+    }
+
+    fn blocks_command(
+        &self,
+        &Command {
+            kind, key, value, ..
+        }: &Command<'_>,
+    ) -> bool {
+        match kind {
+            kind::DELETE_RANGE => self.blocks_range(key, value, u64::MAX),
+            kind::JOURNAL => self.blocks_range(key, &[key, &[u8::MAX]].concat(), u64::MAX),
+            kind::EXPIRE | kind::RETAIN_CHANGES | kind::PREPARE..=kind::FORGET => false,
+            _ => self.is_locked(key),
+        }
+    }
+
+    /// Returns results that mark the commands which use a locked key, so that the client can resend
+    /// the others without waiting.
+    pub(in crate::store) fn blocked_command_results(&self, batch: &BatchView<'_>) -> ResultBuilder {
+        let (mut results, mut commands) = (ResultBuilder::default(), batch.commands());
+        results.begin_batch(true, false, batch.headers());
+        while let Some(command) = commands.next() {
+            let with_parts =
+                std::iter::once(command).chain(commands.by_ref().take(command.parts.into()));
+            results.outcome(
+                match with_parts.filter(|part| self.blocks_command(part)).count() {
+                    0 => Outcome::DONE,
+                    _ => Outcome::rejected(RETRY_LATER),
+                },
+            );
+        }
+        results
+    }
+}
+
+impl Executor<'_> {
+    /// Executes one cross-shard command, and consumes its sub-commands from `parts`.
+    pub(in crate::store) fn execute_cross_shard(
+        &mut self,
+        command: &Command<'_>,
+        parts: &mut Commands<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        let savepoint = self.open_batch.key_savepoint();
+        self.imported_start = self.open_batch.overlay.writes().len();
+        let with_parts = std::iter::once(*command).chain(parts.clone().take(command.parts.into()));
+        let bytes_before = self.open_batch.overlay.memory_bytes();
+        let rejection = with_parts
+            .filter_map(|part| self.stage_imported_entry(&part))
+            .last();
+        let is_read_set_full =
+            self.open_batch.overlay.memory_bytes() - bytes_before >= READ_SET_BYTES_MAX;
+        let rejection = rejection.map(|rejected| {
+            if is_read_set_full {
+                Outcome::rejected(OVER_LIMIT)
+            } else {
+                rejected
+            }
+        });
+        let first_write = self.open_batch.overlay.writes().len();
+        match rejection {
+            None => self.command(command, parts, revision)?,
+            Some(rejected) => {
+                parts.take(command.parts.into()).for_each(drop);
+                self.result_builder.outcome(rejected);
+            }
+        }
+        let writes = self.encode_writes_since(first_write);
+        self.open_batch.rollback_keys(savepoint);
+        self.imported_start = usize::MAX;
+        self.budget.charge(writes.len());
+        decode_items(&writes).for_each(|item| self.route_write(item));
+        match self.context.mode.no_slowdown {
+            true => self.budget.check_inline(),
+            false => Ok(()),
+        }
+    }
+
+    /// Returns true if the current command may use `key`: it is either local and unlocked, or
+    /// imported and staged.
+    pub(in crate::store) fn can_access(&mut self, key: &[u8]) -> bool {
+        match self.context.descriptor.key_range.contains_client_key(key) {
+            true => !self.open_batch.txn_locks.is_locked(key),
+            false => self
+                .open_batch
+                .overlay
+                .find(key)
+                .is_some_and(|position| position >= self.imported_start),
+        }
+    }
+
+    /// Converts a log time of this group to the log time of the group that serves `key`.
+    pub(in crate::store) fn to_participant_time(&self, key: &[u8], time: u64) -> u64 {
+        let imported = self.open_batch.txn_locks.find_imported(key, self.term);
+        imported.map_or(time, |(_, lock, _)| {
+            time.saturating_sub(self.time)
+                .saturating_add(lock.participant_time)
+        })
+    }
+
+    /// Stages the key's imported entry in the overlay, if `part` needs to read it. Returns a
+    /// rejection if the command cannot run.
+    fn stage_imported_entry(&mut self, part: &Command<'_>) -> Option<Outcome> {
+        let is_blind_write =
+            matches!(part.kind, kind::PUT | kind::DELETE) && part.flags & flag::PREVIOUS == 0;
+        if is_blind_write || part.key.is_empty() || self.can_access(part.key) {
+            return None;
+        }
+        let txn_locks = self.open_batch.txn_locks.clone();
+        let imported = txn_locks.find_imported(part.key, self.term);
+        let Some((_, lock, item)) = imported.filter(|(.., item)| item.state != ItemState::Unread)
+        else {
+            // The key was locked without its value, because other commands filled the read set.
+            return Some(Outcome::rejected(RETRY_LATER));
+        };
+        if let Some(rejected) = self.budget.rejection() {
+            return Some(rejected);
+        }
+        self.budget.charge(item.entry.bytes.len());
+        self.write_item(item.rebase_expiry(lock.participant_time, self.time));
+        None
+    }
+
+    /// Encodes the overlay's writes from `first_write` on as items.
+    fn encode_writes_since(&mut self, first_write: usize) -> Vec<u8> {
+        let overlay = &self.open_batch.overlay;
+        let mut writes: Vec<_> = overlay.writes()[first_write..]
+            .iter()
+            .map(|write| {
+                let mut item = TxnItem::from_entry(overlay.key(write), overlay.stored_value(write));
+                (item.cause, item.entry.revision) = (write.cause, write.revision);
+                if write.is_touch {
+                    item.state = ItemState::Touched;
+                }
+                item
+            })
+            .collect();
+        if writes.iter().map(TxnItem::bytes).sum::<usize>() > WRITE_SET_COMPACT_BYTES {
+            writes.sort_by_key(|item| item.key);
+            writes.dedup_by(|later, kept| {
+                let is_same = later.key == kept.key;
+                match later.state {
+                    ItemState::Touched if is_same => kept.entry = later.entry,
+                    _ if is_same => *kept = *later,
+                    _ => {}
+                }
+                is_same
+            });
+        }
+        let mut bytes = Vec::with_capacity(writes.iter().map(TxnItem::bytes).sum());
+        writes.iter().for_each(|item| item.encode_into(&mut bytes));
+        bytes
+    }
+
+    fn route_write(&mut self, item: TxnItem<'_>) {
+        if self
+            .context
+            .descriptor
+            .key_range
+            .contains_client_key(item.key)
+        {
+            return self.write_item(item);
+        }
+        let (lock_id, ..) = self
+            .open_batch
+            .txn_locks
+            .find_imported(item.key, self.term)
+            .expect("blocks_batch checked that the key is imported");
+        let lock = Arc::make_mut(&mut self.open_batch.txn_locks)
+            .imported
+            .get_mut(&lock_id);
+        let lock = Arc::make_mut(lock.expect("just found"));
+        lock.push_write(item.rebase_expiry(self.time, lock.participant_time));
+    }
+}

@@ -1,0 +1,385 @@
+//! The transaction locks of a group: those that it prepared as a participant, and those that it
+//! imported as a coordinator. They are held in memory, and stored in the group's session keyspace.
+//!
+//! The table and each lock in it are copy-on-write. Undo therefore just restores the old table,
+//! every read snapshot has its own version, and a lock that begins and ends within one apply batch
+//! is never written to RocksDB.
+//!
+//! ```text
+//! key             | `l` (prepared) or `b` (imported) | lock id | chunk u32 BE |
+//! chunk 0         | participant time u64 | stage u64 | items in key order |
+//! later chunks    | items of the write set |
+//! ```
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rocksdb::ReadOptions;
+
+use super::payload::{ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, are_valid_items, decode_items};
+use crate::store::database::Database;
+use crate::store::keys::{
+    NEVER, PREFIX_BYTES, StoredValue, data_prefix, session_prefix, split_u64, timer_prefix,
+};
+use crate::store::write_batch::WriteBatchBuilder;
+use crate::store::{KeyRange, Store, StoreError};
+
+pub(in crate::store) const IMPORTED: u8 = b'b';
+pub(in crate::store) const PREPARED: u8 = b'l';
+/// The limit for prepared locks in one group, and also for imported locks. A key lookup searches
+/// every lock.
+pub(super) const TXN_LOCKS_MAX: usize = 4_096;
+
+#[derive(Clone)]
+pub(super) struct TxnLock {
+    /// The participant's log time at prepare. The TTLs of the locked keys are frozen at this time.
+    pub(super) participant_time: u64,
+    /// For a prepared lock, the number of write set chunks resolved so far. For an imported lock,
+    /// the term in which it may be used, or zero once it is decided.
+    pub(super) stage: u64,
+    /// The first chunk holds the locked keys. The others hold the write set in order, one
+    /// `TxnPayload` each.
+    chunks: Vec<Arc<Vec<u8>>>,
+    /// The chunk and offset of each key's latest item, in key order. Never empty.
+    latest_items: Vec<(usize, usize)>,
+}
+
+impl TxnLock {
+    /// Returns `None` if `keys` is empty or not in strictly ascending order.
+    pub(super) fn new(participant_time: u64, stage: u64, keys: Vec<u8>) -> Option<TxnLock> {
+        let latest_items: Vec<_> = items_with_offsets(&keys)
+            .map(|(offset, _)| (0, offset))
+            .collect();
+        let is_sorted = decode_items(&keys).is_sorted_by(|a, b| a.key < b.key);
+        (is_sorted && !latest_items.is_empty()).then(|| TxnLock {
+            participant_time,
+            stage,
+            chunks: vec![Arc::new(keys)],
+            latest_items,
+        })
+    }
+
+    /// Creates a lock that holds only keys, without their values.
+    pub(super) fn from_keys<'k>(
+        stage: u64,
+        keys: impl Iterator<Item = &'k [u8]>,
+    ) -> Option<TxnLock> {
+        let mut bytes = Vec::new();
+        keys.for_each(|key| TxnItem::unread(key).encode_into(&mut bytes));
+        TxnLock::new(0, stage, bytes)
+    }
+
+    fn item(&self, &(chunk, offset): &(usize, usize)) -> TxnItem<'_> {
+        TxnItem::decode(&self.chunks[chunk][offset..]).expect("the offset points to a valid item")
+    }
+
+    fn search(&self, key: &[u8]) -> Result<usize, usize> {
+        self.latest_items
+            .binary_search_by(|location| self.item(location).key.cmp(key))
+    }
+
+    pub(super) fn find(&self, key: &[u8]) -> Option<TxnItem<'_>> {
+        Some(self.item(&self.latest_items[self.search(key).ok()?]))
+    }
+
+    fn keys_from(&self, first: &[u8]) -> impl Iterator<Item = &[u8]> {
+        let (Ok(from) | Err(from)) = self.search(first);
+        self.latest_items[from..]
+            .iter()
+            .map(|location| self.item(location).key)
+    }
+
+    /// Returns the lowest and the highest key.
+    fn key_bounds(&self) -> [&[u8]; 2] {
+        [0, self.latest_items.len() - 1].map(|index| self.item(&self.latest_items[index]).key)
+    }
+
+    pub(super) fn write_set(&self) -> &[Arc<Vec<u8>>] {
+        &self.chunks[1..]
+    }
+
+    pub(super) fn push_write(&mut self, item: TxnItem<'_>) {
+        if self
+            .write_set()
+            .last()
+            .is_none_or(|last| last.len() + item.bytes() > ITEMS_BYTES_MAX)
+        {
+            self.chunks.push(Arc::default());
+        }
+        let (index, chunk) = (self.search(item.key), self.chunks.len() - 1);
+        if let Ok(index) = index {
+            self.latest_items[index] = (chunk, self.chunks[chunk].len());
+        }
+        item.encode_into(Arc::make_mut(&mut self.chunks[chunk]));
+    }
+
+    /// Returns the form that is kept after decide: the write set, and the key bounds by which it is
+    /// routed to the participants.
+    pub(super) fn decided(&self) -> TxnLock {
+        let key_bounds = self.key_bounds().into_iter().take(self.latest_items.len());
+        let mut decided = TxnLock::from_keys(0, key_bounds).expect("a lock has at least one key");
+        decided.chunks.extend_from_slice(self.write_set());
+        decided
+    }
+}
+
+fn items_with_offsets(bytes: &[u8]) -> impl Iterator<Item = (usize, TxnItem<'_>)> {
+    decode_items(bytes).scan(0, |offset, item| {
+        Some((std::mem::replace(offset, *offset + item.bytes()), item))
+    })
+}
+
+type LockMap = BTreeMap<LockId, Arc<TxnLock>>;
+
+#[derive(Clone, Default)]
+pub(in crate::store) struct TxnLocks {
+    pub(super) prepared: LockMap,
+    pub(super) imported: LockMap,
+}
+
+impl TxnLocks {
+    #[inline]
+    pub(in crate::store) fn has_locked_keys(&self) -> bool {
+        !self.prepared.is_empty()
+    }
+
+    pub(in crate::store) fn is_locked(&self, key: &[u8]) -> bool {
+        self.blocks_key(key, u64::MAX)
+    }
+
+    /// Returns true if `key` is locked, and either resolve may still write it at or below
+    /// `revision`, or its lock is partly resolved.
+    pub(in crate::store) fn blocks_key(&self, key: &[u8], revision: u64) -> bool {
+        self.locks_blocking(revision)
+            .any(|lock| lock.search(key).is_ok())
+    }
+
+    /// Like `blocks_key`, for any key in `[first, end)`. An empty `end` is unbounded.
+    pub(in crate::store) fn blocks_range(&self, first: &[u8], end: &[u8], revision: u64) -> bool {
+        let mut first_keys = self
+            .locks_blocking(revision)
+            .filter_map(|lock| lock.keys_from(first).next());
+        first_keys.any(|key| end.is_empty() || key < end)
+    }
+
+    fn locks_blocking(&self, revision: u64) -> impl Iterator<Item = &Arc<TxnLock>> {
+        self.prepared
+            .iter()
+            .filter(move |(lock_id, lock)| lock_id.revision() < revision || lock.stage > 0)
+            .map(|(_, lock)| lock)
+    }
+
+    /// Finds an imported key that a record of `term` may use.
+    pub(super) fn find_imported(
+        &self,
+        key: &[u8],
+        term: u64,
+    ) -> Option<(LockId, &TxnLock, TxnItem<'_>)> {
+        let mut usable = self.imported.iter().filter(|(_, lock)| lock.stage == term);
+        usable.find_map(|(lock_id, lock)| Some((*lock_id, &**lock, lock.find(key)?)))
+    }
+
+    /// Returns the locks of the parent and of the child after a split. Prepared locks follow their
+    /// keys, and imported locks stay with the parent.
+    pub(in crate::store) fn split(&self, child_range: &KeyRange) -> (TxnLocks, TxnLocks) {
+        let locks_for = |is_child: bool| -> LockMap {
+            let entries = self.prepared.iter().filter_map(|(lock_id, lock)| {
+                let keys = lock
+                    .keys_from(&[])
+                    .filter(|key| child_range.contains(key) == is_child);
+                Some((*lock_id, Arc::new(TxnLock::from_keys(lock.stage, keys)?)))
+            });
+            entries.collect()
+        };
+        (
+            TxnLocks {
+                prepared: locks_for(false),
+                imported: self.imported.clone(),
+            },
+            TxnLocks {
+                prepared: locks_for(true),
+                imported: LockMap::new(),
+            },
+        )
+    }
+
+    fn maps_with_tags(&self) -> [(u8, &LockMap); 2] {
+        [(IMPORTED, &self.imported), (PREPARED, &self.prepared)]
+    }
+
+    /// Adds the writes that turn the stored rows of `previous` into those of `self`.
+    pub(in crate::store) fn write_diff(
+        &self,
+        previous: &TxnLocks,
+        session_keyspace: u32,
+        batch: &mut WriteBatchBuilder,
+    ) {
+        let prefix = session_prefix(session_keyspace);
+        for ((tag, current), (_, previous)) in self
+            .maps_with_tags()
+            .into_iter()
+            .zip(previous.maps_with_tags())
+        {
+            let key = |lock_id: &LockId, chunk: usize| {
+                [&[tag][..], &lock_id.0, &(chunk as u32).to_be_bytes()].concat()
+            };
+            for (lock_id, lock) in previous {
+                let kept_chunks = current.get(lock_id).map_or(0, |lock| lock.chunks.len());
+                (kept_chunks..lock.chunks.len())
+                    .for_each(|chunk| batch.delete(&prefix, &key(lock_id, chunk)));
+            }
+            for (lock_id, lock) in current {
+                if previous
+                    .get(lock_id)
+                    .is_some_and(|old| Arc::ptr_eq(old, lock))
+                {
+                    continue;
+                }
+                let head = [lock.participant_time, lock.stage]
+                    .map(u64::to_le_bytes)
+                    .concat();
+                for (chunk, bytes) in lock.chunks.iter().enumerate() {
+                    batch.put(
+                        &prefix,
+                        &key(lock_id, chunk),
+                        if chunk == 0 { &head } else { &[] },
+                        bytes,
+                    );
+                }
+            }
+        }
+    }
+
+    pub(in crate::store) fn load(
+        database: &Database,
+        session_keyspace: u32,
+    ) -> Result<TxnLocks, StoreError> {
+        let locks = |tag: u8| -> Result<LockMap, StoreError> {
+            let mut options = ReadOptions::default();
+            options
+                .set_iterate_lower_bound([&session_prefix(session_keyspace)[..], &[tag]].concat());
+            options.set_iterate_upper_bound(
+                [&session_prefix(session_keyspace)[..], &[tag + 1]].concat(),
+            );
+            let (mut rows, mut locks) = (database.db.raw_iterator_opt(options), LockMap::new());
+            rows.seek_to_first();
+            while let Some((key, value)) = rows.item() {
+                decode_row(&mut locks, &key[PREFIX_BYTES + 1..], value)
+                    .ok_or_else(|| StoreError::corrupted("a transaction lock row is malformed"))?;
+                rows.next();
+            }
+            rows.status()?;
+            Ok(locks)
+        };
+        Ok(TxnLocks {
+            prepared: locks(PREPARED)?,
+            imported: locks(IMPORTED)?,
+        })
+    }
+}
+
+fn decode_row(locks: &mut LockMap, key: &[u8], value: &[u8]) -> Option<()> {
+    let (&lock_id, chunk) = key.split_first_chunk()?;
+    if chunk == [0; 4] {
+        let (time, rest) = split_u64(value)?;
+        let (stage, keys) = split_u64(rest).filter(|(_, keys)| are_valid_items(keys))?;
+        locks.insert(
+            LockId(lock_id),
+            Arc::new(TxnLock::new(time, stage, keys.to_vec())?),
+        );
+    } else {
+        let lock = Arc::make_mut(locks.get_mut(&LockId(lock_id))?);
+        decode_items(value).for_each(|item| lock.push_write(item));
+    }
+    Some(())
+}
+
+/// Validates a lock row. `key` is the part after the tag `l` or `b`.
+pub(in crate::store) fn is_valid_txn_lock_row(key: &[u8], value: &[u8]) -> bool {
+    match key.get(size_of::<LockId>()..) {
+        Some([0, 0, 0, 0]) => decode_row(&mut LockMap::new(), key, value).is_some(),
+        Some([_, _, _, _]) => are_valid_items(value),
+        _ => false,
+    }
+}
+
+/// The information needed to finish the transaction that holds a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TxnLockInfo {
+    pub lock_id: [u8; 16],
+    pub coordinator: u32,
+    /// The lowest and the highest locked key. On a participant, they cover only the keys in its own
+    /// range.
+    pub key_bounds: [Vec<u8>; 2],
+}
+
+impl Store {
+    /// Returns the group's prepared and imported locks in the applied state. Does no I/O.
+    pub fn txn_locks(&self, group: u32) -> Vec<TxnLockInfo> {
+        let txn_locks = self.applied_txn_locks(group);
+        let all = txn_locks.prepared.iter().chain(&txn_locks.imported);
+        all.map(|(lock_id, lock)| TxnLockInfo {
+            lock_id: lock_id.0,
+            coordinator: lock_id.coordinator(),
+            key_bounds: lock.key_bounds().map(<[u8]>::to_vec),
+        })
+        .collect()
+    }
+
+    fn applied_txn_locks(&self, group: u32) -> Arc<TxnLocks> {
+        let published = self.published.lock();
+        published
+            .state(group)
+            .map(|state| state.descriptor.txn_locks.clone())
+            .unwrap_or_default()
+    }
+
+    /// Resolves a group's prepared locks directly, in a store whose shards are being merged.
+    /// Applies the coordinators' write sets to the keys for which `owns_key` is true, and deletes
+    /// the group's lock rows.
+    pub(in crate::store) fn resolve_txn_locks_offline(
+        &self,
+        group: u32,
+        owns_key: impl Fn(&[u8]) -> bool,
+    ) -> Result<(), StoreError> {
+        let snapshot = self.read_snapshot(group).ok_or(StoreError::WrongShard)?;
+        let (descriptor, keyspace) = (
+            snapshot.descriptor(),
+            snapshot.descriptor().data_keyspace.id(),
+        );
+        let mut batch = WriteBatchBuilder::default();
+        batch.clear();
+        for (lock_id, prepared_lock) in &descriptor.txn_locks.prepared {
+            let coordinator_locks = self.applied_txn_locks(lock_id.coordinator());
+            let write_set = coordinator_locks
+                .imported
+                .get(lock_id)
+                .map_or(&[][..], |lock| lock.write_set());
+            let write_set = write_set.iter().flat_map(|chunk| decode_items(chunk));
+            for TxnItem {
+                state, key, entry, ..
+            } in write_set
+                .filter(|item| prepared_lock.find(item.key).is_some() && owns_key(item.key))
+            {
+                match state {
+                    ItemState::Absent => batch.delete(&data_prefix(keyspace), key),
+                    _ => batch.put_value(&data_prefix(keyspace), key, entry),
+                }
+                if entry.expires_at != NEVER {
+                    let timer = StoredValue {
+                        revision: entry.expires_at,
+                        expires_at: NEVER,
+                        bytes: &[],
+                    };
+                    batch.put_value(&timer_prefix(keyspace), key, timer);
+                }
+            }
+        }
+        TxnLocks::default().write_diff(
+            &descriptor.txn_locks,
+            descriptor.session_keyspace.id(),
+            &mut batch,
+        );
+        self.database.write(batch.finish(), false)
+    }
+}

@@ -1,0 +1,66 @@
+//! Cross-shard transactions, by two-phase commit in which the coordinator executes the transaction.
+//! The coordinator imports the participants' keys, and uses them as if they were its own.
+//!
+//! ```text
+//! participant   prepare ─┐                                          ┌─ resolve ─┐
+//! coordinator            └─ import ── cross-shard batches ── decide ┘           └─ forget
+//! ```
+//! `participant` and `coordinator` implement the five steps, `cross_shard` executes the batches,
+//! `lock_table` holds a group's locks, and `payload` encodes read sets and write sets.
+//! `ts/kv/loans` proposes each step to the right group.
+//!
+//! SAFETY: only one group controls a key at a time.
+//! Claim:   at any moment at most one group reads or writes a key, and that group has its latest
+//!          value.
+//! Why:     from prepare until the last resolve, the participant rejects every command on the key.
+//!          The coordinator uses the key from import until decide, and reveals the write set only
+//!          after that. A cross-shard batch therefore takes effect at its record, like any other
+//!          batch.
+//! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
+//!          forgotten only after all its keys are resolved (ts/kv/loans/attempt.ts,
+//!          ts/kv/loans/settle.ts).
+//! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
+
+mod coordinator;
+mod cross_shard;
+mod lock_table;
+mod participant;
+mod payload;
+
+pub use lock_table::TxnLockInfo;
+pub(super) use lock_table::{IMPORTED, PREPARED, TxnLocks, is_valid_txn_lock_row};
+
+use super::StoreError;
+use super::executor::Executor;
+use super::results::{Outcome, RETRY_LATER};
+use crate::command::{Command, kind};
+
+/// The revision and bytes that a step returns, or `None` if the step was rejected and changed
+/// nothing.
+type StepResult = Option<(u64, Vec<u8>)>;
+
+impl Executor<'_> {
+    /// Executes a prepare, import, decide, resolve or forget command.
+    pub(super) fn execute_txn_step(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<(), StoreError> {
+        if self.context.mode.no_slowdown {
+            self.budget.check_inline()?;
+        }
+        let result = match command.kind {
+            _ if self.budget.rejection().is_some() && command.kind == kind::PREPARE => None,
+            kind::PREPARE => self.prepare(command, revision)?,
+            kind::IMPORT => self.import(command, revision),
+            kind::DECIDE => self.decide(command),
+            kind::RESOLVE => self.resolve(command, revision),
+            _ => self.forget(command),
+        };
+        match result {
+            Some((revision, bytes)) => self.result_builder.push_entry(Some((revision, &bytes))),
+            None => self.result_builder.outcome(Outcome::rejected(RETRY_LATER)),
+        }
+        Ok(())
+    }
+}

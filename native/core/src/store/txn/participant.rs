@@ -1,0 +1,122 @@
+//! The participant's steps of a cross-shard transaction: prepare and resolve.
+
+use std::sync::Arc;
+
+use super::StepResult;
+use super::lock_table::{TXN_LOCKS_MAX, TxnLock};
+use super::payload::{
+    ITEMS_BYTES_MAX, ItemState, LockId, TxnItem, TxnPayload, decode_items, decode_lock_requests,
+};
+use crate::command::Command;
+use crate::store::StoreError;
+use crate::store::executor::Executor;
+use crate::store::keys::NEVER;
+
+impl Executor<'_> {
+    /// Locks the longest prefix of the requested keys that is in this shard and fits into one
+    /// payload, and returns the read set. Locks nothing if one of these keys is already locked.
+    pub(super) fn prepare(
+        &mut self,
+        command: &Command<'_>,
+        revision: u64,
+    ) -> Result<StepResult, StoreError> {
+        let lock_id = LockId::new(self.context.group, command.number as u32, revision);
+        let (key_range, mut read_set, mut count) =
+            (&self.context.descriptor.key_range, Vec::new(), 0);
+        for (key, wants_value) in
+            decode_lock_requests(command.value).take_while(|(key, _)| key_range.contains(key))
+        {
+            if self.open_batch.txn_locks.is_locked(key) {
+                return Ok(None);
+            }
+            let current = wants_value.then(|| self.read_and_charge(key)).transpose()?;
+            let item = match &current {
+                Some(current) => TxnItem::from_entry(key, current.stored(&self.open_batch.overlay)),
+                None => TxnItem::unread(key),
+            };
+            if read_set.len() + item.bytes() > ITEMS_BYTES_MAX || self.budget.rejection().is_some()
+            {
+                break;
+            }
+            item.encode_into(&mut read_set);
+            count += 1;
+        }
+        let lock = TxnLock::from_keys(0, decode_items(&read_set).map(|item| item.key));
+        let Some(lock) = lock.filter(|_| self.open_batch.txn_locks.prepared.len() < TXN_LOCKS_MAX)
+        else {
+            return Ok(None);
+        };
+        Arc::make_mut(&mut self.open_batch.txn_locks)
+            .prepared
+            .insert(lock_id, Arc::new(lock));
+        Ok(Some((
+            revision,
+            TxnPayload {
+                lock_id,
+                number: self.time,
+                count,
+                decode_items: &read_set,
+            }
+            .encode(),
+        )))
+    }
+
+    /// Applies one chunk of the write set to the locked keys of this shard, and unlocks them after
+    /// the last chunk. Returns the end of this shard's range, where the next shard begins.
+    ///
+    /// SAFETY: any node may deliver a chunk, at any time and more than once.
+    /// Claim:   each write is applied once, in order, and with a revision that this group has
+    ///          already passed.
+    /// Why:     a chunk is accepted only if it is the next one of a lock that still exists, and if
+    ///          its revisions are below the current one. Lock ids are never reused.
+    /// Tested:  tests/store/txn.rs
+    pub(super) fn resolve(&mut self, command: &Command<'_>, revision: u64) -> StepResult {
+        let payload = TxnPayload::decode(command.value)?;
+        let success = Some((0, self.context.descriptor.key_range.end.clone()));
+        let lock = self.open_batch.txn_locks.prepared.get(&payload.lock_id);
+        let Some(lock) = lock.filter(|lock| lock.stage <= payload.number).cloned() else {
+            return success;
+        };
+        if lock.stage < payload.number
+            || decode_items(payload.decode_items).any(|item| item.entry.revision >= revision)
+        {
+            return None;
+        }
+        for item in decode_items(payload.decode_items).filter(|item| lock.find(item.key).is_some())
+        {
+            self.write_item(item);
+        }
+        let prepared = &mut Arc::make_mut(&mut self.open_batch.txn_locks).prepared;
+        match payload.count {
+            0 => drop(prepared.remove(&payload.lock_id)),
+            _ => Arc::make_mut(prepared.get_mut(&payload.lock_id)?).stage += 1,
+        }
+        success
+    }
+
+    pub(super) fn write_item(
+        &mut self,
+        TxnItem {
+            state,
+            cause,
+            key,
+            entry,
+        }: TxnItem<'_>,
+    ) {
+        match state {
+            ItemState::Unread => return,
+            ItemState::Absent => self.open_batch.overlay.delete(key, entry.revision),
+            ItemState::Present | ItemState::Touched => {
+                self.open_batch
+                    .overlay
+                    .put(key, entry.revision, entry.bytes)
+            }
+        }
+        let write = self.open_batch.overlay.last_write();
+        (write.cause, write.is_touch) = (cause, state == ItemState::Touched);
+        match (state, entry.expires_at) {
+            (ItemState::Touched, NEVER) => self.open_batch.timers.delete(key, NEVER),
+            (_, expires_at) => self.set_expiry_of_last_write(key, expires_at),
+        }
+    }
+}

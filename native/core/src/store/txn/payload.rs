@@ -1,0 +1,200 @@
+//! The encoding of read sets (participant to coordinator) and write sets (coordinator to
+//! participant). Numbers are little-endian.
+//!
+//! ```text
+//! lock id  | participant u32 | coordinator u32 | revision of the prepare u64 |
+//! payload  | lock id | number u64 | count u32 | items … |
+//! item     | state u8 | cause u8 | key length u16 | value length u32 | revision u64 | expiry time u64 | key | value |
+//! ```
+//! In a read set, `number` is the participant's log time, `count` is the number of items, and the
+//! keys ascend. In a write set, `number` is the index of this chunk, and `count` is the number of
+//! chunks after it. Expiry times are always in the participant's log time.
+
+use crate::command::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use crate::store::keys::{NEVER, StoredValue, split_u64};
+
+const ITEM_HEADER_BYTES: usize = 24;
+/// The limit for the items of one payload. The largest possible item just fits.
+pub(super) const ITEMS_BYTES_MAX: usize = ITEM_HEADER_BYTES + KEY_BYTES_MAX + VALUE_BYTES_MAX;
+
+/// The unique id of a transaction lock. A retried prepare creates a lock with a new id.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LockId(pub(super) [u8; 16]);
+
+impl LockId {
+    pub(super) fn new(participant: u32, coordinator: u32, revision: u64) -> LockId {
+        LockId(
+            (u128::from(participant) | u128::from(coordinator) << 32 | u128::from(revision) << 64)
+                .to_le_bytes(),
+        )
+    }
+
+    pub(super) fn coordinator(self) -> u32 {
+        (u128::from_le_bytes(self.0) >> 32) as u32
+    }
+
+    /// Returns the revision of the prepare command. It is above all earlier revisions of the locked
+    /// keys, and below all that the transaction gives them.
+    pub(super) fn revision(self) -> u64 {
+        (u128::from_le_bytes(self.0) >> 64) as u64
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum ItemState {
+    /// The key is locked, but its value was not requested.
+    Unread,
+    Absent,
+    Present,
+    /// The key is present, and only its expiry time has changed.
+    Touched,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct TxnItem<'p> {
+    pub(super) state: ItemState,
+    /// The cause to record in the change log.
+    pub(super) cause: u8,
+    pub(super) key: &'p [u8],
+    pub(super) entry: StoredValue<'p>,
+}
+
+impl<'p> TxnItem<'p> {
+    pub(super) fn unread(key: &'p [u8]) -> TxnItem<'p> {
+        TxnItem {
+            state: ItemState::Unread,
+            cause: 0,
+            key,
+            entry: StoredValue {
+                revision: 0,
+                expires_at: NEVER,
+                bytes: &[],
+            },
+        }
+    }
+
+    pub(super) fn from_entry(key: &'p [u8], entry: Option<StoredValue<'p>>) -> TxnItem<'p> {
+        match entry {
+            None => TxnItem {
+                state: ItemState::Absent,
+                ..TxnItem::unread(key)
+            },
+            Some(entry) => TxnItem {
+                state: ItemState::Present,
+                entry,
+                ..TxnItem::unread(key)
+            },
+        }
+    }
+
+    /// Converts the expiry time between two groups' clocks, so that the TTL remaining at `to`
+    /// equals the TTL that remained at `from`.
+    pub(super) fn rebase_expiry(mut self, from: u64, to: u64) -> TxnItem<'p> {
+        if self.entry.expires_at != NEVER {
+            self.entry.expires_at = self
+                .entry
+                .expires_at
+                .saturating_sub(from)
+                .saturating_add(to);
+        }
+        self
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        ITEM_HEADER_BYTES + self.key.len() + self.entry.bytes.len()
+    }
+
+    pub(super) fn encode_into(&self, out: &mut Vec<u8>) {
+        out.extend_from_slice(&[self.state as u8, self.cause]);
+        out.extend_from_slice(&(self.key.len() as u16).to_le_bytes());
+        out.extend_from_slice(&(self.entry.bytes.len() as u32).to_le_bytes());
+        out.extend_from_slice(&self.entry.revision.to_le_bytes());
+        out.extend_from_slice(&self.entry.expires_at.to_le_bytes());
+        out.extend_from_slice(self.key);
+        out.extend_from_slice(self.entry.bytes);
+    }
+
+    /// Decodes the item at the start of `bytes`.
+    #[inline]
+    pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnItem<'p>> {
+        let (header, rest) = split_u64(bytes)?;
+        let (revision, rest) = split_u64(rest)?;
+        let (expires_at, rest) = split_u64(rest)?;
+        let (key, rest) = rest.split_at_checked(usize::from((header >> 16) as u16))?;
+        let bytes = rest.get(..(header >> 32) as usize)?;
+        let states = [
+            ItemState::Unread,
+            ItemState::Absent,
+            ItemState::Present,
+            ItemState::Touched,
+        ];
+        let state = *states.get(usize::from(header as u8))?;
+        let is_valid = (1..=KEY_BYTES_MAX).contains(&key.len()) && bytes.len() <= VALUE_BYTES_MAX;
+        is_valid.then_some(TxnItem {
+            state,
+            cause: (header >> 8) as u8,
+            key,
+            entry: StoredValue {
+                revision,
+                expires_at,
+                bytes,
+            },
+        })
+    }
+}
+
+/// Iterates over encoded items, and stops at the first malformed one.
+pub(super) fn decode_items(mut bytes: &[u8]) -> impl Iterator<Item = TxnItem<'_>> {
+    std::iter::from_fn(move || {
+        TxnItem::decode(bytes).inspect(|item| bytes = &bytes[item.bytes()..])
+    })
+}
+
+pub(super) fn are_valid_items(bytes: &[u8]) -> bool {
+    bytes.len() <= ITEMS_BYTES_MAX
+        && decode_items(bytes).map(|item| item.bytes()).sum::<usize>() == bytes.len()
+}
+
+pub(super) struct TxnPayload<'p> {
+    pub(super) lock_id: LockId,
+    pub(super) number: u64,
+    pub(super) count: u32,
+    pub(super) decode_items: &'p [u8],
+}
+
+impl<'p> TxnPayload<'p> {
+    pub(super) fn decode(bytes: &'p [u8]) -> Option<TxnPayload<'p>> {
+        let (&lock_id, rest) = bytes.split_first_chunk()?;
+        let (number, rest) = split_u64(rest)?;
+        let (&count, items) = rest.split_first_chunk()?;
+        are_valid_items(items).then_some(TxnPayload {
+            lock_id: LockId(lock_id),
+            number,
+            count: u32::from_le_bytes(count),
+            decode_items: items,
+        })
+    }
+
+    pub(super) fn encode(&self) -> Vec<u8> {
+        [
+            &self.lock_id.0[..],
+            &self.number.to_le_bytes(),
+            &self.count.to_le_bytes(),
+            self.decode_items,
+        ]
+        .concat()
+    }
+}
+
+/// Decodes the keys that a prepare command requests. Each is `| 1 if the value is wanted, u8 | key
+/// length u16 | key |`. Stops at the first key that is malformed or out of order.
+pub(super) fn decode_lock_requests(mut bytes: &[u8]) -> impl Iterator<Item = (&[u8], bool)> {
+    let mut previous_key: &[u8] = &[];
+    std::iter::from_fn(move || {
+        let (&[wants_value, low, high], rest) = bytes.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u16::from_le_bytes([low, high]).into())?;
+        let is_valid = key > previous_key && key.len() <= KEY_BYTES_MAX;
+        (bytes, previous_key) = (rest, key);
+        is_valid.then_some((key, wants_value != 0))
+    })
+}

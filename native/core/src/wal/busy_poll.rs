@@ -1,0 +1,129 @@
+//! Adaptive busy polling: a thread briefly spins for new work before it sleeps. `ts/host/vigil.ts`
+//! does the same for the event loop, and explains the rationale.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+/// A wait shorter than `max_duration` adds one to the score, and a longer one subtracts
+/// `MISS_PENALTY`. The thread therefore keeps polling while at least four in five waits are short.
+const SCORE_MAX: u8 = 16;
+const MISS_PENALTY: u8 = 4;
+/// A yield that takes this long means that another thread ran. After `PREEMPTIONS_MAX` such yields,
+/// polling stops, because other threads need the CPU.
+const PREEMPTION_THRESHOLD: Duration = Duration::from_micros(50);
+const PREEMPTIONS_MAX: u8 = 3;
+/// A yield that takes this long means that a CPU-bound thread used a whole time slice. Sleeping
+/// then has lower latency, because the scheduler favors a thread that wakes up.
+const TIME_SLICE: Duration = Duration::from_millis(1);
+/// After a lost time slice, polling is skipped for a number of waits. That number doubles with each
+/// lost slice, and decays with each poll.
+const BACKOFF_MIN: f32 = 8.0;
+const BACKOFF_MAX: f32 = 4_096.0;
+const BACKOFF_DECAY: f32 = 0.98;
+
+pub struct BusyPoller {
+    max_duration: Duration,
+    score: u8,
+    backoff_waits: f32,
+    waits_to_skip: u32,
+    /// When the current wait began. `None` while the thread has work.
+    idle_since: Option<Instant>,
+}
+
+impl BusyPoller {
+    /// Creates a poller that spins for at most `max_duration`. Zero disables polling.
+    pub fn new(max_duration: Duration) -> BusyPoller {
+        BusyPoller {
+            max_duration,
+            score: 0,
+            backoff_waits: BACKOFF_MIN,
+            waits_to_skip: 0,
+            idle_since: None,
+        }
+    }
+
+    /// Called when the thread is idle. Spins until `has_work` returns true or the thread should
+    /// sleep. Returns immediately if recent waits were mostly long.
+    pub fn poll(&mut self, has_work: impl Fn() -> bool) {
+        if self.max_duration.is_zero() || self.idle_since.is_some() {
+            return;
+        }
+        let idle_since = *self.idle_since.insert(Instant::now());
+        self.waits_to_skip = self.waits_to_skip.saturating_sub(1);
+        if self.waits_to_skip > 0 || self.score <= SCORE_MAX / 2 {
+            return;
+        }
+        self.backoff_waits = BACKOFF_MIN.max(self.backoff_waits * BACKOFF_DECAY);
+        let (mut waited, mut preemptions) = (Duration::ZERO, 0);
+        while !has_work() && waited < self.max_duration && preemptions < PREEMPTIONS_MAX {
+            thread::yield_now();
+            let before = std::mem::replace(&mut waited, idle_since.elapsed());
+            if waited - before > TIME_SLICE {
+                self.backoff_waits = BACKOFF_MAX.min(2.0 * self.backoff_waits);
+                self.waits_to_skip = self.backoff_waits as u32;
+                return;
+            }
+            preemptions += u8::from(waited - before > PREEMPTION_THRESHOLD);
+        }
+    }
+
+    /// Called when work arrives. Ends the current wait and updates the score.
+    pub fn on_work(&mut self) {
+        self.score = match self.idle_since.take() {
+            None => self.score,
+            Some(idle_since) if idle_since.elapsed() < self.max_duration => {
+                SCORE_MAX.min(self.score + 1)
+            }
+            Some(_) => self.score.saturating_sub(MISS_PENALTY),
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    /// Runs one short wait, and returns true if the poller polled during it.
+    fn polls(poller: &mut BusyPoller) -> bool {
+        let polled = Cell::new(false);
+        poller.poll(|| {
+            polled.set(true);
+            true
+        });
+        poller.on_work();
+        polled.get()
+    }
+
+    #[test]
+    fn polls_only_while_recent_waits_were_short() {
+        let mut poller = BusyPoller::new(Duration::from_secs(3_600));
+        assert!(!polls(&mut poller));
+        for _ in 0..SCORE_MAX {
+            polls(&mut poller);
+        }
+        assert!(polls(&mut poller));
+        poller.max_duration = Duration::from_secs(1);
+        for _ in 0..2 {
+            poller.idle_since = Instant::now().checked_sub(Duration::from_secs(2));
+            poller.on_work();
+        }
+        assert!(!polls(&mut poller));
+    }
+
+    #[test]
+    fn backs_off_when_yielding_loses_a_time_slice() {
+        let mut poller = BusyPoller::new(Duration::from_secs(3_600));
+        let lost_slices = Cell::new(0);
+        for _ in 0..10_000 {
+            poller.poll(|| {
+                thread::sleep(2 * TIME_SLICE);
+                lost_slices.set(lost_slices.get() + 1);
+                false
+            });
+            poller.on_work();
+        }
+        assert!((1..20).contains(&lost_slices.get()), "{lost_slices:?}");
+    }
+}

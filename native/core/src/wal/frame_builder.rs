@@ -1,0 +1,345 @@
+//! Builds the next frame from queued submissions, and updates the in-memory state once the frame is
+//! durable.
+//!
+//! SAFETY: the term and vote are written ahead of queued records, but the commit index is not.
+//! Claim:   the recovered state never promises more than the submitter intended at some point.
+//! Why:     writing a later term or vote early only makes this replica reject more requests. A
+//!          commit index written early could cover an old entry that a queued record is about to
+//!          replace, and recovery would treat the old entry as committed. So an early hard state
+//!          carries the commit index that is already durable, and each new commit index is written
+//!          with the last record of its batch.
+//! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects both.
+//! Tested:  tests/wal/votes.rs (early_vote_carries_the_old_commit).
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::items::{BASE_BYTES, HARD_STATE_BYTES, Item, REMOVE_GROUP_BYTES, conf_bytes};
+use super::layout::FRAME_OVERHEAD_BYTES;
+use super::remove_group;
+use super::state::{QueuedBase, QueuedRecord, State, Submission};
+use super::types::HardState;
+use crate::record;
+
+/// The contents of one frame. The record bytes are shared with the queue, not copied.
+#[derive(Default)]
+pub struct Frame {
+    pub items: Vec<u8>,
+    pub record_slices: Vec<(Arc<Vec<u8>>, Range<usize>)>,
+    /// Total size of the items and records.
+    pub body_bytes: usize,
+    /// (group, first index, last index) of the records. `None` unless they all belong to one group.
+    pub range: Option<(u32, u64, u64)>,
+    several_groups: bool,
+    hard_states: Vec<(u32, HardState)>,
+    confs: Vec<(u32, u64, Arc<[u8]>)>,
+    bases: Vec<QueuedBase>,
+    removed_groups: Vec<u32>,
+    /// Number of submissions at the front of the queue that this frame completes.
+    complete_submissions: usize,
+    /// Number of records included from the submission after the completed ones.
+    partial_records: usize,
+    votes_seq: u64,
+}
+
+pub enum NextFrame {
+    /// The queue is empty.
+    Idle,
+    /// The queue is not empty, but its first record or item does not fit.
+    DoesNotFit,
+    Frame(Box<Frame>),
+}
+
+/// Builds the next frame, of at most `available_bytes`, without modifying `state`. The last
+/// `reserved_bytes` of that space may hold items but no records. Only the first record may make the
+/// body exceed `bytes_max`.
+pub fn build(
+    state: &State,
+    available_bytes: usize,
+    reserved_bytes: usize,
+    bytes_max: usize,
+) -> NextFrame {
+    if state.queue.is_empty() && state.pending_votes.is_empty() {
+        return NextFrame::Idle;
+    }
+    let urgent_bytes = state.pending_votes.len() * HARD_STATE_BYTES;
+    let Some(body_max) = available_bytes
+        .checked_sub(FRAME_OVERHEAD_BYTES)
+        .filter(|max| urgent_bytes <= *max)
+    else {
+        return NextFrame::DoesNotFit;
+    };
+    let mut frame = Frame {
+        votes_seq: state.last_seq,
+        ..Frame::default()
+    };
+    for &group in &state.pending_votes {
+        let commit = state.groups[&group].persisted.hard_state.commit;
+        frame.set_hard_state(state, group, commit);
+    }
+    for queued in &state.queue {
+        // Recovery applies a frame's items before its records, so a base or a removal must not
+        // share a frame with records that were submitted earlier.
+        let resets_log = queued.base.is_some() || queued.removed_group.is_some();
+        if resets_log && !frame.record_slices.is_empty() {
+            break;
+        }
+        frame.partial_records =
+            frame.add_records(queued, body_max.saturating_sub(reserved_bytes), bytes_max);
+        if queued.durable_records + frame.partial_records < queued.records.len()
+            || !frame.add_items(state, queued, body_max)
+        {
+            break;
+        }
+        frame.complete_submissions += 1;
+        frame.partial_records = 0;
+        if frame.body_bytes >= bytes_max {
+            break;
+        }
+    }
+    if frame.body_bytes == 0 {
+        return NextFrame::DoesNotFit;
+    }
+    frame.encode_items();
+    NextFrame::Frame(Box::new(frame))
+}
+
+impl Frame {
+    /// Adds as many unwritten records of `queued` as fit. Returns their number.
+    fn add_records(&mut self, queued: &Submission, body_max: usize, bytes_max: usize) -> usize {
+        let unwritten = &queued.records[queued.durable_records..];
+        let mut count = 0;
+        for record in unwritten {
+            let first = self.record_slices.is_empty() && count == 0;
+            let limit_bytes = if first {
+                body_max
+            } else {
+                body_max.min(bytes_max)
+            };
+            if self.body_bytes + record.length as usize > limit_bytes {
+                break;
+            }
+            self.body_bytes += record.length as usize;
+            self.extend_index_range(record);
+            count += 1;
+        }
+        if count > 0 {
+            let (first, last) = (&unwritten[0], &unwritten[count - 1]);
+            let range = first.offset as usize..(last.offset + last.length) as usize;
+            self.record_slices.push((queued.bytes.clone(), range));
+        }
+        count
+    }
+
+    /// Adds the items that are written with the last record of `queued`. Returns false if they do
+    /// not fit.
+    fn add_items(&mut self, state: &State, queued: &Submission, body_max: usize) -> bool {
+        // An upper bound: the frame may already contain some of these hard states.
+        let hard_states_bytes = queued.commits.len() * HARD_STATE_BYTES;
+        let confs_bytes: usize = queued
+            .confs
+            .iter()
+            .map(|(.., conf)| conf_bytes(conf.len()))
+            .sum();
+        let reset_bytes = queued.base.map_or(0, |_| BASE_BYTES)
+            + queued.removed_group.map_or(0, |_| REMOVE_GROUP_BYTES);
+        if self.body_bytes + hard_states_bytes + confs_bytes + reset_bytes > body_max {
+            return false;
+        }
+        self.body_bytes += confs_bytes + reset_bytes;
+        self.bases.extend(queued.base);
+        self.removed_groups.extend(queued.removed_group);
+        self.confs.extend(queued.confs.iter().cloned());
+        for &(group, commit) in &queued.commits {
+            self.set_hard_state(state, group, commit);
+        }
+        true
+    }
+
+    /// Sets the group's hard state in this frame, from `commit` and the most recently submitted
+    /// term and vote.
+    fn set_hard_state(&mut self, state: &State, group: u32, commit: u64) {
+        let HardState { term, vote, .. } = state.groups[&group].submitted;
+        let hard_state = HardState { term, vote, commit };
+        match self
+            .hard_states
+            .iter_mut()
+            .find(|(group_id, _)| *group_id == group)
+        {
+            Some(entry) => entry.1 = hard_state,
+            None => {
+                self.hard_states.push((group, hard_state));
+                self.body_bytes += HARD_STATE_BYTES;
+            }
+        }
+    }
+
+    fn extend_index_range(&mut self, record: &QueuedRecord) {
+        self.range = match self.range {
+            None if !self.several_groups => Some((record.group, record.index, record.index)),
+            Some((group, first, last)) if group == record.group => {
+                Some((group, first.min(record.index), last.max(record.index)))
+            }
+            _ => {
+                self.several_groups = true;
+                None
+            }
+        };
+    }
+
+    fn encode_items(&mut self) {
+        for &(group, state) in &self.hard_states {
+            Item::HardState { group, state }.encode(&mut self.items);
+        }
+        for (group, index, conf) in &self.confs {
+            Item::Conf {
+                group: *group,
+                index: *index,
+                conf,
+            }
+            .encode(&mut self.items);
+        }
+        for &QueuedBase {
+            group,
+            base,
+            keeps_entries: keeps,
+        } in &self.bases
+        {
+            Item::Base {
+                group,
+                base,
+                keeps_entries: keeps,
+            }
+            .encode(&mut self.items);
+        }
+        for &group in &self.removed_groups {
+            Item::RemoveGroup { group }.encode(&mut self.items);
+        }
+    }
+}
+
+/// Removes a durable frame's contents from the queue and records their locations. The frame's
+/// records start at byte `offset` of `segment`.
+pub fn publish(state: &mut State, frame: Frame, segment: u64, mut offset: u32) {
+    for _ in 0..frame.complete_submissions {
+        let queued = state
+            .queue
+            .pop_front()
+            .expect("the frame's submissions must still be queued");
+        if let Some(base) = &queued.base {
+            publish_base(state, base);
+        }
+        publish_records(
+            state,
+            &queued,
+            queued.durable_records..queued.records.len(),
+            segment,
+            &mut offset,
+        );
+        state.queued_bytes -= queued.bytes.len();
+        state.durable_seq = queued.wal_seq;
+    }
+    if frame.partial_records > 0 {
+        let mut queued = state
+            .queue
+            .pop_front()
+            .expect("the frame's submissions must still be queued");
+        let range = queued.durable_records..queued.durable_records + frame.partial_records;
+        publish_records(state, &queued, range.clone(), segment, &mut offset);
+        queued.durable_records = range.end;
+        state.queue.push_front(queued);
+    }
+    for (group, hard_state) in frame.hard_states {
+        let group = state
+            .groups
+            .get_mut(&group)
+            .expect("the group of a hard state must exist");
+        group.persisted.hard_state = hard_state;
+    }
+    for (group, index, conf) in frame.confs {
+        let group = state
+            .groups
+            .get_mut(&group)
+            .expect("the group of a configuration must exist");
+        group.persisted.conf = Some((index, conf));
+    }
+    for QueuedBase { group, base, .. } in frame.bases {
+        let group = state
+            .groups
+            .get_mut(&group)
+            .expect("the group of a base must exist");
+        let commit = &mut group.persisted.hard_state.commit;
+        *commit = base.index.max(*commit);
+    }
+    for group in frame.removed_groups {
+        remove_group::publish(state, group);
+    }
+    // A group stays in the list if its term or vote changed again while the frame was being
+    // written.
+    let State {
+        pending_votes: urgent,
+        groups,
+        ..
+    } = state;
+    urgent.retain(|group| {
+        let group = &groups[group];
+        let (new, old) = (group.submitted, group.persisted.hard_state);
+        (new.term, new.vote) != (old.term, old.vote)
+    });
+    state.durable_votes_seq = frame.votes_seq;
+}
+
+fn publish_base(
+    state: &mut State,
+    QueuedBase {
+        group,
+        base,
+        keeps_entries: keeps,
+    }: &QueuedBase,
+) {
+    let group_log = state
+        .groups
+        .get_mut(group)
+        .expect("the group of a base must exist");
+    group_log.publish_base(base, *keeps);
+    if !keeps {
+        // All earlier entries of the group are obsolete, including those above the base's index.
+        for segment in state.segments.values_mut() {
+            segment.contents.last_indexes.remove(group);
+        }
+    }
+}
+
+fn publish_records(
+    state: &mut State,
+    queued: &Submission,
+    range: Range<usize>,
+    segment: u64,
+    offset: &mut u32,
+) {
+    let entry = state
+        .segments
+        .get_mut(&segment)
+        .expect("the active segment must be registered");
+    for position in range {
+        let record = &queued.records[position];
+        entry
+            .contents
+            .add(record.group, record.index, record.length);
+        let group = state
+            .groups
+            .get_mut(&record.group)
+            .expect("the group of a record must exist");
+        let serial = queued.first_serial + position as u64;
+        group.set_location(record.index, serial, segment as u32, *offset);
+        *offset += record.length;
+        let bytes = &queued.bytes[record.offset as usize..];
+        let header = record::parse_trusted(bytes)
+            .expect("submit has validated the record")
+            .header();
+        group.persisted.last_index = header.index;
+        group.persisted.last_term = header.term;
+        group.persisted.last_time = header.time;
+        group.persisted.next_revision = header.next_revision();
+    }
+}

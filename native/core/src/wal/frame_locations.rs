@@ -1,0 +1,60 @@
+//! Lists the locations of the frames in a closed WAL, for tools and tests. Read-only.
+
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use super::WalError;
+use super::layout::{FrameHeader, FrameKind, SegmentHeader};
+use super::rebuild::oldest_segment_in;
+use super::scan::FrameScanner;
+use super::shared::{segment_numbers, segment_path};
+use crate::sys::{self, FileSystem};
+
+/// A frame's header and its position on disk.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FrameLocation {
+    pub file: PathBuf,
+    pub bytes: Range<u64>,
+    pub header: FrameHeader,
+}
+
+/// Returns, in order, the valid frames that recovery reads and that a later frame or segment proves
+/// to have been durable. Stops at the first invalid frame.
+pub fn durable_frames(fs: &dyn FileSystem, dir: &Path) -> Result<Vec<FrameLocation>, WalError> {
+    let names = fs.list(dir).map_err(WalError::io("list", dir))?;
+    let mut locations: Vec<FrameLocation> = Vec::new();
+    let mut oldest_segment = 0;
+    let mut next_sequence = None;
+    for number in segment_numbers(&names) {
+        let file = segment_path(dir, number);
+        let bytes = sys::read_file(fs, &file).map_err(WalError::io("read", &file))?;
+        let Ok(header) = SegmentHeader::decode(&bytes) else {
+            break;
+        };
+        // The previous segment may end with frames that this segment supersedes.
+        locations.retain(|location| location.header.sequence < header.first_sequence);
+        if next_sequence.is_some_and(|next_sequence| next_sequence < header.first_sequence) {
+            break;
+        }
+        let mut scan = FrameScanner::new(&bytes, header);
+        let mut start = scan.offset;
+        while let Some(frame) = scan.next_frame() {
+            if frame.header.kind == FrameKind::Seal {
+                break;
+            }
+            if frame.header.kind == FrameKind::Checkpoint {
+                oldest_segment = oldest_segment_in(frame.items).unwrap_or(oldest_segment);
+            }
+            locations.push(FrameLocation {
+                file: file.clone(),
+                bytes: start as u64..scan.offset as u64,
+                header: frame.header,
+            });
+            start = scan.offset;
+        }
+        next_sequence = Some(scan.sequence);
+    }
+    locations.pop(); // no later frame proves that the last one was durable
+    locations.retain(|location| location.header.segment >= oldest_segment);
+    Ok(locations)
+}

@@ -1,0 +1,347 @@
+//! Preallocates *spare* files that become the next segments, and recycles or deletes obsolete
+//! segments.
+//!
+//! A new file is filled with zeros and synced before it holds frames. A frame's fsync then has no
+//! metadata to commit, and an append cannot run out of disk space. A recycled file keeps its old
+//! bytes. They are never mistaken for valid frames, because each frame carries the segment's number
+//! and the current salt.
+
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::WalError;
+use super::shared::{Shared, spare_path, temporary_path};
+use super::state::{Segment, Spare};
+use crate::sys::{self, File, FileShrinker, IO_CHUNK_BYTES, OpenMode};
+
+/// Creates, recycles and deletes segment files in small steps.
+pub struct Preallocator {
+    /// Number of the last spare file. Numbers are not reused while the WAL is open, so a new file
+    /// never takes the name of a deleted one.
+    last_number: u64,
+    shrinker: FileShrinker<Arc<dyn File>>,
+    partial: Option<PartialSpare>,
+    /// How many times the size of the next spare was halved because the disk had no space for it.
+    halvings: u32,
+}
+
+/// One spare is ready for the next rotation, and one more slot receives a recycled segment. A WAL
+/// that is compacted as fast as it grows then reuses the same files, and never zeroes or deletes
+/// one.
+pub const SPARES_MAX: usize = 2;
+
+/// Size of the fallback segment for a disk that has no space for a normal one. It holds votes and a
+/// few records.
+const SMALL_SEGMENT_BYTES: u64 = 128 * 1024;
+
+/// If a full-size segment does not fit on the disk, its size is halved repeatedly, down to this
+/// limit.
+const HALVED_BYTES_MIN: u64 = 8 * 1024 * 1024;
+
+/// A spare file that is still being filled with zeros. Its name has the number
+/// `Preallocator::last_number`.
+struct PartialSpare {
+    path: PathBuf,
+    file: Arc<dyn File>,
+    /// The target size.
+    bytes: u64,
+    /// Number of bytes that are already zeroed and synced.
+    zeroed_bytes: u64,
+}
+
+impl Preallocator {
+    /// New files are numbered starting at `highest_number + 1`.
+    pub fn new(highest_number: u64) -> Preallocator {
+        Preallocator {
+            last_number: highest_number,
+            shrinker: FileShrinker::new(|file, bytes| file.set_len(bytes)),
+            partial: None,
+            halvings: 0,
+        }
+    }
+
+    /// Returns true while a file is being zeroed or shrunk chunk by chunk. The thread sleeps
+    /// between chunks to throttle the I/O.
+    pub fn has_incremental_work(&self) -> bool {
+        self.partial.is_some() || !self.shrinker.is_empty()
+    }
+
+    /// Performs the first of these steps that applies: recycle or delete a retired segment; zero
+    /// one chunk of a new spare; shrink a deleted file by one chunk. Returns false if there is no
+    /// work or no disk space.
+    pub fn step(&mut self, shared: &Shared) -> Result<bool, WalError> {
+        let (retired, spare_count, is_disk_full) = {
+            let mut state = shared.state.lock();
+            if state.failure.is_some() {
+                return Ok(false);
+            }
+            if state.store_disk_full {
+                drop(state);
+                return self.free_space_for_store(shared);
+            }
+            let is_disk_full = state.disk_full;
+            (state.retired.pop_front(), state.spares.len(), is_disk_full)
+        };
+        match retired {
+            Some(segment) => match self.recycle(shared, &segment, spare_count < SPARES_MAX) {
+                Err(error) if error.is_resource_exhausted() => {
+                    shared.state.lock().retired.push_front(segment);
+                    Ok(self.handle_disk_full(shared))
+                }
+                recycled => recycled.map(|()| true),
+            },
+            // After a full disk, the existing spare may be a small one, so prepare a normal one
+            // too.
+            None if spare_count == 0 || is_disk_full => self.prepare_step(shared),
+            None => Ok(self.shrinker.shrink_next_chunk()),
+        }
+    }
+
+    /// Deletes all files that hold no records, except one small spare, so that votes can still be
+    /// persisted. Returns false if there was nothing to delete.
+    ///
+    /// The store has priority for disk space, because the log can only be compacted up to the index
+    /// that the store has flushed.
+    fn free_space_for_store(&mut self, shared: &Shared) -> Result<bool, WalError> {
+        let (retired, mut large_spares) = {
+            let mut state = shared.state.lock();
+            let is_large = |spare: &mut Spare| spare.bytes > SMALL_SEGMENT_BYTES;
+            (
+                std::mem::take(&mut state.retired),
+                state.spares.extract_if(.., is_large).collect::<Vec<_>>(),
+            )
+        };
+        let had_work =
+            !retired.is_empty() || !large_spares.is_empty() || self.has_incremental_work();
+        for segment in &retired {
+            self.recycle(shared, segment, false)?;
+        }
+        for spare in large_spares.drain(..) {
+            remove_if_exists(shared, &spare.path)?;
+        }
+        self.abandon(shared)?;
+        self.shrinker.keep_newest(0);
+        if shared.state.lock().spares.is_empty() {
+            self.prepare_small(shared)?;
+        }
+        if !std::mem::replace(&mut shared.state.lock().disk_full, true) {
+            (shared.notify)();
+        }
+        Ok(had_work)
+    }
+
+    fn recycle(
+        &mut self,
+        shared: &Shared,
+        segment: &Arc<Segment>,
+        needs_spare: bool,
+    ) -> Result<(), WalError> {
+        let bytes = segment.bytes.load(Ordering::Relaxed);
+        let min_bytes = shared.state.lock().next_segment_bytes(&shared.options);
+        let fits = (min_bytes..=shared.options.segment_bytes).contains(&bytes);
+        // A file must not be reused while a reader still holds it. No new reader can appear,
+        // because the segment is no longer in `State::segments`.
+        let has_no_readers = Arc::strong_count(segment) == 1;
+        if !(needs_spare && fits && has_no_readers) {
+            shared
+                .fs
+                .remove(&segment.path)
+                .map_err(WalError::io("remove", &segment.path))?;
+            if has_no_readers && bytes > IO_CHUNK_BYTES {
+                self.shrinker.push(segment.file.clone(), bytes);
+            }
+            return Ok(());
+        }
+        self.last_number += 1;
+        let path = spare_path(&shared.dir, self.last_number);
+        shared
+            .fs
+            .rename(&segment.path, &path)
+            .map_err(WalError::io("rename", &segment.path))?;
+        // Sync the rename before the file is overwritten. Otherwise a crash could leave the new
+        // contents under the old segment's name.
+        shared
+            .fs
+            .sync_dir(&shared.dir)
+            .map_err(WalError::sync(&shared.dir))?;
+        let file = segment.file.clone();
+        self.add_spare(shared, Spare { path, file, bytes });
+        Ok(())
+    }
+
+    /// Zeroes one chunk of the next spare, creating the file first if necessary. Returns false if
+    /// the disk is full; `disk_full` then stays set until a spare is ready.
+    fn prepare_step(&mut self, shared: &Shared) -> Result<bool, WalError> {
+        let prepared = match self.partial.take() {
+            None => {
+                let bytes = self.next_spare_bytes(shared);
+                self.create_partial(shared, bytes)
+            }
+            Some(partial) => partial.zero_next_chunk(),
+        };
+        let result = prepared.and_then(|partial| match partial.zeroed_bytes < partial.bytes {
+            true => {
+                self.partial = Some(partial);
+                Ok(())
+            }
+            false => self.finish(shared, partial),
+        });
+        match result {
+            Err(error) if error.is_resource_exhausted() => {
+                self.remove_temporary(shared)?;
+                let failed_bytes = self.next_spare_bytes(shared);
+                self.halvings += 1;
+                if self.next_spare_bytes(shared) < failed_bytes {
+                    return Ok(true);
+                }
+                self.halvings = 0;
+                Ok(self.handle_disk_full(shared))
+            }
+            result => {
+                self.halvings = 0;
+                result.map(|()| true)
+            }
+        }
+    }
+
+    /// Returns the size of the next spare: the preferred size divided by two for each of
+    /// `halvings`, but large enough for the next queued write.
+    fn next_spare_bytes(&self, shared: &Shared) -> u64 {
+        let state = shared.state.lock();
+        let preferred_bytes = state.next_segment_bytes(&shared.options);
+        let min_bytes = HALVED_BYTES_MIN.max(2 * state.min_segment_bytes());
+        (preferred_bytes >> self.halvings.min(16))
+            .max(min_bytes)
+            .min(preferred_bytes)
+    }
+
+    /// Prepares a small spare in a single call, for a disk that has no space for a normal one.
+    /// Returns false if no spare was created.
+    pub fn prepare_small(&mut self, shared: &Shared) -> Result<bool, WalError> {
+        let min_bytes = shared.state.lock().min_segment_bytes();
+        let bytes = SMALL_SEGMENT_BYTES.max(2 * min_bytes);
+        if bytes >= shared.options.segment_bytes {
+            return Ok(false);
+        }
+        let mut prepared = self.create_partial(shared, bytes);
+        while let Ok(partial) = &prepared
+            && partial.zeroed_bytes < bytes
+        {
+            prepared = prepared.and_then(PartialSpare::zero_next_chunk);
+        }
+        let result = prepared.and_then(|partial| self.finish(shared, partial));
+        shared.state.lock().disk_full = true; // the disk still has no space for a normal segment
+        match result {
+            Err(error) if error.is_resource_exhausted() => {
+                self.remove_temporary(shared).map(|()| false)
+            }
+            result => result.map(|()| true),
+        }
+    }
+
+    /// Deletes the partial file after its preallocation failed.
+    fn remove_temporary(&self, shared: &Shared) -> Result<(), WalError> {
+        match remove_if_exists(shared, &temporary_path(&shared.dir, self.last_number)) {
+            Err(error) if error.is_resource_exhausted() => Ok(()), // the next `open` deletes it
+            removed => removed,
+        }
+    }
+
+    fn create_partial(&mut self, shared: &Shared, bytes: u64) -> Result<PartialSpare, WalError> {
+        self.last_number += 1;
+        let path = temporary_path(&shared.dir, self.last_number);
+        let file = shared
+            .fs
+            .open(&path, OpenMode::Create)
+            .map_err(WalError::io("create", &path))?;
+        file.allocate(bytes)
+            .map_err(WalError::io("allocate", &path))?;
+        PartialSpare {
+            path,
+            file,
+            bytes,
+            zeroed_bytes: 0,
+        }
+        .zero_next_chunk()
+    }
+
+    fn finish(&mut self, shared: &Shared, partial: PartialSpare) -> Result<(), WalError> {
+        let PartialSpare {
+            path: temporary,
+            file,
+            bytes,
+            ..
+        } = partial;
+        let path = spare_path(&shared.dir, self.last_number);
+        shared
+            .fs
+            .rename(&temporary, &path)
+            .map_err(WalError::io("rename", &temporary))?;
+        shared
+            .fs
+            .sync_dir(&shared.dir)
+            .map_err(WalError::sync(&shared.dir))?;
+        self.add_spare(shared, Spare { path, file, bytes });
+        Ok(())
+    }
+
+    /// Frees all deleted files that are still being shrunk, and returns true so that the caller
+    /// retries. If there are none, sets `disk_full` and returns false.
+    fn handle_disk_full(&mut self, shared: &Shared) -> bool {
+        if !self.shrinker.is_empty() {
+            self.shrinker.keep_newest(0);
+            return true;
+        }
+        let became_full = !std::mem::replace(&mut shared.state.lock().disk_full, true);
+        if became_full {
+            (shared.notify)();
+        }
+        false
+    }
+
+    /// Deletes the spare that is being prepared, if any.
+    pub fn abandon(&mut self, shared: &Shared) -> Result<(), WalError> {
+        match self.partial.take() {
+            Some(partial) => remove_if_exists(shared, &partial.path),
+            None => Ok(()),
+        }
+    }
+
+    fn add_spare(&self, shared: &Shared, spare: Spare) {
+        let was_full = {
+            let mut state = shared.state.lock();
+            state.writer_needs_spare = false;
+            state.spares.push(spare);
+            shared.wake_writer.notify_all();
+            std::mem::replace(&mut state.disk_full, false)
+        };
+        if was_full {
+            (shared.notify)();
+        }
+    }
+}
+
+fn remove_if_exists(shared: &Shared, path: &Path) -> Result<(), WalError> {
+    match shared.fs.remove(path) {
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(WalError::io("remove", path)(error))
+        }
+        _ => Ok(()),
+    }
+}
+
+impl PartialSpare {
+    /// Writes and syncs the next chunk of zeros.
+    fn zero_next_chunk(mut self) -> Result<PartialSpare, WalError> {
+        debug_assert!(self.zeroed_bytes < self.bytes);
+        let zeroed_bytes = vec![0; IO_CHUNK_BYTES.min(self.bytes - self.zeroed_bytes) as usize];
+        let mut slices = [IoSlice::new(&zeroed_bytes)];
+        sys::write_all_at(&*self.file, self.zeroed_bytes, &mut slices)
+            .map_err(WalError::io("write", &self.path))?;
+        self.file.sync().map_err(WalError::io("sync", &self.path))?;
+        self.zeroed_bytes += zeroed_bytes.len() as u64;
+        Ok(self)
+    }
+}

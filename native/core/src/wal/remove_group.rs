@@ -1,0 +1,96 @@
+//! Permanently removes a group's log after its replica was removed.
+//!
+//! SAFETY: a removed log never reappears, and a later group with the same id starts empty.
+//! Claim:   once the removal is durable, recovery finds only what was submitted for the group after
+//!          the removal.
+//! Why:     the `RemoveGroup` item is written after all earlier submissions, and no submission for
+//!          the group is accepted until the item is durable. Recovery drops the group when it reads
+//!          the item. Segments are deleted oldest first, so the item outlives every older frame.
+//!          Later checkpoints omit the group, so it takes no space.
+//! Assumes: only the writer removes groups from `State`, and only between two frames.
+//! Tested:  tests/wal/remove_group.rs crashes at every operation, and re-creates removed groups.
+
+use std::sync::Arc;
+
+use super::WalError;
+use super::repair_state::RepairState;
+use super::shared::Shared;
+use super::state::{State, Submission};
+
+/// Queues the removal and returns its WAL sequence number. Returns the last assigned number if the
+/// group does not exist.
+pub fn enqueue(state: &mut State, group_id: u32) -> u64 {
+    let Some(group) = state.groups.get_mut(&group_id) else {
+        return state.last_seq;
+    };
+    group.is_removing = true;
+    state.pending_votes.retain(|urgent| *urgent != group_id);
+    state.last_seq += 1;
+    state.queue.push_back(Submission {
+        wal_seq: state.last_seq,
+        bytes: Arc::default(),
+        base: None,
+        removed_group: Some(group_id),
+        records: Vec::new(),
+        first_serial: state.last_serial + 1,
+        durable_records: 0,
+        commits: Vec::new(),
+        confs: Vec::new(),
+    });
+    state.last_seq
+}
+
+/// Returns an error if any of `groups` is being removed.
+pub fn reject_if_removing(
+    state: &State,
+    mut groups: impl Iterator<Item = u32>,
+) -> Result<(), WalError> {
+    let is_removing = |group: &u32| {
+        state
+            .groups
+            .get(group)
+            .is_some_and(|group| group.is_removing)
+    };
+    match groups.find(is_removing) {
+        None => Ok(()),
+        Some(group) => Err(WalError::InvalidBatch {
+            group,
+            index: 0,
+            reason: "the group is being removed",
+        }),
+    }
+}
+
+/// Drops the group from memory. Called once the `RemoveGroup` item is durable.
+pub fn publish(state: &mut State, group_id: u32) {
+    if let Some(group) = state.groups.remove(&group_id) {
+        state.conf_items_bytes -= group.conf_item_bytes;
+    }
+    for segment in state.segments.values_mut() {
+        segment.contents.last_indexes.remove(&group_id);
+    }
+}
+
+/// Removes the group from the repair state. Blocks until the change is durable.
+pub fn clear_damage(shared: &Shared, group_id: u32) -> Result<(), WalError> {
+    let mut guard = shared.repair_state.lock();
+    let Some(repair_state) = guard.as_ref() else {
+        return Ok(());
+    };
+    if !repair_state
+        .groups
+        .iter()
+        .any(|group_state| group_state.group == group_id)
+    {
+        return Ok(());
+    }
+    let mut groups = repair_state.groups.clone();
+    groups.retain(|group_state| group_state.group != group_id);
+    let repair_state = RepairState {
+        groups,
+        ..repair_state.clone()
+    };
+    repair_state.write(&*shared.fs, &shared.dir)?;
+    *guard = Some(repair_state);
+    Ok(())
+}

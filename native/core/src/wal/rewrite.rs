@@ -1,0 +1,198 @@
+//! Copies live records from the oldest segment to the end of the WAL, so that the segment can be
+//! deleted.
+//!
+//! All groups share the WAL. A group that is idle, or that retains entries for an unreachable
+//! follower, could pin old segments with only a few records. So when most of the WAL is garbage,
+//! the live records of the oldest segment are rewritten. Rewriting starts after each rotation, and
+//! alternates frame by frame with queued submissions. On a full disk no rotation can happen before
+//! a segment is freed, so rewriting starts as soon as it would free space.
+//!
+//! SAFETY: every live record is on disk at all times, and recovery finds it at the right index.
+//! Claim:   rewriting does not change which entries a group has after a crash.
+//! Why:     a segment is released only after the copies are durable. The copies are stored in
+//!          `Rewrite` frames, whose records never overwrite entries during recovery (see
+//!          `Rebuild`). Frames are written one at a time, so if an entry is overwritten while it is
+//!          being copied, the new entry follows the copy in the WAL and wins.
+//! Assumes: a group is not rewritten while an overwrite or a base for it is queued. Until that is
+//!          durable, recovery needs the old entries, which the submitted state no longer lists.
+//! Tested:  tests/wal/rewrite.rs (against a model, with a crash at every operation, and with every
+//!          bit flipped); tests/wal/rewrite_disk_full.rs.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use super::WalError;
+use super::group::Location;
+use super::layout::FRAME_OVERHEAD_BYTES;
+use super::read::{ReadRun, add_to_runs, read_run};
+use super::state::State;
+
+/// The records to copy in one frame.
+#[derive(Default)]
+pub struct RewriteBatch {
+    /// The source segment.
+    segment: u64,
+    records: Vec<RewriteRecord>,
+    /// The disk reads that fetch `records`, in the same order, by group.
+    runs: Vec<(u32, Vec<ReadRun>)>,
+    /// (group, released index) of each group that has no live records left in the source segment
+    /// after this batch.
+    finished_groups: Vec<(u32, u64)>,
+}
+
+struct RewriteRecord {
+    group: u32,
+    index: u64,
+    old_location: Location,
+}
+
+/// Selects the next records to copy into the remaining `available_bytes` of the active segment.
+/// Only the first record may make the frame exceed `bytes_max`. Returns `None` if nothing should be
+/// rewritten now.
+pub fn plan(
+    state: &State,
+    active_segment: u64,
+    available_bytes: usize,
+    bytes_max: usize,
+) -> Option<RewriteBatch> {
+    let segment = state.oldest_needed(active_segment);
+    if segment == active_segment {
+        return None;
+    }
+    let is_useful = match state.disk_full {
+        true => frees_space(state, segment..active_segment, available_bytes, bytes_max),
+        false => has_enough_garbage(state, segment..active_segment),
+    };
+    if !is_useful {
+        return None;
+    }
+    let available_bytes = available_bytes.saturating_sub(FRAME_OVERHEAD_BYTES);
+    let mut batch = RewriteBatch {
+        segment,
+        ..RewriteBatch::default()
+    };
+    let mut bytes = 0;
+    let entry = &state.segments[&segment];
+    for (&group_id, &last_index) in &entry.contents.last_indexes {
+        let group = &state.groups[&group_id];
+        if last_index <= group.released_index {
+            continue;
+        }
+        if group.has_pending_overwrite(state.durable_seq) {
+            return None;
+        }
+        let mut runs = Vec::new();
+        for (index, old_location) in group.live_entries_in(segment as u32) {
+            let limit = match batch.records.is_empty() {
+                true => available_bytes,
+                false => available_bytes.min(bytes_max),
+            };
+            if bytes + old_location.length as usize > limit {
+                batch.runs.push((group_id, runs));
+                return (!batch.records.is_empty()).then_some(batch);
+            }
+            bytes += old_location.length as usize;
+            add_to_runs(&mut runs, &entry.segment, index, old_location);
+            batch.records.push(RewriteRecord {
+                group: group_id,
+                index,
+                old_location,
+            });
+        }
+        batch.runs.push((group_id, runs));
+        batch.finished_groups.push((group_id, group.released_index));
+    }
+    // If no group finished, the segment is pinned only by a queued base.
+    (!batch.finished_groups.is_empty()).then_some(batch)
+}
+
+/// Returns true if garbage makes up at least half of all record bytes and at least two segments'
+/// worth. This avoids copying records that compaction would soon release, and keeps the rewritten
+/// bytes below the newly written bytes.
+fn has_enough_garbage(state: &State, segments: Range<u64>) -> bool {
+    let (mut total_bytes, mut largest_segment_bytes) = (0, 0);
+    for (_, entry) in state.segments.range(segments) {
+        total_bytes += entry.contents.bytes;
+        largest_segment_bytes =
+            largest_segment_bytes.max(entry.segment.bytes.load(Ordering::Relaxed));
+    }
+    let groups = state.groups.values();
+    let live_bytes: u64 = groups.map(|group| group.live_bytes()).sum();
+    total_bytes >= live_bytes + live_bytes.max(2 * largest_segment_bytes)
+}
+
+/// Returns true if all live records of the oldest segment fit into `available_bytes` and copying
+/// them frees more space than it uses. On a full disk, any other rewrite would use up the remaining
+/// space without freeing a segment.
+fn frees_space(
+    state: &State,
+    segments: Range<u64>,
+    available_bytes: usize,
+    bytes_max: usize,
+) -> bool {
+    let oldest = &state.segments[&segments.start];
+    let groups = oldest.contents.last_indexes.keys();
+    let live_entries =
+        groups.flat_map(|group| state.groups[group].live_entries_in(segments.start as u32));
+    let bytes: usize = live_entries.map(|(_, entry)| entry.length as usize).sum();
+    // An upper bound: any two consecutive frames together hold more than `bytes_max`.
+    let frame_count = 1 + 2 * bytes / bytes_max;
+    let is_mostly_garbage = 2 * bytes as u64 <= oldest.contents.bytes;
+    bytes + frame_count * FRAME_OVERHEAD_BYTES <= available_bytes
+        && (is_mostly_garbage || has_enough_garbage(state, segments))
+}
+
+impl RewriteBatch {
+    pub fn is_empty(&self) -> bool {
+        self.records.is_empty()
+    }
+
+    /// Reads and concatenates the records. Blocks. Errors: `Io`, `Corrupted`; neither is fatal for
+    /// the WAL.
+    pub fn read(&self) -> Result<Vec<u8>, WalError> {
+        let mut bytes = Vec::new();
+        for (group, runs) in &self.runs {
+            for run in runs {
+                read_run(*group, run, &mut bytes)?;
+            }
+        }
+        Ok(bytes)
+    }
+}
+
+/// Updates the records' locations once their copies are durable, starting at byte `offset` of
+/// `target_segment`.
+pub fn publish(state: &mut State, batch: RewriteBatch, target_segment: u64, mut offset: u32) {
+    let RewriteBatch {
+        segment,
+        records,
+        finished_groups,
+        ..
+    } = batch;
+    for RewriteRecord {
+        group,
+        index,
+        old_location,
+    } in records
+    {
+        let group_log = state
+            .groups
+            .get_mut(&group)
+            .expect("the group of a rewritten record must exist");
+        let new_location = Location {
+            segment: target_segment as u32,
+            offset,
+            ..old_location
+        };
+        group_log.relocate(index, old_location, new_location);
+        offset += old_location.length;
+        let entry = state
+            .segments
+            .get_mut(&target_segment)
+            .expect("the active segment must be registered");
+        entry.contents.add(group, index, old_location.length);
+    }
+    let entry = state.segments.get_mut(&segment);
+    let entry = entry.expect("a segment with live records must not be released");
+    entry.contents.last_indexes.extend(finished_groups);
+}

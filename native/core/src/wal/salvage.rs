@@ -1,0 +1,282 @@
+//! The salvage scan. It reads the bytes after a corruption to find the highest index, term and vote
+//! that each group once stored. Salvaged entries never become part of the log.
+//!
+//! SAFETY: `Damage::is_exact` is set only if the result covers every vote and entry that the group
+//! has acknowledged.
+//! Claim:   if `is_exact` is set, the term and vote are those of the last durable hard state, and
+//!          `highest_index` is at least the last durable index.
+//! Why:     every frame has a sequence number. A gap in these numbers, or a frame with unreadable
+//!          hard states, makes all groups inexact. A hard state in a later intact frame makes that
+//!          group's vote exact again, because terms never decrease. A later record does the same
+//!          for the group's last index. If only a record's payload is corrupted, the frame's items
+//!          can still be verified, because the commit checksum covers the records' checksums and
+//!          not their bytes.
+//! Assumes: a frame after the last intact one was either never acknowledged, or is detected as
+//!          missing by the sequence number of a later frame or of the next segment's header.
+//! Tested:  tests/wal/repair.rs flips every bit of a small log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::items::{GroupItem, Item, items};
+use super::layout::{
+    END_MAGIC, FRAME_HEADER_BYTES, FRAME_TRAILER_BYTES, FrameHeader, FrameKind, SegmentHeader,
+    commit_checksum, get_u32, verify_frame,
+};
+use super::types::HardState;
+use crate::record;
+
+/// The highest values found for one group.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SalvagedGroup {
+    pub term: u64,
+    pub vote: u64,
+    pub last_index: u64,
+    pub last_time: u64,
+    pub next_revision: u64,
+}
+
+/// A set of groups that can also represent "all groups".
+#[derive(Default)]
+struct GroupSet {
+    all: bool,
+    groups: BTreeSet<u32>,
+}
+
+impl GroupSet {
+    fn clear(&mut self) {
+        self.all = false;
+        self.groups.clear();
+    }
+
+    fn contains(&self, group: u32) -> bool {
+        self.all || self.groups.contains(&group)
+    }
+}
+
+/// The contents of a checkpoint frame.
+#[derive(Default)]
+pub struct Checkpoint {
+    pub oldest_segment: u64,
+    pub groups: BTreeMap<u32, GroupItem>,
+}
+
+pub struct SalvageScan {
+    pub groups: BTreeMap<u32, SalvagedGroup>,
+    pub latest_checkpoint: Option<Checkpoint>,
+    /// Configurations by group and index.
+    pub confs: BTreeMap<u32, BTreeMap<u64, Vec<u8>>>,
+    exact_votes: GroupSet,
+    exact_indexes: GroupSet,
+    /// Sequence number of the next expected frame.
+    sequence: u64,
+    /// True if the last frame found was a seal, which means that another segment must follow.
+    sealed: bool,
+    salts: BTreeSet<u64>,
+}
+
+impl SalvageScan {
+    /// Starts a scan at frame `sequence`. All earlier frames are assumed to be intact.
+    pub fn new(sequence: u64, salts: BTreeSet<u64>) -> Self {
+        let all = || GroupSet {
+            all: true,
+            ..GroupSet::default()
+        };
+        Self {
+            groups: BTreeMap::new(),
+            latest_checkpoint: None,
+            confs: BTreeMap::new(),
+            exact_votes: all(),
+            exact_indexes: all(),
+            sequence,
+            sealed: false,
+            salts,
+        }
+    }
+
+    /// Returns true if the scan found a seal, or any trace of frame `sequence` or a later frame.
+    pub fn found_data_after(&self, sequence: u64) -> bool {
+        self.sealed || self.sequence > sequence
+    }
+
+    pub fn is_exact(&self, group: u32) -> bool {
+        self.exact_votes.contains(group) && self.exact_indexes.contains(group)
+    }
+
+    /// Scans segment `number` from `offset`, skipping unreadable bytes. Segments must be scanned in
+    /// ascending order.
+    pub fn scan_segment(&mut self, number: u64, bytes: &[u8], offset: usize) {
+        if let Ok(header) = SegmentHeader::decode(bytes)
+            && header.segment == number
+        {
+            self.advance_to(header.first_sequence);
+        }
+        self.sealed = false;
+        // True while the position may be in the body of a corrupted frame. Records elsewhere may be
+        // left over from before the file was recycled, and are ignored.
+        let mut in_frame_body = true;
+        let mut position = offset;
+        while position + 8 <= bytes.len() {
+            let rest = &bytes[position..];
+            position += match FrameHeader::decode(rest) {
+                Some(header) if header.segment == number && self.salts.contains(&header.salt) => {
+                    in_frame_body = true;
+                    self.scan_frame(rest, &header)
+                }
+                Some(_) => {
+                    in_frame_body = false;
+                    8
+                }
+                None if get_u32(rest, 4) == END_MAGIC => {
+                    in_frame_body = false;
+                    8
+                }
+                None if in_frame_body => self.scan_record(rest).unwrap_or(8),
+                None => 8,
+            };
+        }
+    }
+
+    /// Ends the scan. `is_tail_complete` is true if the newest segment has a valid header and its
+    /// full length. If frames may be missing at the end of the WAL, all groups become inexact.
+    pub fn finish(&mut self, intact_end_sequence: u64, is_tail_complete: bool) {
+        if !is_tail_complete || self.sealed || self.sequence == intact_end_sequence {
+            self.exact_votes.clear();
+            self.exact_indexes.clear();
+        }
+    }
+
+    /// Records that frame `sequence` exists. If the scan missed earlier frames, all groups become
+    /// inexact.
+    fn advance_to(&mut self, sequence: u64) {
+        if sequence > self.sequence {
+            self.exact_votes.clear();
+            self.exact_indexes.clear();
+            self.sequence = sequence;
+        }
+    }
+
+    /// Scans a frame that has a valid header. Returns the number of bytes to advance by.
+    fn scan_frame(&mut self, bytes: &[u8], header: &FrameHeader) -> usize {
+        if header.kind == FrameKind::Seal {
+            self.advance_to(header.sequence);
+            self.sealed = true;
+            return FRAME_HEADER_BYTES + FRAME_TRAILER_BYTES;
+        }
+        self.advance_to(header.sequence);
+        self.sealed = false;
+        self.sequence = self.sequence.max(header.sequence + 1);
+        if header.first_index > 0 {
+            let salvaged = self.groups.entry(header.group).or_default();
+            salvaged.last_index = salvaged.last_index.max(header.last_index);
+        }
+        if let Some(verified) = verify_frame(bytes, header) {
+            self.scan_items(header, verified.items);
+            if header.kind == FrameKind::Rewrite {
+                return header.frame_bytes(); // copies of records contain no new information
+            }
+            for view in record::records_trusted(verified.records).map_while(Result::ok) {
+                self.observe_record(&view.header());
+            }
+            return header.frame_bytes();
+        }
+        match verified_items(bytes, header) {
+            Some(item_bytes) => self.scan_items(header, item_bytes),
+            None if header.items_bytes > 0 => {
+                self.exact_votes.clear();
+                self.exact_indexes.clear(); // the items may include a base or a checkpoint
+            }
+            None => {}
+        }
+        if header.body_bytes > header.items_bytes
+            && header.first_index == 0
+            && header.kind != FrameKind::Rewrite
+        {
+            self.exact_indexes.clear();
+        }
+        FRAME_HEADER_BYTES // the caller searches the body for intact records
+    }
+
+    fn scan_items(&mut self, header: &FrameHeader, bytes: &[u8]) {
+        let mut checkpoint = Checkpoint::default();
+        for item in items(bytes).flatten() {
+            match item {
+                Item::HardState { group, state } => self.observe_hard_state(group, state),
+                Item::Group { group, item } => {
+                    self.observe_hard_state(group, item.hard_state);
+                    let salvaged = self.groups.entry(group).or_default();
+                    salvaged.last_index = salvaged.last_index.max(item.last_index);
+                    salvaged.last_time = salvaged.last_time.max(item.last_time);
+                    salvaged.next_revision = salvaged.next_revision.max(item.next_revision);
+                    self.exact_indexes.groups.insert(group);
+                    checkpoint.groups.insert(group, item);
+                }
+                Item::Base { group, base, .. } => {
+                    let salvaged = self.groups.entry(group).or_default();
+                    salvaged.last_index = salvaged.last_index.max(base.index);
+                    salvaged.last_time = salvaged.last_time.max(base.time);
+                    salvaged.next_revision = salvaged.next_revision.max(base.next_revision);
+                }
+                Item::OldestSegment { segment } => checkpoint.oldest_segment = segment,
+                Item::RemoveGroup { group } => {
+                    self.groups.remove(&group);
+                    self.confs.remove(&group);
+                }
+                Item::Conf { group, index, conf } => {
+                    let confs = self.confs.entry(group).or_default();
+                    confs.insert(index, conf.to_vec());
+                }
+            }
+        }
+        if header.kind == FrameKind::Checkpoint {
+            self.latest_checkpoint = Some(checkpoint);
+        }
+    }
+
+    fn observe_hard_state(&mut self, group: u32, state: HardState) {
+        let salvaged = self.groups.entry(group).or_default();
+        if (state.term, state.vote) > (salvaged.term, salvaged.vote) {
+            (salvaged.term, salvaged.vote) = (state.term, state.vote);
+        }
+        self.exact_votes.groups.insert(group);
+    }
+
+    fn observe_record(&mut self, header: &record::Header) {
+        let salvaged = self.groups.entry(header.group).or_default();
+        salvaged.last_index = salvaged.last_index.max(header.index);
+        salvaged.last_time = salvaged.last_time.max(header.time);
+        salvaged.next_revision = salvaged.next_revision.max(header.next_revision());
+        self.exact_indexes.groups.insert(header.group);
+    }
+
+    /// Scans a possible record in the body of a corrupted frame. Returns its length, or `None` if
+    /// no record starts here.
+    fn scan_record(&mut self, bytes: &[u8]) -> Option<usize> {
+        // Skip the whole record even if its checksum is wrong. The payload is client data, which
+        // could imitate a record or a frame.
+        let unverified = record::parse_trusted(bytes).ok()?;
+        let Ok(view) = record::parse(bytes) else {
+            return Some(unverified.bytes().len());
+        };
+        let was_exact = self.exact_indexes.contains(view.header().group);
+        self.observe_record(&view.header());
+        if !was_exact {
+            self.exact_indexes.groups.remove(&view.header().group);
+        }
+        Some(view.bytes().len())
+    }
+}
+
+/// Returns the items of a corrupted frame if the commit checksum proves that they are intact.
+fn verified_items<'a>(bytes: &'a [u8], header: &FrameHeader) -> Option<&'a [u8]> {
+    let bytes = bytes.get(..header.frame_bytes())?;
+    let (covered, trailer) = bytes.split_at(bytes.len() - FRAME_TRAILER_BYTES);
+    let (header_bytes, body) = covered.split_at(FRAME_HEADER_BYTES);
+    let (item_bytes, records) = body.split_at(header.items_bytes as usize);
+    let mut well_formed = true;
+    let checksums = record::records_trusted(records).map_while(|parsed| {
+        well_formed = parsed.is_ok();
+        Some(parsed.ok()?.checksum())
+    });
+    let commit = commit_checksum(header_bytes, item_bytes, checksums);
+    (well_formed && get_u32(trailer, 0) == commit).then_some(item_bytes)
+}

@@ -1,0 +1,114 @@
+//! A backup stream yields a complete snapshot of the state at the time it was opened, independently
+//! of any snapshot file being created.
+
+use std::io::IoSlice;
+use std::path::Path;
+
+use eraft_core::engine::{EngineHandle, ErrorCode, Options, memory_files};
+use eraft_core::snapshot::verify;
+use eraft_core::sys::{self, FileSystem, MemoryFileSystem, OpenMode};
+
+use crate::support::batches::{GROUP, LogBuilder};
+use crate::support::engines::*;
+use crate::support::snapshots::*;
+
+fn large_segment_options(name: &str) -> Options {
+    Options {
+        segment_bytes: MIB as u64,
+        frame_bytes_max: MIB,
+        ..memory_options(name)
+    }
+}
+
+fn open_stream(handle: &EngineHandle) -> u32 {
+    handle.open_stream(GROUP, 0, 50).unwrap();
+    decode_u32(&expect_ok(handle, 50))
+}
+
+fn read_stream(handle: &EngineHandle, stream: u32) -> Vec<u8> {
+    handle.read_stream(stream, 51).unwrap();
+    expect_ok(handle, 51)
+}
+
+fn read_to_end(handle: &EngineHandle, stream: u32) -> Vec<u8> {
+    let mut all = Vec::new();
+    loop {
+        let bytes = read_stream(handle, stream);
+        if bytes.is_empty() {
+            return all;
+        }
+        all.extend(bytes);
+    }
+}
+
+/// Verifies the snapshot in `bytes`, and returns its log index.
+fn index_of(bytes: &[u8]) -> u64 {
+    let fs = MemoryFileSystem::new();
+    fs.create_dir(Path::new("/s")).unwrap();
+    let path = Path::new("/s/backup.snap");
+    let file = fs.open(path, OpenMode::Create).unwrap();
+    sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+    verify(&fs, path, &mut |_| true).unwrap().0.index
+}
+
+#[test]
+fn a_stream_contains_the_state_at_the_time_it_was_opened() {
+    let name = disk_name("stream");
+    let handle = open(large_segment_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    fill(&handle, &mut log, 1, 20, 50_000);
+    handle.create_snapshot(GROUP, 5).unwrap();
+    // A snapshot at index 20 is now in progress.
+    assert!(handle.step().unwrap() && handle.poll().responses_bytes == 0);
+    fill(&handle, &mut log, 21, 1, 10);
+    let early = open_stream(&handle);
+    let mut bytes = read_stream(&handle, early);
+    fill(&handle, &mut log, 22, 20, 50_000);
+    let late = open_stream(&handle);
+    bytes.extend(read_to_end(&handle, early));
+    assert_eq!(index_of(&bytes), 21);
+    assert_eq!(index_of(&read_to_end(&handle, late)), 41);
+    // Streams write no files. The only file is the snapshot at index 20.
+    let files = memory_files(&name).unwrap();
+    let names = files.list(Path::new("/data/snapshots")).unwrap();
+    assert_eq!(names, ["00000001-0000000000000014-0000000000000001.snap"]);
+}
+
+#[test]
+fn streams_are_limited_in_number_and_released_when_closed() {
+    let handle = open(large_segment_options(&disk_name("streams"))).unwrap();
+    handle.open_stream(GROUP, 0, 50).unwrap();
+    assert_eq!(expect_error(&handle, 50), ErrorCode::BadRequest); // Nothing has been applied.
+    fill(&handle, &mut LogBuilder::default(), 1, 3, 10);
+    let streams: Vec<u32> = (0..8).map(|_| open_stream(&handle)).collect();
+    handle.open_stream(GROUP, 0, 50).unwrap();
+    assert_eq!(expect_error(&handle, 50), ErrorCode::Overloaded);
+    handle.close_stream(streams[3]).unwrap();
+    open_stream(&handle);
+    handle.read_stream(streams[3], 51).unwrap();
+    assert_eq!(expect_error(&handle, 51), ErrorCode::SnapshotLost);
+    // Dropping a handle closes its streams.
+    let other = EngineHandle::new(handle.engine().clone(), None).unwrap();
+    handle.close_stream(streams[0]).unwrap();
+    let abandoned = open_stream(&other);
+    handle.open_stream(GROUP, 0, 50).unwrap();
+    assert_eq!(expect_error(&handle, 50), ErrorCode::Overloaded);
+    drop(other);
+    assert_ne!(open_stream(&handle), abandoned);
+    handle.engine().close(false); // Open streams do not block the shutdown.
+}
+
+/// A follower may be waiting for the snapshot, and a backup can take hours.
+#[test]
+fn a_busy_backup_stream_does_not_starve_snapshot_creation() {
+    let name = disk_name("fair");
+    let handle = open(large_segment_options(&name)).unwrap();
+    fill(&handle, &mut LogBuilder::default(), 1, 20, 50_000);
+    let stream = open_stream(&handle);
+    handle.create_snapshot(GROUP, 5).unwrap();
+    for tag in 100..130 {
+        handle.read_stream(stream, tag).unwrap(); // Keeps a stream request pending at every step.
+        handle.step().unwrap();
+    }
+    assert!(handle.latest_snapshot(GROUP).unwrap().is_some());
+}

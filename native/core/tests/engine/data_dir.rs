@@ -1,0 +1,167 @@
+//! The data directory as a whole: missing, foreign or removed directories, opening on a full disk,
+//! and incarnations.
+
+use std::path::Path;
+
+use eraft_core::engine::{Cause, ErrorCode, INCARNATIONS_FILE, Options, memory_files};
+
+use crate::support::batches::{self, GROUP, LogBuilder};
+use crate::support::engines::*;
+
+#[test]
+fn must_exist_does_not_create_a_missing_directory() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("not/there");
+    let must_exist = |exists| Options {
+        must_exist: exists,
+        ..options(&path, None)
+    };
+    assert_eq!(error_code(open(must_exist(true))), ErrorCode::DataMissing);
+    assert!(!dir.path().join("not").exists());
+    close(open(must_exist(false)).unwrap());
+    close(open(must_exist(true)).unwrap());
+}
+
+#[test]
+fn a_directory_with_unrelated_files_is_rejected_and_left_unchanged() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, text) in [("reserve", "the wine list"), ("log/today", "")] {
+        std::fs::create_dir_all(dir.path().join("log")).unwrap();
+        std::fs::write(dir.path().join(name), text).unwrap();
+    }
+    let code = error_code(open(options(dir.path(), None)));
+    assert_eq!(code, ErrorCode::DataDamaged);
+    let kept = std::fs::read_to_string(dir.path().join("reserve")).unwrap();
+    assert_eq!(kept, "the wine list");
+}
+
+#[test]
+fn a_removed_or_replaced_directory_fails_the_engine() {
+    for replaced in [false, true] {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("data");
+        let handle = open(options(&path, None)).unwrap();
+        submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
+        handle.flush().unwrap();
+        run_until_idle(&handle);
+        assert_eq!(handle.poll().failed, 0);
+        std::fs::rename(&path, dir.path().join("elsewhere")).unwrap();
+        if replaced {
+            std::fs::create_dir(&path).unwrap();
+            std::fs::write(path.join("LOCK"), "another").unwrap();
+        }
+        handle.flush().unwrap();
+        run_until_idle(&handle);
+        let error = handle.failure().expect("the engine detects the removal");
+        assert_error(&error, ErrorCode::Failed, Cause::FilesRemoved);
+    }
+}
+
+/// After each restart the node must be able to persist a vote and one entry. A new leader needs
+/// both before it can serve reads.
+#[test]
+fn a_node_on_a_full_disk_can_restart_and_vote_repeatedly() {
+    let name = disk_name("reserve");
+    let large_segments = || Options {
+        segment_bytes: 4 * MIB as u64,
+        ..memory_options(&name)
+    };
+    let handle = open(large_segments()).unwrap();
+    let mut log = LogBuilder::default();
+    run_until_idle(&handle);
+    let files = memory_files(&name).unwrap();
+    files.set_capacity(Some(files.used_bytes()));
+    let big = vec![7; 20_000];
+    while !handle.poll().disk_full || handle.poll().queued_bytes == 0 {
+        submit(
+            &handle,
+            &mut log,
+            &[batches::Batch::new().put(b"key", &big)],
+        )
+        .unwrap();
+        run_until_idle(&handle);
+    }
+    let before = handle.durable(GROUP).unwrap().last_index;
+    close(handle);
+    for (term, last) in (1..20).zip(before..) {
+        let handle = open(large_segments()).unwrap();
+        assert_eq!(handle.recovered()[0].log.last_index, last);
+        let mut log = LogBuilder {
+            index: last,
+            ..LogBuilder::default()
+        };
+        let record = log.record(&[put(1, term)]);
+        let seq = handle.submit(&record, hard_state(term, 1, 0)).unwrap();
+        run_until_idle(&handle);
+        assert!(handle.poll().durable >= seq, "term {term}");
+        close(handle);
+    }
+}
+
+#[test]
+fn an_older_copy_of_the_directory_lacks_later_incarnations() {
+    let name = disk_name("openings");
+    let start_with_entropy = |entropy| {
+        open(Options {
+            track_incarnations: true,
+            repair: true,
+            entropy: [entropy; 32],
+            ..memory_options(&name)
+        })
+        .unwrap()
+    };
+    let handle = start_with_entropy(1);
+    let first = handle.incarnation().unwrap();
+    handle.set_membership_record(b"of others").unwrap();
+    run_until_idle(&handle);
+    close(handle);
+    let old = memory_files(&name).unwrap().clean_copy();
+    let handle = start_with_entropy(2);
+    let second = handle.incarnation().unwrap();
+    assert!(first != second && handle.has_incarnation(first).unwrap());
+    assert_eq!(handle.membership_record().unwrap(), b"of others");
+    close(handle);
+    // Restores an older copy of the file, as from a backup.
+    let files = memory_files(&name).unwrap();
+    let path = Path::new("/data").join(INCARNATIONS_FILE);
+    let bytes = eraft_core::sys::read_file(&old, &path).unwrap();
+    eraft_core::sys::write_file_durably(&*files, &path, &bytes).unwrap();
+    let handle = start_with_entropy(3);
+    assert!(handle.has_incarnation(first).unwrap() && !handle.has_incarnation(second).unwrap());
+    submit(&handle, &mut LogBuilder::default(), &[put(1, 1)]).unwrap();
+    handle.set_rollback_suspected("it is an old copy").unwrap();
+    run_until_idle(&handle);
+    handle.engine().crash(1).unwrap();
+    let handle = start_with_entropy(4);
+    let corruption = handle.recovered()[0]
+        .log
+        .damage
+        .clone()
+        .expect("the log is still marked for repair");
+    assert_eq!(
+        (&corruption.description[..], corruption.is_exact),
+        ("it is an old copy", false)
+    );
+    handle.set_repaired(GROUP).unwrap();
+    close(handle);
+    assert_eq!(start_with_entropy(5).recovered()[0].log.damage, None);
+}
+
+/// Peer handshakes can arrive while a repair completes, and then two threads write the incarnations
+/// file.
+#[test]
+fn concurrent_updates_of_peer_data_and_repair_state_succeed() {
+    let dir = tempfile::tempdir().unwrap();
+    let handle = open(Options {
+        stepped: false,
+        track_incarnations: true,
+        repair: true,
+        ..options(dir.path(), None)
+    })
+    .unwrap();
+    for round in 0..50 {
+        handle.set_membership_record(&[round; 100]).unwrap();
+        handle.set_rollback_suspected("for this test").unwrap();
+        handle.set_repaired(GROUP).unwrap();
+    }
+}

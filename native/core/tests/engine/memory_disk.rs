@@ -1,0 +1,226 @@
+//! Fault injection on in-memory disks: capacity limits, bit rot, copies and crashes.
+
+use eraft_core::engine::{
+    ErrorCode, copy_memory_disk, delete_memory_disk, inject_bit_rot, limit_memory_disk,
+    memory_files,
+};
+
+use crate::support::batches::{self, GROUP, LogBuilder};
+use crate::support::engines::*;
+
+/// Writes 20 entries, one per WAL frame, and shuts down cleanly.
+fn fill(name: &str) {
+    let handle = open(memory_options(name)).unwrap();
+    let mut log = LogBuilder::default();
+    handle.submit(&[], hard_state(3, 2, 0)).unwrap();
+    for n in 0..20 {
+        submit(&handle, &mut log, &[put(n, n)]).unwrap();
+        handle.step().unwrap();
+    }
+    run_until_idle(&handle);
+    close(handle);
+}
+
+#[test]
+fn bit_rot_is_always_detected_and_is_determined_by_its_seed() {
+    let name = disk_name("rot");
+    let mut distinct = std::collections::BTreeSet::new();
+    for seed in 0..60 {
+        fill(&name);
+        let before = memory_files(&name).unwrap().operation_count();
+        let description = inject_bit_rot(&name, seed).unwrap();
+        let files = memory_files(&name).unwrap();
+        assert_eq!(
+            files.operation_count(),
+            before,
+            "injecting bit rot does not count as a disk operation"
+        );
+        assert!(
+            description.contains("/data/log/0000000000000001.log"),
+            "{description}"
+        );
+        assert_eq!(
+            error_code(open(memory_options(&name))),
+            ErrorCode::DataDamaged,
+            "seed {seed}: {description}"
+        );
+        delete_memory_disk(&name);
+        fill(&name);
+        assert_eq!(
+            inject_bit_rot(&name, seed).unwrap(),
+            description,
+            "seed {seed}"
+        );
+        delete_memory_disk(&name);
+        distinct.insert(description);
+    }
+    assert!(distinct.len() > 50, "{distinct:?}");
+}
+
+#[test]
+fn bit_rot_is_rejected_on_an_open_disk_and_does_nothing_on_an_empty_one() {
+    let name = disk_name("rot-open");
+    assert_eq!(inject_bit_rot(&name, 1).unwrap(), "");
+    let handle = open(memory_options(&name)).unwrap();
+    assert_eq!(error_code(inject_bit_rot(&name, 1)), ErrorCode::DataLocked);
+    drop(handle);
+    fill(&name);
+    assert_ne!(inject_bit_rot(&name, 1).unwrap(), "");
+}
+
+#[test]
+fn a_copied_disk_has_the_same_contents_and_is_independent() {
+    let (name, copy) = (disk_name("copied"), disk_name("copy"));
+    assert_eq!(
+        error_code(copy_memory_disk(&name, &copy)),
+        ErrorCode::DataMissing
+    );
+    let mut log = LogBuilder::default();
+    let write = |disk: &str, log: &mut LogBuilder, n: u64| {
+        let handle = open(memory_options(disk)).unwrap();
+        assert_eq!(
+            error_code(copy_memory_disk(disk, &copy)),
+            ErrorCode::DataLocked
+        );
+        let (_, index) = submit(&handle, log, &[put(n, n)]).unwrap();
+        run_until_idle(&handle);
+        handle.apply(GROUP, index, false).unwrap();
+        handle.flush().unwrap();
+        run_until_idle(&handle);
+        assert_eq!(handle.flushed(GROUP).unwrap(), index);
+        close(handle);
+    };
+    write(&name, &mut log, 1);
+    copy_memory_disk(&name, &copy).unwrap();
+    let mut diverged_log = log;
+    write(&name, &mut diverged_log, 2);
+    write(&copy, &mut log, 3);
+    copy_memory_disk(&copy, &name).unwrap();
+    write(&name, &mut log, 4);
+    let found = |disk: &str| {
+        let handle = open(memory_options(disk)).unwrap();
+        [1, 2, 3, 4].map(|key| value(&handle, key).is_some())
+    };
+    assert_eq!(found(&copy), [true, false, true, false]);
+    assert_eq!(found(&name), [true, false, true, true]);
+}
+
+#[test]
+fn a_full_disk_is_reported_and_writes_resume_when_space_is_free() {
+    let name = disk_name("full");
+    let handle = open(memory_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    run_until_idle(&handle);
+    let engine = handle.engine();
+    engine.set_capacity(Some(0)).unwrap();
+    let mut seq = 0;
+    let big = vec![7; 20_000];
+    for _ in 0..10 {
+        let batch = batches::Batch::new().put(b"key", &big);
+        seq = submit(&handle, &mut log, &[batch]).unwrap().0;
+        run_until_idle(&handle);
+    }
+    let full = handle.poll();
+    assert!(
+        full.disk_full && full.durable < seq && full.failed == 0,
+        "{full:?}"
+    );
+    engine.set_capacity(None).unwrap();
+    run_until_idle(&handle);
+    assert!(!handle.poll().disk_full && handle.poll().durable >= seq);
+
+    // The store hits the full disk during a flush, and then rejects writes, as RocksDB does.
+    handle.apply(GROUP, 5, false).unwrap();
+    run_until_idle(&handle);
+    engine.set_capacity(Some(0)).unwrap();
+    handle.flush().unwrap();
+    run_until_idle(&handle);
+    assert!(handle.poll().disk_full && handle.flushed(GROUP).unwrap() == 0);
+    handle.apply(GROUP, 10, false).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(handle.applied(GROUP).unwrap(), 5);
+    engine.set_capacity(None).unwrap();
+    run_until_idle(&handle);
+    assert_eq!(handle.applied(GROUP).unwrap(), 10);
+    handle.flush().unwrap();
+    run_until_idle(&handle);
+    assert_eq!(handle.flushed(GROUP).unwrap(), 10);
+    assert!(!handle.poll().disk_full && handle.poll().failed == 0);
+    close(handle);
+    limit_memory_disk(&name, Some(0)).unwrap();
+    assert_eq!(error_code(open(memory_options(&name))), ErrorCode::Io);
+}
+
+/// Callers stop writing while the disk is full, so the engine must check for free space on a timer.
+#[test]
+fn a_full_store_detects_free_space_without_a_new_write() {
+    let name = disk_name("full-store");
+    let handle = open(memory_options(&name)).unwrap();
+    let mut log = LogBuilder::default();
+    submit(&handle, &mut log, &[put(1, 1)]).unwrap();
+    run_until_idle(&handle);
+    handle.apply(GROUP, 1, false).unwrap();
+    run_until_idle(&handle);
+    let engine = handle.engine();
+    engine.set_capacity(Some(0)).unwrap();
+    handle.flush().unwrap();
+    run_until_idle(&handle);
+    assert!(handle.poll().disk_full);
+    handle.set_now(1_000).unwrap();
+    run_until_idle(&handle);
+    assert!(handle.poll().disk_full, "the disk is still full");
+    engine.set_capacity(None).unwrap();
+    handle.set_now(1_500).unwrap();
+    run_until_idle(&handle);
+    assert!(
+        handle.poll().disk_full,
+        "free space is checked only periodically"
+    );
+    handle.set_now(2_000).unwrap();
+    run_until_idle(&handle);
+    assert!(!handle.poll().disk_full && handle.poll().failed == 0);
+    assert_eq!(handle.flushed(GROUP).unwrap(), 1);
+    close(handle);
+}
+
+#[test]
+fn a_crash_preserves_everything_reported_as_durable() {
+    for seed in 0..40 {
+        let name = disk_name("durable");
+        let handle = open(memory_options(&name)).unwrap();
+        let mut log = LogBuilder::default();
+        let initial = handle.durable(GROUP).unwrap();
+        assert_eq!((initial.first_index, initial.last_index), (1, 0));
+        for n in 0..seed {
+            let record = log.record(&[put(n, n)]);
+            handle
+                .submit(&record, hard_state(1 + n / 4, 1 + n / 4 % 3, n))
+                .unwrap();
+            if n % 3 == 0 {
+                handle.step().unwrap();
+            }
+        }
+        let durable = handle.durable(GROUP).unwrap();
+        assert!(seed < 4 || durable.last_index > 0);
+        handle.engine().crash(seed).unwrap();
+        let reopened = open(memory_options(&name)).unwrap();
+        let Some(found) = reopened.recovered().first() else {
+            assert_eq!(durable.last_index, 0);
+            continue;
+        };
+        assert!(found.log.last_index >= durable.last_index, "seed {seed}");
+        assert!(
+            found.log.hard_state.term >= durable.hard_state.term,
+            "seed {seed}"
+        );
+        assert!(
+            found.log.hard_state.commit >= durable.hard_state.commit,
+            "seed {seed}"
+        );
+        assert_eq!(
+            reopened.durable(GROUP).unwrap().last_index,
+            found.log.last_index
+        );
+        delete_memory_disk(&name);
+    }
+}

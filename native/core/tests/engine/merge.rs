@@ -1,0 +1,291 @@
+//! Merging several shards into one, when a backup is restored and in unsafe recovery.
+
+use std::collections::BTreeMap;
+use std::io::IoSlice;
+use std::path::{Path, PathBuf};
+
+use eraft_core::command::{Split, kind};
+use eraft_core::engine::{
+    BackupDefect, Cause, EngineError, EngineHandle, ErrorCode, Options, memory_files,
+    recover_data_dir, restore_data_dir,
+};
+use eraft_core::record::KIND_SPLIT;
+use eraft_core::snapshot::{Reader, snapshot_name};
+use eraft_core::sys::{self, FileSystem, OpenMode, RealFileSystem};
+
+use crate::support::batches::{Batch, GROUP, LogBuilder, START_TIME};
+use crate::support::engines::*;
+use crate::support::snapshots::*;
+
+fn set(key: &str, value: &str) -> Batch {
+    Batch::new().put(key.as_bytes(), value.as_bytes())
+}
+
+fn write(handle: &EngineHandle, log: &mut LogBuilder, batches: &[Batch]) {
+    submit(handle, log, batches).unwrap();
+    run_until_idle(handle);
+}
+
+/// Submits a split that moves the keys from `key` upwards to `group`. Returns the child's log.
+fn split(handle: &EngineHandle, log: &mut LogBuilder, group: u32, key: &str) -> LogBuilder {
+    let payload = Split {
+        group,
+        key: key.into(),
+        conf: b"members".to_vec(),
+    };
+    let record = log.raw_record(KIND_SPLIT, &payload.encode(), 0);
+    handle.submit(&record, Vec::new()).unwrap();
+    run_until_idle(handle);
+    LogBuilder { group, ..*log }
+}
+
+fn apply(handle: &EngineHandle, log: &LogBuilder) {
+    handle.apply(log.group, log.index, false).unwrap();
+    run_until_idle(handle);
+}
+
+/// Returns the keys and values of an engine with one group, and the number of its other rows.
+fn content(
+    handle: &EngineHandle,
+    fs: &dyn FileSystem,
+    dir: &Path,
+) -> (BTreeMap<String, String>, u32) {
+    assert_eq!(handle.recovered().len(), 1);
+    let info = create_snapshot(handle);
+    let name = snapshot_name((GROUP, info.index, info.term));
+    let mut reader = Reader::open(fs, &dir.join("snapshots").join(name)).unwrap();
+    let text = |bytes: &[u8]| String::from_utf8(bytes.to_vec()).unwrap();
+    let (mut values, mut others) = (BTreeMap::new(), 0);
+    let mut collect_row = |(key, value): (&[u8], &[u8])| {
+        match key {
+            [3, name @ ..] => drop(values.insert(text(name), text(&value[9..]))),
+            _ => others += 1,
+        }
+        true
+    };
+    reader.verify_all(&mut collect_row).unwrap();
+    (values, others)
+}
+
+fn values(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
+    let owned = pairs
+        .iter()
+        .map(|(key, value)| (key.to_string(), value.to_string()));
+    owned.collect()
+}
+
+/// Returns the snapshots of three shards. Two of them have a session with the same id.
+fn backup() -> Vec<Vec<u8>> {
+    let handle = open(memory_options(&disk_name("shards"))).unwrap();
+    let mut first = LogBuilder::default();
+    write(
+        &handle,
+        &mut first,
+        &[set("a", "1"), set("h", "2"), set("p", "3")],
+    );
+    let mut second = split(&handle, &mut first, 2, "h");
+    apply(&handle, &first);
+    let mut third = split(&handle, &mut second, 3, "p");
+    apply(&handle, &second);
+    for (log, key) in [(&mut first, "b"), (&mut third, "q")] {
+        write(&handle, log, &[Batch::register(), set(key, "4")]);
+        apply(&handle, log);
+    }
+    write(&handle, &mut third, &[set("r", "5"), set("q", "6")]);
+    apply(&handle, &third);
+    let snapshot = |group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat();
+    [1, 2, 3].map(snapshot).to_vec()
+}
+
+fn restore(name: &str, bytes: &[u8]) -> Result<(), EngineError> {
+    let fs = memory_files(name).unwrap();
+    fs.create_dir(Path::new("/backup")).unwrap();
+    let path = PathBuf::from("/backup/file");
+    let file = fs.open(&path, OpenMode::Create).unwrap();
+    sys::write_all_at(&*file, 0, &mut [IoSlice::new(bytes)]).unwrap();
+    restore_data_dir(&path, b"alone".to_vec(), memory_options(name))
+}
+
+#[test]
+fn a_backup_of_several_shards_is_restored_as_one_shard() {
+    let name = disk_name("restored");
+    restore(&name, &backup().concat()).unwrap();
+    let handle = open(memory_options(&name)).unwrap();
+    let (found, sessions) = content(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
+    let all = [
+        ("a", "1"),
+        ("b", "4"),
+        ("h", "2"),
+        ("p", "3"),
+        ("q", "6"),
+        ("r", "5"),
+    ];
+    assert_eq!(
+        (found, sessions),
+        (values(&all), 1),
+        "only the session of group 1 is kept"
+    );
+    let group = &handle.recovered()[0];
+    assert_eq!((group.log.group, group.log.last_index), (GROUP, 5));
+    assert_eq!(
+        group.log.next_revision,
+        (1 << 32) + 8,
+        "revisions continue after the highest one of any shard"
+    );
+}
+
+#[test]
+fn an_incomplete_backup_is_rejected_with_the_affected_key_range() {
+    let [first, second, third] = &backup()[..] else {
+        panic!("three shards")
+    };
+    let missing = |start: &str, end: Option<&str>| BackupDefect::MissingKeys {
+        start: start.into(),
+        end: end.map(Vec::from),
+    };
+    let duplicate = |start: &str| BackupDefect::DuplicateKeys {
+        start: start.into(),
+    };
+    for (shards, defect) in [
+        (vec![first], missing("h", None)),
+        (vec![first, second], missing("p", None)),
+        (vec![second, third], missing("", Some("h"))),
+        (vec![first, third], missing("h", Some("p"))),
+        (vec![first, second, second], duplicate("h")),
+        (vec![first, second, third, third], duplicate("p")),
+    ] {
+        let bytes: Vec<u8> = shards.into_iter().flatten().copied().collect();
+        let error = restore(&disk_name("incomplete"), &bytes).unwrap_err();
+        assert_error(&error, ErrorCode::DataDamaged, Cause::InvalidBackup(defect));
+    }
+    let mut all = [&first[..], second, third].concat();
+    let corrupted_offset = first.len() + second.len() - 50;
+    all[corrupted_offset] ^= 1;
+    let error = restore(&disk_name("damaged"), &all).unwrap_err();
+    let Some(Cause::SnapshotDamaged { offset, .. }) = error.cause else {
+        panic!("{error:?}")
+    };
+    assert!(
+        (first.len()..=corrupted_offset).contains(&(offset as usize)),
+        "{error}"
+    );
+    for length in [first.len() + 7, first.len() + 200, all.len() - 8] {
+        let error = restore(&disk_name("cut"), &all[..length]).unwrap_err();
+        assert_eq!(error.code, ErrorCode::DataDamaged, "{length}");
+    }
+}
+
+/// Runs unsafe recovery on the directory, and returns the resulting keys and values.
+fn recover_and_read(handle: EngineHandle, dir: &Path) -> BTreeMap<String, String> {
+    let other = Options {
+        entropy: [9; 32],
+        ..options(dir, None)
+    };
+    recover_data_dir(handle.engine(), &[], b"alone".to_vec(), other).unwrap();
+    close(handle);
+    let handle = open(options(dir, None)).unwrap();
+    let (found, _) = content(&handle, &RealFileSystem, dir);
+    close(handle);
+    found
+}
+
+#[test]
+fn recovery_merges_all_shards_including_unapplied_entries() {
+    for apply_split in [false, true] {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("data");
+        let handle = open(options(&dir, None)).unwrap();
+        handle.mark_initialized().unwrap();
+        let mut first = LogBuilder::default();
+        write(&handle, &mut first, &[set("a", "1"), set("m", "2")]);
+        apply(&handle, &first);
+        let mut second = split(&handle, &mut first, 2, "m");
+        write(
+            &handle,
+            &mut first,
+            &[set("b", "3"), set("n", "not here any more")],
+        );
+        write(&handle, &mut first, &[set("c", "4")]);
+        let mut all = vec![("a", "1"), ("b", "3"), ("c", "4"), ("m", "2")];
+        if apply_split {
+            apply(&handle, &first);
+            write(
+                &handle,
+                &mut second,
+                &[Batch::new().delete(b"m"), set("o", "5")],
+            );
+            all[3] = ("o", "5");
+        }
+        // Each batch is checked on its own: only the one whose key moved to the child is rejected.
+        assert_eq!(
+            recover_and_read(handle, &dir),
+            values(&all),
+            "{apply_split}"
+        );
+    }
+}
+
+#[test]
+fn a_parent_that_missed_a_split_does_not_resurrect_keys_of_the_child() {
+    let parent = tempfile::tempdir().unwrap();
+    let dir = parent.path().join("data");
+    let ahead = open(memory_options(&disk_name("ahead"))).unwrap();
+    let behind = open(options(&dir, None)).unwrap();
+    behind.mark_initialized().unwrap();
+    let mut log = LogBuilder::default();
+    let initial_log = log;
+    write(
+        &ahead,
+        &mut log,
+        &[set("a", "1"), set("m", "2"), set("n", "3")],
+    );
+    write(
+        &behind,
+        &mut initial_log.clone(),
+        &[set("a", "1"), set("m", "2"), set("n", "3")],
+    );
+    apply(&behind, &log);
+    let mut second = split(&ahead, &mut log, 2, "m");
+    apply(&ahead, &log);
+    write(
+        &ahead,
+        &mut second,
+        &[Batch::new().delete(b"m"), set("n", "4")],
+    );
+    apply(&ahead, &second);
+    let info = create_snapshot_of(&ahead, 2);
+    send_snapshot(&read_parts(&ahead, &info), &info, &behind);
+    install_snapshot(&behind, &info);
+    assert_eq!(
+        recover_and_read(behind, &dir),
+        values(&[("a", "1"), ("n", "4")])
+    );
+}
+
+#[test]
+fn keys_keep_their_remaining_ttl_when_shards_have_different_log_times() {
+    let handle = open(memory_options(&disk_name("timed"))).unwrap();
+    let mut first = LogBuilder::default();
+    let expiring = Batch::new().command(kind::PUT, 0, 0, b"a", b"", 10);
+    write(&handle, &mut first, &[expiring]);
+    let mut second = split(&handle, &mut first, 2, "h");
+    apply(&handle, &first);
+    for _ in 0..50 {
+        write(&handle, &mut second, &[set("p", "a millisecond later")]);
+    }
+    apply(&handle, &second);
+    let name = disk_name("timed-restored");
+    restore(
+        &name,
+        &[1, 2]
+            .map(|group| read_parts(&handle, &create_snapshot_of(&handle, group)).concat())
+            .concat(),
+    )
+    .unwrap();
+    let handle = open(memory_options(&name)).unwrap();
+    let (found, _) = content(&handle, &*memory_files(&name).unwrap(), Path::new("/data"));
+    assert_eq!(
+        found["a"].as_bytes(),
+        (START_TIME + second.index + 9).to_le_bytes()
+    );
+}

@@ -1,0 +1,65 @@
+//! Cuts the power at every file operation of creating a snapshot. Either the previous snapshot or
+//! the complete new one must remain.
+
+use std::path::Path;
+
+use eraft_core::engine::{delete_memory_disk, memory_files};
+use eraft_core::snapshot::verify;
+use eraft_core::sys::{Fault, FileSystem};
+
+use crate::support::batches::{GROUP, LogBuilder};
+use crate::support::engines::*;
+use crate::support::snapshots::*;
+
+#[test]
+fn snapshot_creation_is_atomic_under_a_power_loss_at_any_operation() {
+    let open_with_snapshot = |name: &str| {
+        let handle = open(memory_options(name)).unwrap();
+        let mut log = LogBuilder::default();
+        fill(&handle, &mut log, 1, 8, 200);
+        handle.flush().unwrap();
+        run_until_idle(&handle);
+        let first = create_snapshot(&handle);
+        fill(&handle, &mut log, 9, 1, 200);
+        (handle, first)
+    };
+    let counting_disk = disk_name("count");
+    let (handle, _) = open_with_snapshot(&counting_disk);
+    let setup = memory_files(&counting_disk).unwrap().operation_count();
+    create_snapshot(&handle);
+    let total = memory_files(&counting_disk).unwrap().operation_count();
+    for operation in setup + 1..=total {
+        let name = disk_name("made");
+        let (handle, first) = open_with_snapshot(&name);
+        memory_files(&name)
+            .unwrap()
+            .fail_at(operation, Fault::PowerLoss);
+        handle.create_snapshot(GROUP, 1).unwrap();
+        let acknowledged = try_await_response(&handle, 1).is_ok();
+        handle.engine().crash(operation).unwrap();
+        let handle =
+            open(memory_options(&name)).unwrap_or_else(|e| panic!("operation {operation}: {e}"));
+        let latest = handle
+            .latest_snapshot(GROUP)
+            .unwrap()
+            .expect("at least the first snapshot");
+        assert!(
+            latest == first || latest.index == 9,
+            "operation {operation}: {latest:?}"
+        );
+        assert!(
+            !acknowledged || latest.index == 9,
+            "operation {operation}: an acknowledged snapshot was lost"
+        );
+        let fs = memory_files(&name).unwrap();
+        let names = fs.list(Path::new("/data/snapshots")).unwrap();
+        assert_eq!(names.len(), 1, "operation {operation}: {names:?}");
+        verify(
+            &*fs,
+            &Path::new("/data/snapshots").join(&names[0]),
+            &mut |_| true,
+        )
+        .unwrap_or_else(|e| panic!("operation {operation}: {e}"));
+        delete_memory_disk(&name);
+    }
+}

@@ -1,0 +1,383 @@
+//! Apply batches are atomic and ordered. Also covers invalid and malformed log records.
+
+use eraft_core::record::{self, Header, KIND_COMMANDS, KIND_CONF, KIND_NOOP};
+use eraft_core::store::{ApplyMode, StoreError};
+
+use crate::support::batches::{
+    self, Batch, CommandResult, GROUP, LogBuilder, decode_replies, parse_records,
+};
+use crate::support::stores::{TestStore, WITH_RESULTS, WITHOUT_RESULTS};
+
+#[test]
+fn noop_and_configuration_records_advance_the_applied_index() {
+    let mut db = TestStore::new();
+    let noop = db.log.raw_record(KIND_NOOP, &[], 0);
+    let commands = db.log.record(&[Batch::new().put(b"k", b"v")]);
+    let conf = db.log.raw_record(KIND_CONF, b"members", 0);
+    db.records = vec![noop, commands, conf];
+    let replies: Vec<_> = db
+        .apply_from(0)
+        .iter()
+        .map(|(index, replies)| (*index, replies.len()))
+        .collect();
+    assert_eq!(replies, [(1, 0), (2, 1), (3, 0)]);
+    assert_eq!((db.applied().index, db.applied().revision), (3, 1));
+}
+
+#[test]
+fn revisions_may_leave_gaps() {
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"k", b"v"));
+    db.log.next_revision = 1000;
+    assert_eq!(
+        db.apply_one(Batch::new().put(b"k", b"w").put(b"l", b"w"))
+            .first_revision,
+        1000
+    );
+    assert_eq!(db.applied().revision, 1001);
+}
+
+#[test]
+fn an_empty_apply_batch_changes_nothing() {
+    let db = TestStore::new();
+    let mut out = b"x".to_vec();
+    let applied = db
+        .store()
+        .apply(GROUP, &mut std::iter::empty(), WITH_RESULTS, &mut out)
+        .unwrap();
+    assert_eq!((applied.index, out.len()), (0, 1));
+}
+
+#[test]
+fn commands_see_earlier_writes_of_the_same_apply_batch() {
+    let mut db = TestStore::new();
+    db.records = vec![
+        db.log.record(&[
+            Batch::new().put(b"n", b"1"),
+            Batch::new().increment(b"n", 1).append(b"n", b"0"),
+        ]),
+        db.log.record(&[
+            Batch::new()
+                .transact(2)
+                .value_is(b"n", b"20")
+                .increment(b"n", 5),
+            Batch::new().put_previous(b"n", b"x"),
+        ]),
+    ];
+    let found = db.apply_from(0);
+    assert_eq!(
+        found[0].1[1].results,
+        [CommandResult::number(2), CommandResult::number(2)]
+    );
+    assert_eq!(found[1].1[0].results, [CommandResult::default()]);
+    assert_eq!(
+        found[1].1[1].results[0].entry,
+        batches::Entry::some(4, b"25")
+    );
+    assert_eq!(db.get(b"n"), Some((5, b"x".to_vec())));
+}
+
+/// A record that cannot be applied rolls back the whole apply batch: data, sessions, results and
+/// indexes.
+#[test]
+fn an_apply_batch_is_atomic() {
+    let mut db = TestStore::new();
+    let id = db.apply_one(Batch::register()).first_revision;
+    let good = db.log.record(&[
+        Batch::in_session(id, 1, 0).increment(b"n", 1),
+        Batch::register(),
+    ]);
+    let before = db.applied();
+    let mut log = db.log;
+    let bad = log.raw_record(99, b"", 0);
+    let mut out = b"kept".to_vec();
+    let bytes = [&good[..], &bad].concat();
+    let error = db
+        .store()
+        .apply(GROUP, &mut parse_records(&bytes), WITH_RESULTS, &mut out)
+        .unwrap_err();
+    assert!(
+        matches!(error, StoreError::InvalidEntry { index: 3, .. }),
+        "{error}"
+    );
+    assert_eq!(
+        (db.applied(), &out[..], db.get(b"n")),
+        (before, &b"kept"[..], None)
+    );
+    assert_eq!(db.store().status().sessions, Some(1));
+    let mut out = Vec::new();
+    db.store()
+        .apply(GROUP, &mut parse_records(&good), WITH_RESULTS, &mut out)
+        .unwrap();
+    assert_eq!(decode_replies(&out)[0].1[0].last_sequence, 1);
+    assert_eq!(db.store().status().sessions, Some(2));
+}
+
+fn push_batches(payload: &mut Vec<u8>, batches: &[Batch]) {
+    for batch in batches {
+        eraft_core::command::push_batch(payload, &batch.encode());
+    }
+}
+
+#[test]
+fn records_that_cannot_be_applied_stop_apply() {
+    let mut db = TestStore::new();
+    db.log.term = 5;
+    db.apply_one(Batch::new().put(b"k", b"v"));
+    let mut payload = Vec::new();
+    push_batches(&mut payload, &[Batch::new().put(b"k", b"w")]);
+    let good = Header {
+        kind: KIND_COMMANDS,
+        group: GROUP,
+        index: 2,
+        term: 5,
+        time: 0,
+        first_revision: 2,
+        count: 1,
+    };
+    let cases = [
+        ("a skipped index", Header { index: 3, ..good }, &payload[..]),
+        ("a repeated index", Header { index: 1, ..good }, &payload),
+        ("an older term", Header { term: 4, ..good }, &payload),
+        ("another group", Header { group: 2, ..good }, &payload),
+        ("an unknown kind", Header { kind: 9, ..good }, &payload),
+    ];
+    for (name, header, payload) in cases {
+        let record = record::build(payload, &header);
+        let error = db
+            .store()
+            .apply(
+                GROUP,
+                &mut parse_records(&record),
+                WITHOUT_RESULTS,
+                &mut Vec::new(),
+            )
+            .unwrap_err();
+        assert!(
+            matches!(error, StoreError::InvalidEntry { index: 1..=3, .. }),
+            "{name}: {error}"
+        );
+        assert_eq!(error.error_code(), 48);
+        assert_eq!(db.get(b"k"), Some((1, b"v".to_vec())), "{name}");
+    }
+    let record = record::build(&payload, &good);
+    assert_eq!(
+        db.store()
+            .apply(
+                GROUP,
+                &mut parse_records(&record),
+                WITHOUT_RESULTS,
+                &mut Vec::new()
+            )
+            .unwrap()
+            .index,
+        2
+    );
+}
+
+/// A faulty or malicious leader can commit any bytes. Every restart would replay such a record, so
+/// it must not fail a replica.
+#[test]
+fn a_malformed_committed_record_is_handled_identically_on_all_replicas() {
+    let mut payload = Vec::new();
+    push_batches(&mut payload, &[Batch::new().put(b"k", b"w")]);
+    let second = payload.len();
+    push_batches(&mut payload, &[Batch::new().put(b"l", b"w")]);
+    let single = &payload[..second];
+    let mut unknown = single.to_vec();
+    push_batches(
+        &mut unknown,
+        &[Batch::new().command(99, 0, 0, b"k", b"", 0)],
+    );
+    unknown.extend_from_slice(single);
+    // Each case has a name, (first revision, count), the payload, the expected number of replies
+    // and the expected last revision.
+    let cases = [
+        ("sound", (2, 2), &payload[..], 2, 3),
+        ("a repeated revision", (1, 2), &payload, 2, 3),
+        ("a skipped revision", (7, 2), &payload, 2, 8),
+        ("an overflowing revision", (u64::MAX, 2), &payload, 2, 3),
+        ("a count too high", (2, 9), &payload, 2, 10),
+        ("a count too low", (2, 1), &payload, 1, 2),
+        ("a count of zero", (2, 0), &payload, 0, 1),
+        ("a truncated batch", (2, 2), &payload[..second + 16], 1, 3),
+        ("an unknown command", (2, 3), &unknown, 1, 4),
+        ("garbage", (2, 1), &[0x77; 64], 0, 2),
+        ("nothing", (2, 1), &[], 0, 2),
+    ];
+    for (name, (first_revision, count), payload, reply_count, revision) in cases {
+        let mut digests = Vec::new();
+        for mode in [WITHOUT_RESULTS, WITH_RESULTS] {
+            let mut db = TestStore::new();
+            let id = db.apply_one(Batch::register()).first_revision;
+            let header = Header {
+                kind: KIND_COMMANDS,
+                group: GROUP,
+                index: 2,
+                term: db.log.term,
+                time: 0,
+                first_revision,
+                count,
+            };
+            let record = record::build(payload, &header);
+            let mut out = Vec::new();
+            let applied = db
+                .store()
+                .apply(GROUP, &mut parse_records(&record), mode, &mut out);
+            let applied = applied.unwrap();
+            assert_eq!((applied.index, applied.revision), (2, revision), "{name}");
+            if mode.results {
+                assert_eq!(decode_replies(&out)[0].1.len(), reply_count, "{name}");
+            }
+            assert_eq!(db.entries().len(), reply_count, "{name}");
+            // Later revisions continue from the store's revision, whatever the next record's header
+            // says.
+            db.log.index = 2;
+            let next = db.apply_one(Batch::in_session(id, 1, 0).put(b"m", b"x"));
+            assert_eq!(next.first_revision, revision + 1, "{name}");
+            db.store().flush().unwrap();
+            db.reopen();
+            digests.push(db.store().digest(GROUP).unwrap());
+        }
+        assert_eq!(digests[0], digests[1], "{name}");
+    }
+}
+
+/// With `no_slowdown`, an apply batch that needs uncached data returns `Busy` and changes nothing.
+#[test]
+fn a_nonblocking_apply_that_needs_the_disk_returns_busy() {
+    let mut db = TestStore::new();
+    let id = db.apply_one(Batch::register()).first_revision;
+    let filler = |batch: Batch, n: u32| batch.put(&n.to_be_bytes(), &[b'x'; 500]);
+    db.apply_one(
+        (0..1000)
+            .fold(Batch::in_session(id, 1, 0), filler)
+            .put(b"n", b"1"),
+    );
+    db.store().flush().unwrap();
+    db.reopen();
+    let before = db.applied();
+    let mode = ApplyMode {
+        results: true,
+        no_slowdown: true,
+    };
+    for batch in [
+        Batch::in_session(id, 2, 0)
+            .put(b"x", b"y")
+            .increment(b"n", 1),
+        Batch::new().put_previous(b"n", b"y"),
+        Batch::new().transact(1).exists(b"n"),
+        Batch::new().delete_range(b"", b"", -1, false),
+    ] {
+        let mut log = db.log;
+        let record = log.record(&[batch]);
+        let mut out = Vec::new();
+        assert_eq!(
+            db.store()
+                .apply(GROUP, &mut parse_records(&record), mode, &mut out),
+            Err(StoreError::Busy)
+        );
+        assert_eq!((db.applied(), out.len()), (before, 0));
+    }
+    let record = db
+        .log
+        .record(&[Batch::in_session(id, 2, 0).put(b"x", b"y")]);
+    assert!(
+        db.store()
+            .apply(GROUP, &mut parse_records(&record), mode, &mut Vec::new())
+            .is_ok(),
+        "blind writes need no read"
+    );
+}
+
+/// Reordering inside the RocksDB write batch must not be visible, also for keys with a common
+/// prefix.
+#[test]
+fn the_last_write_of_a_key_wins() {
+    let mut db = TestStore::new();
+    let keys: [&[u8]; 8] = [
+        b"k",
+        b"k\0",
+        b"k\0\0",
+        b"key1",
+        b"key11111111",
+        b"key111111112",
+        b"ke",
+        &[b'k'; 300],
+    ];
+    let mut batch = Batch::new();
+    for round in 0..50usize {
+        for step in 0..keys.len() {
+            let key = keys[(round * 5 + step * 3) % keys.len()];
+            batch = if (round + step) % 7 == 0 {
+                batch.delete(key)
+            } else {
+                batch.put(key, &[round as u8, step as u8])
+            };
+        }
+    }
+    let mut model = model_of(&batch);
+    db.apply_one(batch);
+    model.sort();
+    assert_eq!(db.entries(), model);
+}
+
+fn model_of(batch: &Batch) -> Vec<(Vec<u8>, u64, Vec<u8>)> {
+    let mut entries = std::collections::BTreeMap::new();
+    let mut data = &batch.data[..];
+    for (revision, header) in batch.headers.iter().enumerate() {
+        let (key, remaining) = data.split_at(header.key_length() as usize);
+        let (value, remaining) = remaining.split_at(header.value_length() as usize);
+        data = remaining;
+        match header.kind() {
+            1 => entries.insert(key.to_vec(), (revision as u64 + 1, value.to_vec())),
+            _ => entries.remove(key),
+        };
+    }
+    entries
+        .into_iter()
+        .map(|(key, (revision, value))| (key, revision, value))
+        .collect()
+}
+
+#[test]
+fn the_state_does_not_depend_on_apply_batch_boundaries() {
+    let mut log = LogBuilder::default();
+    let records: Vec<_> = (0..60u8)
+        .map(|n| {
+            log.record(&[
+                Batch::new()
+                    .append(&[n % 7], &[b'a' + n % 20])
+                    .increment(b"n", 1)
+                    .delete_range(&[n % 5], &[n % 5 + 1], -1, false),
+                Batch::new()
+                    .transact(3)
+                    .exists(&[n % 7])
+                    .append(&[n % 7], b"t")
+                    .increment(&[n % 7], 1),
+            ])
+        })
+        .collect();
+    let state = |batch_size: usize| {
+        let db = TestStore::new();
+        let mut out = Vec::new();
+        for records in records.chunks(batch_size) {
+            db.store()
+                .apply(
+                    GROUP,
+                    &mut parse_records(&records.concat()),
+                    WITH_RESULTS,
+                    &mut out,
+                )
+                .unwrap();
+        }
+        (db.entries(), out)
+    };
+    let single = state(1);
+    for batch_size in [2, 7, 60] {
+        assert!(
+            state(batch_size) == single,
+            "apply batches of {batch_size} records"
+        );
+    }
+}

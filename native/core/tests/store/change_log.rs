@@ -1,0 +1,172 @@
+//! A group's change log: its contents, its retention, and that a gap is always reported.
+
+use eraft_core::command::kind;
+use eraft_core::command::limits::HISTORY_MS;
+use eraft_core::generated::command::eraft::command::ChangeHeader;
+use eraft_core::store::StoreError::HistoryLost;
+
+use crate::support::batches::{Batch, GROUP};
+use crate::support::shards::ShardedStore;
+use crate::support::time_and_watch::Watcher;
+
+const MIB: u32 = 1 << 20;
+
+fn watch(shards: &mut ShardedStore) -> Watcher {
+    Watcher {
+        position: shards.retain_changes(GROUP, b"a"),
+        ..Watcher::default()
+    }
+}
+
+fn row_count(shards: &ShardedStore) -> usize {
+    let mut count = 0;
+    let mut count_row = |_: &[u8], _: &[u8]| {
+        count += 1;
+        false
+    };
+    shards
+        .store()
+        .export(GROUP)
+        .unwrap()
+        .rows(&mut count_row)
+        .unwrap();
+    count
+}
+
+#[test]
+fn the_change_log_reports_effects_and_never_splits_a_command_across_pages() {
+    let mut shards = ShardedStore::new();
+    shards.apply_one(GROUP, Batch::new().put(b"a", b"x"));
+    assert_eq!(
+        row_count(&shards),
+        1,
+        "a group without watchers stores no change log"
+    );
+    let mut watcher = watch(&mut shards);
+    let batch = Batch::new()
+        .append(b"a", b"y")
+        .transact(2)
+        .put(b"undone", b"")
+        .increment(b"a", 1);
+    let batch = batch
+        .transact(2)
+        .increment(b"n", 2)
+        .put(b"b", b"z")
+        .key_command(kind::TOUCH, b"a", 9);
+    shards.apply_one(GROUP, batch.delete_range(b"b", b"", -1, false));
+    shards.split(GROUP, 2, b"m");
+    shards.apply_one(2, Batch::new().put(b"z", b"1"));
+    let pages = [0; 6].map(|_| {
+        watcher
+            .next_page(shards.store(), GROUP, 0)
+            .unwrap()
+            .join(", ")
+    });
+    assert_eq!(
+        pages,
+        [
+            "put a=xy",
+            "put n=2, put b=z",
+            "touch a=",
+            "delete b=, delete n=",
+            "split m=",
+            ""
+        ]
+    );
+    assert_eq!(
+        Watcher::default().next_page(shards.store(), 2, 0).unwrap(),
+        ["put z=1"]
+    );
+    watcher.position = 1;
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, 0),
+        Err(HistoryLost)
+    );
+}
+
+#[test]
+fn changes_to_listed_keys_are_interleaved_with_the_initial_listing() {
+    let mut shards = ShardedStore::new();
+    let put_both = |value| Batch::new().put(b"a", value).put(b"b", value);
+    shards.apply_one(GROUP, put_both(b"1"));
+    let mut watcher = Watcher {
+        unsent: vec![0],
+        ..watch(&mut shards)
+    };
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, 0).unwrap(),
+        ["put a=1"]
+    );
+    shards.apply_one(GROUP, put_both(b"2"));
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, MIB).unwrap(),
+        ["put a=2", "put b=2"]
+    );
+    assert!(watcher.unsent.is_empty());
+}
+
+#[test]
+fn a_cursor_stays_valid_until_a_change_is_not_recorded() {
+    let mut shards = ShardedStore::new();
+    let mut watcher = watch(&mut shards);
+    shards.apply_one(GROUP, Batch::new().put(b"a", &[1; 10_000]));
+    shards.advance_time(GROUP, HISTORY_MS);
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, MIB).unwrap().len(),
+        1
+    );
+    shards.apply_one(GROUP, Batch::new().put(b"a", b"nobody has asked for long"));
+    assert_eq!(row_count(&shards), 2, "all change log pages are deleted");
+    let mut later = watch(&mut shards);
+    shards.apply_one(GROUP, Batch::new().put(b"a", b"2"));
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, MIB),
+        Err(HistoryLost)
+    );
+    assert_eq!(
+        later.next_page(shards.store(), GROUP, MIB).unwrap(),
+        ["put a=2"]
+    );
+}
+
+#[test]
+fn the_change_log_is_bounded_and_independent_of_apply_batches() {
+    let mut shards = ShardedStore::new();
+    let mut first = watch(&mut shards);
+    shards.apply_one(GROUP, Batch::new().put(b"a", &[b'x'; 1_000_000]));
+    shards.store().flush().unwrap();
+    let appends = |count| (0..count).fold(Batch::new(), |batch, _| batch.append(b"a", b"y"));
+    for _ in 0..14 {
+        shards.apply_one(GROUP, appends(10));
+    }
+    assert_eq!(
+        first.next_page(shards.store(), GROUP, MIB),
+        Err(HistoryLost)
+    );
+    assert!(row_count(&shards) <= 32 * 1024 + 3);
+    let mut second = watch(&mut shards);
+    shards.apply_one(GROUP, appends(10_000)); // This would be 10 GB of changes.
+    assert_eq!(
+        second.next_page(shards.store(), GROUP, MIB),
+        Err(HistoryLost)
+    );
+    watch(&mut shards);
+    shards.apply_one(GROUP, appends(1));
+    let mut other = ShardedStore::new();
+    other.logs = std::mem::take(&mut shards.logs);
+    other.catch_up(GROUP);
+    assert_eq!(other.store().digest(GROUP), shards.store().digest(GROUP));
+}
+
+#[test]
+fn a_cursor_pointing_at_a_forged_change_header_is_rejected() {
+    let mut shards = ShardedStore::new();
+    let mut watcher = watch(&mut shards);
+    watcher.position += 25;
+    let forged = ChangeHeader::new(1, 0, 0, 30, 1, watcher.position);
+    shards.apply_one(GROUP, Batch::new().put(b"a", &forged.0).put(b"b", b"other"));
+    assert_eq!(
+        watcher.next_page(shards.store(), GROUP, 0),
+        Err(HistoryLost)
+    );
+}

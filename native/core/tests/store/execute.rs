@@ -1,0 +1,339 @@
+//! Executed but unwritten records are invisible to reads, stay in memory until they are written,
+//! and are executed again after a crash.
+
+use eraft_core::store::{ApplyMode, StoreError};
+
+use crate::support::batches::{
+    Batch, CommandResult, GROUP, Reply, ScanRequest, decode_replies, parse_records,
+};
+use crate::support::stores::{TestStore, WITH_RESULTS};
+
+/// Appends a record with these batches to the log, executes it and returns its replies.
+fn execute(db: &mut TestStore, batches: &[Batch]) -> Vec<Reply> {
+    let record = db.log.record(batches);
+    db.records.push(record);
+    execute_last(db).expect("evaluated")
+}
+
+fn execute_last(db: &TestStore) -> Result<Vec<Reply>, StoreError> {
+    let record = db.records.last().expect("a record");
+    let mut results = Vec::new();
+    let store = db.store();
+    store.execute(
+        GROUP,
+        &mut parse_records(record),
+        WITH_RESULTS,
+        &mut results,
+    )?;
+    Ok(decode_replies(&results).pop().expect("one record").1)
+}
+
+/// Attempts a store write, and makes it fail.
+fn fail_to_write(db: &TestStore) {
+    db.disk.fail_next_writes(1);
+    let outcome = db.store().write(GROUP, false);
+    assert!(matches!(outcome, Err(StoreError::Io { .. })), "{outcome:?}");
+}
+
+#[test]
+fn executed_records_become_visible_atomically_when_written() {
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"k", b"old"));
+    let before = db.applied();
+    execute(&mut db, &[Batch::new().put(b"k", b"new").put(b"l", b"new")]);
+    execute(&mut db, &[Batch::new().delete(b"l").increment(b"n", 2)]);
+    assert_eq!((db.applied(), db.entries().len()), (before, 1));
+    assert_eq!(db.get(b"k"), Some((1, b"old".to_vec())));
+    let mut value = Vec::new();
+    db.store().get_cached(GROUP, b"k", &mut value).unwrap();
+    assert_eq!(value, b"old");
+    let applied = db.store().write(GROUP, false).unwrap();
+    assert_eq!((applied.index, applied.revision), (3, 5));
+    assert_eq!(db.applied(), applied);
+    let expected = [
+        (b"k".to_vec(), 2, b"new".to_vec()),
+        (b"n".to_vec(), 5, b"2".to_vec()),
+    ];
+    assert_eq!(db.entries(), expected);
+}
+
+#[test]
+fn a_record_sees_earlier_records_whether_written_or_not() {
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"n", b"1"));
+    for n in 2..20 {
+        let found = execute(&mut db, &[Batch::new().increment(b"n", 1)]);
+        assert_eq!(found[0].results, [CommandResult::number(n)]);
+        if n % 3 == 0 {
+            db.store().write(GROUP, n % 2 == 0).unwrap();
+        }
+    }
+    assert_eq!(db.value(b"n"), Some(b"18".to_vec()));
+}
+
+#[test]
+fn an_apply_batch_whose_write_failed_is_retried_before_later_ones() {
+    let mut db = TestStore::new();
+    execute(&mut db, &[Batch::new().put(b"k", b"1").put(b"l", b"1")]);
+    fail_to_write(&db);
+    assert_eq!((db.applied().index, db.entries().len()), (0, 0));
+    // Blind writes continue. A batch that must read an entry returns `Busy` and has no effect.
+    execute(&mut db, &[Batch::new().put(b"k", b"2")]);
+    fail_to_write(&db);
+    let batch = Batch::new().put(b"m", b"3").append(b"l", b"3");
+    let record = db.log.record(&[batch]);
+    db.records.push(record);
+    assert_eq!(execute_last(&db), Err(StoreError::Busy));
+    assert_eq!(db.store().write(GROUP, false).unwrap().index, 2);
+    assert_eq!(db.value(b"l"), Some(b"1".to_vec()));
+    assert_eq!(
+        execute_last(&db).unwrap()[0].results[1],
+        CommandResult::number(2)
+    );
+    db.store().write(GROUP, false).unwrap();
+    let expected = [
+        (b"k".to_vec(), 3, b"2".to_vec()),
+        (b"l".to_vec(), 5, b"13".to_vec()),
+        (b"m".to_vec(), 4, b"3".to_vec()),
+    ];
+    assert_eq!(db.entries(), expected);
+}
+
+#[test]
+fn range_deletions_and_duplicates_wait_for_a_pending_write() {
+    let mut db = TestStore::new();
+    let id = db.apply_one(Batch::register()).first_revision;
+    let first = Batch::in_session(id, 1, 0).increment(b"n", 5);
+    let original_reply = execute(&mut db, std::slice::from_ref(&first));
+    fail_to_write(&db);
+    for batch in [Batch::new().delete_range(b"", b"", -1, false), first] {
+        let record = db.log.record(&[batch]);
+        db.records.push(record);
+        assert_eq!(execute_last(&db), Err(StoreError::Busy));
+        db.store().write(GROUP, false).unwrap();
+        execute_last(&db).unwrap();
+        fail_to_write(&db);
+    }
+    db.store().write(GROUP, false).unwrap();
+    let duplicate = Batch::in_session(id, 1, 0).increment(b"n", 5);
+    assert_eq!(execute(&mut db, &[duplicate]), original_reply);
+    db.store().write(GROUP, false).unwrap();
+    assert_eq!(db.entries(), []);
+}
+
+/// A crash loses unwritten and unflushed state. Replaying the log restores both with the same
+/// replies, also for duplicates.
+#[test]
+fn replay_after_a_crash_produces_the_same_replies() {
+    let mut db = TestStore::new();
+    let id = db.apply_one(Batch::register()).first_revision;
+    let mut original_replies = Vec::new();
+    for n in 1..=12u64 {
+        let batch = Batch::in_session(id, n, n.saturating_sub(4)).increment(b"n", 1);
+        original_replies.push(execute(&mut db, &[batch.put_previous(b"k", &[n as u8])]));
+        match n {
+            4 => db.store().flush().unwrap(), // Nothing has been written yet.
+            6 => assert_eq!(db.store().write(GROUP, false).unwrap().index, 7),
+            7 => db.store().flush().unwrap(),
+            9 => assert_eq!(db.store().write(GROUP, false).unwrap().index, 10),
+            _ => {}
+        }
+    }
+    let duplicate = |db: &mut TestStore, n: u64| {
+        let batch = Batch::in_session(id, n, 8).increment(b"n", 1);
+        execute(db, &[batch.put_previous(b"k", &[n as u8])])
+    };
+    let before: Vec<_> = (9..=12).map(|n| duplicate(&mut db, n)).collect();
+    fail_to_write(&db);
+    db.reopen();
+    assert_eq!(db.applied().index, 7, "only flushed state is recovered");
+    let lost_records = db.records.split_off(7);
+    for (n, record) in (7..).zip(lost_records) {
+        db.records.push(record);
+        let found = execute_last(&db).unwrap();
+        match n {
+            0..13 => assert_eq!(found, original_replies[n - 1], "record {n}"),
+            _ => assert_eq!(found, before[n - 13], "duplicate in record {n}"),
+        }
+    }
+    for n in 9..=12 {
+        assert_eq!(
+            duplicate(&mut db, n)[0].results,
+            original_replies[n as usize - 1][0].results
+        );
+    }
+    db.store().write(GROUP, false).unwrap();
+    assert_eq!(db.value(b"n"), Some(b"12".to_vec()));
+    assert_eq!(db.value(b"k"), Some(vec![12]));
+}
+
+#[test]
+fn only_the_last_write_of_a_key_is_stored() {
+    let mut db = TestStore::new();
+    for n in 0..100u8 {
+        execute(&mut db, &[Batch::new().put(&[n % 7], &[n]).delete(b"gone")]);
+    }
+    db.store().write(GROUP, false).unwrap();
+    db.store().flush().unwrap();
+    let found: Vec<_> = db
+        .entries()
+        .into_iter()
+        .map(|(key, _, value)| (key, value))
+        .collect();
+    let expected = (0..7u8).map(|k| (vec![k], vec![if k < 2 { 98 + k } else { 91 + k }]));
+    assert_eq!(found, expected.collect::<Vec<_>>());
+}
+
+/// An invalid record rolls back only the current call. Records from earlier calls stay in the apply
+/// batch.
+#[test]
+fn a_failed_call_leaves_the_open_apply_batch_unchanged() {
+    let mut db = TestStore::new();
+    let id = db.apply_one(Batch::register()).first_revision;
+    db.store().flush().unwrap();
+    let first = execute(&mut db, &[Batch::in_session(id, 1, 0).append(b"k", b"a")]);
+    let good = db.log.record(&[
+        Batch::in_session(id, 2, 1).append(b"k", b"b"),
+        Batch::register(),
+    ]);
+    let bad = db.log.raw_record(99, b"", 0);
+    let mut results = b"kept".to_vec();
+    let mode = ApplyMode {
+        results: true,
+        no_slowdown: true,
+    };
+    let bytes = [&good[..], &bad].concat();
+    let outcome = db
+        .store()
+        .execute(GROUP, &mut parse_records(&bytes), mode, &mut results);
+    assert!(
+        matches!(outcome, Err(StoreError::InvalidEntry { index: 4, .. })),
+        "{outcome:?}"
+    );
+    assert_eq!(
+        (&results[..], db.store().status().sessions),
+        (&b"kept"[..], Some(1))
+    );
+    db.records.push(good);
+    let found = execute_last(&db).unwrap();
+    assert_eq!(
+        (found[0].last_sequence, &found[0].results[..]),
+        (2, &[CommandResult::number(2)][..])
+    );
+    assert_eq!(first[0].results, [CommandResult::number(1)]);
+    db.store().write(GROUP, false).unwrap();
+    assert_eq!(db.value(b"k"), Some(b"ab".to_vec()));
+    assert_eq!(db.scan(&ScanRequest::default()).entries.len(), 1);
+    assert_eq!(db.store().status().sessions, Some(2));
+}
+
+/// A bug during execution is reported like any other error: nothing changes, and the process
+/// survives.
+#[test]
+fn a_panic_during_execution_becomes_an_error_for_that_record() {
+    const PAYLOAD: &str = "injected panic";
+    let mut db = TestStore::new();
+    let first = db.log.record(&[Batch::new().append(b"k", b"a")]);
+    let mut records =
+        parse_records(&first).chain(std::iter::from_fn(|| -> Option<_> { panic!("{PAYLOAD}") }));
+    let mut results = Vec::new();
+    let outcome = db
+        .store()
+        .execute(GROUP, &mut records, WITH_RESULTS, &mut results);
+    let Err(StoreError::InvalidEntry {
+        index: 2,
+        what: message,
+    }) = outcome
+    else {
+        panic!("{outcome:?}")
+    };
+    assert!(message.contains(PAYLOAD), "{message}");
+    assert!(results.is_empty());
+    drop(records);
+    db.records.push(first);
+    assert_eq!(
+        execute_last(&db).unwrap()[0].results,
+        [CommandResult::number(1)]
+    );
+}
+
+/// Inline execution blocks the JavaScript thread, so it must not iterate over a range or read many
+/// large values.
+#[test]
+fn inline_execution_returns_busy_for_expensive_commands() {
+    let mut db = TestStore::new();
+    db.apply_one(
+        Batch::new()
+            .put(b"large", &vec![b'x'; 1 << 20])
+            .put(b"a", b""),
+    );
+    let inline = ApplyMode {
+        results: true,
+        no_slowdown: true,
+    };
+    let conditions = (0..8).fold(Batch::new().transact(9), |batch, _| batch.exists(b"large"));
+    let range = Batch::new().delete_range(b"a", b"b", -1, false);
+    for (batch, expected) in [
+        (conditions.put(b"a", b"1"), CommandResult::default()),
+        (range, CommandResult::number(1)),
+    ] {
+        let record = db.log.record(&[batch]);
+        let mut results = Vec::new();
+        let mut execute = |mode| {
+            db.store()
+                .execute(GROUP, &mut parse_records(&record), mode, &mut results)
+        };
+        assert_eq!(execute(inline), Err(StoreError::Busy));
+        execute(WITH_RESULTS).unwrap();
+        assert_eq!(decode_replies(&results)[0].1[0].results, [expected]);
+    }
+}
+
+/// Range deletion skips ranges that are cached as empty. The cache must stay correct after new puts
+/// and after a rolled-back call.
+#[test]
+fn a_put_invalidates_the_empty_range_cache() {
+    let mut db = TestStore::new();
+    let delete_range = |db: &mut TestStore, limit, from_end| {
+        let range = Batch::new().delete_range(b"q/", b"q0", limit, from_end);
+        execute(db, &[range])[0].results[0].clone()
+    };
+    let jobs = (0..9u8).fold(Batch::new(), |batch, n| batch.put(&[b'q', b'/', n], b""));
+    execute(&mut db, &[jobs.put(b"q0", b"")]);
+    for written in [true, false, true] {
+        db.store().write(GROUP, false).unwrap();
+        assert_eq!(delete_range(&mut db, 1, false), CommandResult::number(1));
+        assert_eq!(delete_range(&mut db, 1, true), CommandResult::number(1));
+        execute(&mut db, &[Batch::new().put(b"q/\0", b"again")]);
+        if written {
+            db.store().write(GROUP, false).unwrap();
+        }
+        assert_eq!(delete_range(&mut db, 2, false), CommandResult::number(2));
+        execute(&mut db, &[Batch::new().put(b"q/\x08", b"again")]);
+    }
+    assert_eq!(delete_range(&mut db, -1, false), CommandResult::number(3));
+    db.store().write(GROUP, false).unwrap();
+    execute(&mut db, &[Batch::new().put(b"q/a", b"").put(b"q/b", b"")]);
+    db.store().write(GROUP, false).unwrap();
+    // The range deletion of a failed call is rolled back.
+    let range = Batch::new().delete_range(b"q/", b"q0", -1, false);
+    let good = db.log.record(&[range]);
+    let bytes = [&good[..], &db.log.raw_record(99, b"", 0)].concat();
+    let outcome = db.store().execute(
+        GROUP,
+        &mut parse_records(&bytes),
+        WITH_RESULTS,
+        &mut Vec::new(),
+    );
+    assert!(
+        matches!(outcome, Err(StoreError::InvalidEntry { .. })),
+        "{outcome:?}"
+    );
+    db.records.push(good);
+    assert_eq!(
+        execute_last(&db).unwrap()[0].results,
+        [CommandResult::number(2)]
+    );
+    db.store().write(GROUP, false).unwrap();
+    assert_eq!(db.entries().len(), 1);
+}

@@ -1,0 +1,93 @@
+//! The read snapshots that scans pin: their number, lifetime and ids.
+
+use eraft_core::store::{StoreError, StoreLimits};
+
+use crate::support::batches::{Batch, ScanRequest};
+use crate::support::stores::{self, TestStore};
+
+#[test]
+fn scan_snapshots_are_limited_in_number_and_expire_when_idle() {
+    let limits = StoreLimits {
+        read_snapshots_max: 2,
+        read_snapshot_idle_ms: 100,
+        ..StoreLimits::default()
+    };
+    let mut db = TestStore::with_limits(limits);
+    db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
+    let pin = ScanRequest {
+        limit: 1,
+        snapshot: 1,
+        ..ScanRequest::default()
+    };
+    let page = |id| ScanRequest {
+        limit: 1,
+        snapshot: id,
+        ..ScanRequest::default()
+    };
+    let a = db.try_scan(&pin, 0).unwrap().snapshot;
+    let b = db.try_scan(&pin, 0).unwrap().snapshot;
+    assert_ne!(a, b);
+    assert_eq!(
+        db.try_scan(&pin, 50).err(),
+        Some(StoreError::TooManySnapshots)
+    );
+    assert!(db.try_scan(&page(a), 100).is_ok());
+    assert_eq!(
+        db.try_scan(&page(b), 101).err(),
+        Some(StoreError::SnapshotLost)
+    );
+    assert!(db.try_scan(&page(a), 200).is_ok());
+    assert!(db.try_scan(&pin, 200).is_ok());
+    db.store().close_scan_snapshot(a);
+    assert_eq!(
+        db.try_scan(&page(a), 200).err(),
+        Some(StoreError::SnapshotLost)
+    );
+    db.store().expire_scan_snapshots(301);
+    assert_eq!(db.store().status().read_snapshots, 0);
+}
+
+/// A client must not be able to derive other clients' snapshot ids from its own.
+#[test]
+fn scan_snapshot_ids_are_not_sequential() {
+    let mut db = TestStore::new();
+    db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
+    let pin = ScanRequest {
+        limit: 1,
+        snapshot: 1,
+        ..ScanRequest::default()
+    };
+    let ids: Vec<u64> = (0..8).map(|_| db.scan(&pin).snapshot).collect();
+    for pair in ids.windows(2) {
+        assert!(pair[0].abs_diff(pair[1]) > 1 << 20, "{ids:?}");
+    }
+}
+
+/// An id from before a restart, or from another replica, must not resolve to another client's
+/// snapshot.
+#[test]
+fn scan_snapshot_ids_differ_between_restarts() {
+    let open = |seed| {
+        let disk = eraft_core::store::MemoryDisk::new().unwrap();
+        let options = eraft_core::store::StoreOptions {
+            snapshot_id_seed: seed,
+            ..stores::options(&disk, StoreLimits::default())
+        };
+        let store =
+            eraft_core::store::Store::open(std::path::Path::new("/s"), b"x", options).unwrap();
+        let mut db = TestStore {
+            store: Some(store),
+            disk,
+            ..TestStore::new()
+        };
+        db.apply_one(Batch::new().put(b"a", b"").put(b"b", b""));
+        db.scan(&ScanRequest {
+            limit: 1,
+            snapshot: 1,
+            ..ScanRequest::default()
+        })
+        .snapshot
+    };
+    let ids = [0, 1, u64::MAX].map(open);
+    assert!(ids[0] != ids[1] && ids[1] != ids[2] && ids.iter().all(|id| (2..1 << 53).contains(id)));
+}

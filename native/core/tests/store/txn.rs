@@ -1,0 +1,301 @@
+//! The steps of a cross-shard transaction in the store: prepare, import, decide, resolve and
+//! forget.
+
+use eraft_core::command::flag::CROSS_SHARD;
+use eraft_core::command::kind::{APPEND, DECIDE, FORGET, IMPORT, INCREMENT, PREPARE, PUT, RESOLVE};
+use eraft_core::store::{Store, StoreError};
+
+use crate::support::batches::{Batch, GROUP as PARTICIPANT, ScanRequest};
+use crate::support::shards::ShardedStore;
+use crate::support::time_and_watch::Watcher;
+
+const COORDINATOR: u32 = 2;
+const STATUS_BLOCKED: u8 = 6;
+
+fn two_shards() -> ShardedStore {
+    let mut shards = ShardedStore::new();
+    shards.apply_one(PARTICIPANT, Batch::new().put(b"a", b"1").put(b"c", b"1"));
+    shards.split(PARTICIPANT, COORDINATOR, b"m");
+    shards
+}
+
+impl ShardedStore {
+    /// Applies one transaction step and returns its payload, or `None` if the step was rejected.
+    fn txn_step(
+        &mut self,
+        group: u32,
+        kind: u8,
+        key: &[u8],
+        value: &[u8],
+        number: i64,
+    ) -> Option<Vec<u8>> {
+        self.apply_one(group, Batch::new().command(kind, 0, 0, key, value, number))
+            .results
+            .remove(0)
+            .entry?
+            .value
+    }
+
+    /// Raises the group's next revision to the highest of all groups, as a leader does before an
+    /// import or a resolve.
+    fn raise_revision(&mut self, group: u32) {
+        let highest = self
+            .logs
+            .values()
+            .map(|group_log| group_log.log.next_revision)
+            .max()
+            .unwrap();
+        self.logs.get_mut(&group).unwrap().log.next_revision = highest;
+    }
+
+    /// Locks keys on the participant and returns the read set. Each byte of `keys` is one key.
+    fn prepare(&mut self, keys: &[u8]) -> Option<Vec<u8>> {
+        let lock_requests: Vec<u8> = keys.iter().flat_map(|key| [1, 1, 0, *key]).collect();
+        self.txn_step(
+            PARTICIPANT,
+            PREPARE,
+            &keys[..1],
+            &lock_requests,
+            COORDINATOR.into(),
+        )
+    }
+
+    /// Prepares the keys and imports them on the coordinator. Returns the lock id.
+    fn prepare_and_import(&mut self, keys: &[u8]) -> Vec<u8> {
+        let payload = self.prepare(keys).unwrap();
+        self.raise_revision(COORDINATOR);
+        self.txn_step(COORDINATOR, IMPORT, b"", &payload, 1)
+            .unwrap();
+        payload[..16].to_vec()
+    }
+
+    fn cross_shard_command(&mut self, kind: u8, key: &[u8], value: &[u8], number: i64) -> u8 {
+        self.apply_one(
+            COORDINATOR,
+            Batch::new().command(kind, CROSS_SHARD, 0, key, value, number),
+        )
+        .status
+    }
+
+    fn decide_and_resolve(
+        &mut self,
+        lock_id: &[u8],
+        number: i64,
+        group: u32,
+        key: &[u8],
+    ) -> Option<Vec<u8>> {
+        let payload = self.txn_step(COORDINATOR, DECIDE, b"", lock_id, number)?;
+        self.raise_revision(group);
+        self.txn_step(group, RESOLVE, key, &payload, 0)
+    }
+
+    /// Checks that every row is valid in a snapshot, then flushes and restarts, so that the state
+    /// is reloaded from the rows.
+    fn reopen(&mut self) {
+        for group in self.store().groups() {
+            let mut export = self.store().export(group).unwrap();
+            assert!(
+                export
+                    .rows(&mut |key, value| !Store::is_valid_row(key, value))
+                    .unwrap()
+            );
+        }
+        self.store().flush().unwrap();
+        self.crash();
+    }
+}
+
+#[test]
+fn a_locked_key_is_writable_only_on_the_coordinator_across_restarts_and_splits() {
+    let shards = &mut two_shards();
+    assert_eq!(
+        shards.cross_shard_command(INCREMENT, b"a", b"", 1),
+        STATUS_BLOCKED
+    );
+    let lock_id = &shards.prepare_and_import(b"ac");
+    shards.reopen();
+    assert_eq!(shards.prepare(b"bc"), None);
+    for batch in [
+        Batch::new().put(b"a", b"x"),
+        Batch::new().delete_range(b"b", b"d", -1, false),
+    ] {
+        assert_eq!(shards.apply_one(PARTICIPANT, batch).status, STATUS_BLOCKED);
+    }
+    let scan = |end: &[u8]| ScanRequest {
+        first: b"b".into(),
+        end: end.into(),
+        ..ScanRequest::default()
+    };
+    assert_eq!(
+        [b"c", b"d"].map(|end| shards.scan(PARTICIPANT, &scan(end)).err()),
+        [None, Some(StoreError::KeyLocked)]
+    );
+    for key in [b"a", b"c", b"c"] {
+        assert_eq!(shards.cross_shard_command(INCREMENT, key, b"", 1), 0);
+        shards.reopen();
+    }
+    shards.split(PARTICIPANT, 3, b"b");
+    assert_eq!(
+        shards
+            .decide_and_resolve(lock_id, 0, PARTICIPANT, b"a")
+            .unwrap(),
+        b"b"
+    );
+    shards.reopen();
+    assert_eq!(
+        shards.cross_shard_command(INCREMENT, b"c", b"", 1),
+        STATUS_BLOCKED
+    );
+    assert_eq!(shards.read(3, &[b"c"]), Err(StoreError::KeyLocked));
+    shards.decide_and_resolve(lock_id, 0, 3, b"b");
+    shards.txn_step(COORDINATOR, FORGET, b"", lock_id, 0);
+    shards.reopen();
+    assert_eq!(
+        [
+            shards.value(PARTICIPANT, b"a").unwrap(),
+            shards.value(3, b"c").unwrap()
+        ],
+        [b"2", b"3"]
+    );
+    assert!((1..=3).all(|group| shards.store().txn_locks(group).is_empty()));
+}
+
+#[test]
+fn an_import_requires_the_current_term_and_a_later_revision() {
+    let shards = &mut two_shards();
+    let payload = &shards.prepare(b"a").unwrap();
+    assert_eq!(shards.txn_step(COORDINATOR, IMPORT, b"", payload, 1), None);
+    shards.logs.get_mut(&COORDINATOR).unwrap().log.term = 2;
+    assert_eq!(
+        [1, 2].map(|term| shards
+            .txn_step(COORDINATOR, IMPORT, b"", payload, term)
+            .is_some()),
+        [false, true]
+    );
+}
+
+#[test]
+fn watchers_see_each_change_once_despite_repeated_or_reordered_resolves() {
+    let shards = &mut two_shards();
+    let mut watcher = Watcher {
+        position: shards.retain_changes(PARTICIPANT, b"a"),
+        ..Watcher::default()
+    };
+    let lock_id = &shards.prepare_and_import(b"a");
+    shards.cross_shard_command(PUT, b"a", &[b'x'; 600_000], 0);
+    shards.cross_shard_command(APPEND, b"a", b"y", 0);
+    assert_eq!(
+        [1, 0, 0, 1, 0].map(|number| shards
+            .decide_and_resolve(lock_id, number, PARTICIPANT, b"a")
+            .is_some()),
+        [false, true, true, true, true]
+    );
+    let changes = watcher
+        .next_page(shards.store(), PARTICIPANT, 3_000_000)
+        .unwrap();
+    assert_eq!(
+        changes.iter().map(String::len).collect::<Vec<_>>(),
+        [600_006, 600_007]
+    );
+}
+
+#[test]
+fn keys_expire_by_the_participants_log_time_and_not_while_locked() {
+    let shards = &mut two_shards();
+    shards.advance_time(COORDINATOR, 1_000);
+    shards.apply_one(
+        PARTICIPANT,
+        Batch::new()
+            .put_with_ttl(b"a", b"1", 100)
+            .put_with_ttl(b"b", b"1", 10),
+    );
+    let mut watcher = Watcher {
+        position: shards.retain_changes(PARTICIPANT, b"a"),
+        ..Watcher::default()
+    };
+    let lock_id = &shards.prepare_and_import(b"abc");
+    shards.cross_shard_command(INCREMENT, b"a", b"", 1);
+    shards.cross_shard_command(PUT, b"c", b"new", 200);
+    shards.advance_time(PARTICIPANT, 50);
+    shards.expire_due_keys(PARTICIPANT);
+    shards.decide_and_resolve(lock_id, 0, PARTICIPANT, b"a");
+    let changes_after = |ms| {
+        shards.advance_time(PARTICIPANT, ms);
+        shards.expire_due_keys(PARTICIPANT);
+        watcher
+            .next_page(shards.store(), PARTICIPANT, 1_000)
+            .unwrap()
+            .join(", ")
+    };
+    assert_eq!(
+        [30, 30, 100, 100].map(changes_after),
+        ["put a=2, put c=new", "delete a=", "delete c=", "delete b="]
+    );
+}
+
+/// Merges groups, each taken from the given store, into one. `groups` must be in key order.
+fn merge(groups: &[(u32, &ShardedStore)]) -> ShardedStore {
+    let merged = ShardedStore::new();
+    let (store, target) = (merged.store(), merged.store().create_staged_state());
+    for &(group, shards) in groups {
+        let mut export = shards.store().export(group).unwrap();
+        let staged = store
+            .stage_shard_for_merge(&target, export.key_range(), group == PARTICIPANT)
+            .unwrap();
+        export
+            .rows(&mut |key, value| {
+                store
+                    .add_rows(&staged, &mut [(key, value)].into_iter())
+                    .is_err()
+            })
+            .unwrap();
+        store
+            .install_state(
+                group,
+                &staged,
+                export.key_range().clone(),
+                export.applied(),
+                &[],
+            )
+            .unwrap();
+    }
+    store.merge_shards(PARTICIPANT, &target).unwrap();
+    merged
+}
+
+#[test]
+fn merging_groups_keeps_unresolved_transaction_writes() {
+    let shards = &mut two_shards();
+    shards.prepare_and_import(b"a");
+    shards.cross_shard_command(INCREMENT, b"a", b"", 1);
+    let merged = merge(&[(PARTICIPANT, shards), (COORDINATOR, shards)]);
+    assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
+}
+
+#[test]
+fn merging_a_lagging_group_does_not_overwrite_keys_of_its_split_child() {
+    let [(lagging, _), (mut ahead, lock_id)] = [two_shards(), two_shards()].map(|mut shards| {
+        let lock_id = shards.prepare_and_import(b"ac");
+        shards.cross_shard_command(INCREMENT, b"a", b"", 1);
+        shards.cross_shard_command(INCREMENT, b"c", b"", 1);
+        (shards, lock_id)
+    });
+    ahead.split(PARTICIPANT, 3, b"b");
+    ahead.decide_and_resolve(&lock_id, 0, PARTICIPANT, b"a");
+    ahead.decide_and_resolve(&lock_id, 0, 3, b"b");
+    ahead.apply_one(
+        3,
+        Batch::new()
+            .put(b"c", b"newer")
+            .put_with_ttl(b"d", b"1", 100),
+    );
+    ahead.advance_time(3, 200);
+    let merged = merge(&[
+        (PARTICIPANT, &lagging),
+        (3, &ahead),
+        (COORDINATOR, &lagging),
+    ]);
+    assert_eq!(merged.value(PARTICIPANT, b"a").unwrap(), b"2");
+    assert_eq!(merged.value(PARTICIPANT, b"c").unwrap(), b"newer");
+    assert_eq!(merged.value(PARTICIPANT, b"d"), None);
+}

@@ -1,0 +1,129 @@
+//! An in-memory file system on which a removed file occupies space until it is closed, as on a real
+//! disk.
+
+use std::collections::BTreeMap;
+use std::io::{self, IoSlice};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, Weak};
+
+use eraft_core::sys::{File, FileSystem, Lock, MemoryFileSystem, OpenMode};
+
+#[derive(Clone)]
+pub struct DeferredFreeFs {
+    inner: MemoryFileSystem,
+    capacity: u64,
+    files: Arc<Mutex<OpenFiles>>,
+}
+
+#[derive(Default)]
+struct OpenFiles {
+    /// The open files, by path.
+    open: BTreeMap<PathBuf, Weak<dyn File>>,
+    /// Files that were still open when they were removed.
+    removed: Vec<Weak<dyn File>>,
+}
+
+impl DeferredFreeFs {
+    pub fn new(capacity: u64) -> DeferredFreeFs {
+        DeferredFreeFs {
+            inner: MemoryFileSystem::new(),
+            capacity,
+            files: Arc::default(),
+        }
+    }
+
+    /// Returns the total size of the files that are removed but still open.
+    pub fn unlinked_bytes(&self) -> u64 {
+        let files = self.files.lock().unwrap();
+        let open = files.removed.iter().filter_map(Weak::upgrade);
+        open.map(|file| file.len().unwrap()).sum()
+    }
+
+    fn update_capacity(&self) {
+        let available = self.capacity.saturating_sub(self.unlinked_bytes());
+        self.inner.set_capacity(Some(available));
+    }
+}
+
+impl FileSystem for DeferredFreeFs {
+    fn create_dir(&self, path: &Path) -> io::Result<()> {
+        self.inner.create_dir(path)
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.inner.list(dir)
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn File>> {
+        let file = self.inner.open(path, mode)?;
+        let handle = Handle {
+            file: file.clone(),
+            disk: self.clone(),
+        };
+        let mut files = self.files.lock().unwrap();
+        let file: Arc<dyn File> = Arc::new(handle);
+        files.open.insert(path.to_owned(), Arc::downgrade(&file));
+        Ok(file)
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        let mut files = self.files.lock().unwrap();
+        if let Some(file) = files.open.remove(from) {
+            files.open.insert(to.to_owned(), file);
+        }
+        self.inner.rename(from, to)
+    }
+
+    fn remove(&self, path: &Path) -> io::Result<()> {
+        let mut files = self.files.lock().unwrap();
+        let file = files.open.remove(path);
+        files.removed.extend(file);
+        self.inner.remove(path)
+    }
+
+    fn id(&self, path: &Path) -> io::Result<(u64, u64)> {
+        self.inner.id(path)
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.inner.sync_dir(dir)
+    }
+
+    fn lock(&self, path: &Path, text: &str) -> io::Result<Box<dyn Lock>> {
+        self.inner.lock(path, text)
+    }
+}
+
+struct Handle {
+    file: Arc<dyn File>,
+    disk: DeferredFreeFs,
+}
+
+impl File for Handle {
+    fn len(&self) -> io::Result<u64> {
+        self.file.len()
+    }
+
+    fn read_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.file.read_at(offset, buffer)
+    }
+
+    fn write_at(&self, offset: u64, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        self.disk.update_capacity();
+        self.file.write_at(offset, slices)
+    }
+
+    fn set_len(&self, bytes: u64) -> io::Result<()> {
+        self.disk.update_capacity();
+        self.file.set_len(bytes)
+    }
+
+    fn allocate(&self, bytes: u64) -> io::Result<()> {
+        self.disk.update_capacity();
+        self.file.allocate(bytes)
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        self.file.sync()
+    }
+}

@@ -1,0 +1,142 @@
+//! A scenario in which a store is split twice: the records of three groups, and the digest of each
+//! group after each record.
+
+use std::collections::BTreeMap;
+
+use eraft_core::command::Split;
+use eraft_core::engine::{EngineError, EngineHandle, Options};
+use eraft_core::record::KIND_SPLIT;
+
+use super::batches::{Batch, LogBuilder};
+use super::engines::*;
+
+/// The last log index of groups 1, 2 and 3.
+pub const LAST_INDEXES: [u64; 3] = [10, 13, 15];
+
+pub struct SplitScenario {
+    /// Keyed by group and log index.
+    records: BTreeMap<(u32, u64), Vec<u8>>,
+    digests: BTreeMap<(u32, u64), String>,
+    /// If true, the scenario flushes the store and truncates the log after every third entry.
+    pub flushes: bool,
+}
+
+/// Returns options with small memtables, so that RocksDB flushes on its own during a test.
+pub fn small_options(name: &str) -> Options {
+    Options {
+        segment_bytes: 8 * 1024,
+        tail_bytes: 4 * 1024,
+        frame_bytes_max: 4 * 1024,
+        memtable_bytes: 64 * 1024,
+        ..memory_options(name)
+    }
+}
+
+fn put(key: &str) -> Batch {
+    Batch::new().put(key.as_bytes(), &[7; 300])
+}
+
+impl SplitScenario {
+    /// Builds the scenario. Group 1 splits at `h` into group 2, which then splits at `p` into group
+    /// 3.
+    pub fn new(flushes: bool) -> SplitScenario {
+        let mut records = BTreeMap::new();
+        let mut write = |log: &mut LogBuilder, keys: &[&str]| {
+            for key in keys {
+                let record = log.record(&[put(key)]);
+                records.insert((log.group, log.index), record);
+            }
+        };
+        let split = |log: &mut LogBuilder, group: u32, key: &str| {
+            let payload = Split {
+                group,
+                key: key.into(),
+                conf: b"members".to_vec(),
+            };
+            let record = log.raw_record(KIND_SPLIT, &payload.encode(), 0);
+            (LogBuilder { group, ..*log }, record)
+        };
+        let mut first = LogBuilder::default();
+        write(&mut first, &["a", "h", "p", "b", "i", "q"]);
+        let (mut second, record) = split(&mut first, 2, "h");
+        write(&mut first, &["a", "c", "d"]);
+        write(&mut second, &["p", "j", "h"]);
+        let (mut third, second_split) = split(&mut second, 3, "p");
+        write(&mut second, &["h", "k"]);
+        write(&mut third, &["p", "r", "s", "q"]);
+        records.extend([((1, 7), record), ((2, 11), second_split)]);
+        let scenario = SplitScenario {
+            records,
+            digests: BTreeMap::new(),
+            flushes,
+        };
+        assert_eq!([first.index, second.index, third.index], LAST_INDEXES);
+        scenario
+    }
+
+    /// Runs the scenario from the engine's current state to the end. Records the last acknowledged
+    /// index of each group in `acknowledged`.
+    pub fn run(
+        &mut self,
+        handle: &EngineHandle,
+        acknowledged: &mut BTreeMap<u32, u64>,
+    ) -> Result<(), EngineError> {
+        loop {
+            let mut is_done = true;
+            for group in 1..=3 {
+                if group == 1 || handle.descriptor(group)?.is_some() {
+                    is_done &= !self.advance(handle, group, acknowledged)?;
+                }
+            }
+            if is_done {
+                return Ok(());
+            }
+        }
+    }
+
+    /// Submits and applies the group's next record. Returns false if no record is left.
+    pub fn advance(
+        &mut self,
+        handle: &EngineHandle,
+        group: u32,
+        acknowledged: &mut BTreeMap<u32, u64>,
+    ) -> Result<bool, EngineError> {
+        let index = handle.applied(group)? + 1;
+        let Some(record) = self.records.get(&(group, index)) else {
+            return Ok(false);
+        };
+        if handle.durable(group)?.last_index < index {
+            handle.submit(record, Vec::new())?;
+            handle.write()?;
+            run_until_idle(handle);
+            if let Some(failure) = handle.failure() {
+                return Err(failure);
+            }
+            acknowledged.insert(group, index);
+        }
+        handle.apply(group, index, false)?;
+        run_until_idle(handle);
+        if handle.applied(group)? < index {
+            return Err(handle
+                .failure()
+                .expect("the entry is applied unless the engine has failed"));
+        }
+        self.check_digest(handle, group)?;
+        if self.flushes && index.is_multiple_of(3) {
+            handle.flush()?;
+            run_until_idle(handle);
+            handle.truncate(group, index)?;
+            run_until_idle(handle);
+        }
+        Ok(true)
+    }
+
+    /// Checks that the group's digest equals the one seen earlier at the same index: the state must
+    /// depend only on the log.
+    pub fn check_digest(&mut self, handle: &EngineHandle, group: u32) -> Result<(), EngineError> {
+        let (index, digest) = handle.digest(group)?;
+        let expected = self.digests.entry((group, index)).or_insert(digest.clone());
+        assert_eq!(*expected, digest, "group {group} after entry {index}");
+        Ok(())
+    }
+}

@@ -1,0 +1,111 @@
+//! Helpers for tests of expiry, locks and watches. Each record advances the log time by one
+//! millisecond.
+
+use eraft_core::command::{kind, parse_batch};
+use eraft_core::generated::command::eraft::command as fbs;
+use eraft_core::store::{Store, StoreError};
+use flatbuffers::FlatBufferBuilder;
+
+use super::batches::Batch;
+use super::shards::ShardedStore;
+
+impl Batch {
+    pub fn put_with_ttl(self, key: &[u8], value: &[u8], duration_ms: i64) -> Batch {
+        self.command(kind::PUT, 0, 0, key, value, duration_ms)
+    }
+
+    /// Adds a command that has a key and a number but no value, such as `TOUCH`, `EXPIRE` or
+    /// `RETAIN_CHANGES`.
+    pub fn key_command(self, kind: u8, key: &[u8], number: i64) -> Batch {
+        self.command(kind, 0, 0, key, b"", number)
+    }
+}
+
+impl ShardedStore {
+    pub fn advance_time(&mut self, group: u32, duration_ms: usize) {
+        let journal = self.logs.get_mut(&group).unwrap();
+        for _ in 0..duration_ms {
+            let record = journal.log.record(&[]);
+            journal.records.push(record);
+        }
+        self.catch_up(group);
+    }
+
+    /// Applies expiry commands, as a leader would, until no timer is due. Returns the number of
+    /// timers that were due.
+    pub fn expire_due_keys(&mut self, group: u32) -> usize {
+        let (time, mut count) = (self.store().applied(group).time, 0);
+        while self
+            .store()
+            .earliest_expiry(group)
+            .is_some_and(|due| due <= time)
+        {
+            let mut out = Vec::new();
+            self.store().find_expired_keys(group, &mut out).unwrap();
+            if let Ok(parsed) = parse_batch(&out) {
+                assert!(parsed.count < 1_000, "{} keys in one record", parsed.count);
+                count += parsed.count as usize;
+                let batch = parsed.commands().fold(Batch::new(), |batch, command| {
+                    batch.key_command(command.kind, command.key, 0)
+                });
+                assert_eq!(self.apply_one(group, batch).status, 0);
+            }
+        }
+        count
+    }
+
+    /// Starts retaining the change log, and returns its current end position.
+    pub fn retain_changes(&mut self, group: u32, key: &[u8]) -> u64 {
+        let reply = self.apply_one(
+            group,
+            Batch::new().key_command(kind::RETAIN_CHANGES, key, 0),
+        );
+        reply.results[0].entry.as_ref().unwrap().revision
+    }
+}
+
+/// Reads the change log for all keys and all kinds of change.
+#[derive(Clone, Default)]
+pub struct Watcher {
+    pub position: u64,
+    pub unsent: Vec<u8>,
+}
+
+impl Watcher {
+    /// Returns the next page of changes, each formatted as "kind key=value".
+    pub fn next_page(
+        &mut self,
+        store: &Store,
+        group: u32,
+        page_bytes: u32,
+    ) -> Result<Vec<String>, StoreError> {
+        let mut builder = FlatBufferBuilder::new();
+        let fields = fbs::ChangeRequestArgs {
+            position: self.position,
+            unsent: Some(builder.create_vector(&self.unsent)),
+            kinds: 0xff,
+            page_bytes,
+            ..Default::default()
+        };
+        let request = fbs::ChangeRequest::create(&mut builder, &fields);
+        builder.finish_minimal(request);
+        let mut out = Vec::new();
+        store.changes(group, builder.finished_data(), &mut out)?;
+        let page = flatbuffers::root::<fbs::ChangePage>(&out).unwrap();
+        (self.position, self.unsent) = (page.position(), page.unsent().unwrap().bytes().to_vec());
+        let (mut bytes, mut changes) = (page.changes().unwrap().bytes(), Vec::new());
+        while let Some((&header, rest)) = bytes.split_first_chunk() {
+            let header = fbs::ChangeHeader(header);
+            let (key, rest) = rest.split_at(header.key_length().into());
+            let (value, rest) = rest.split_at(header.value_length() as usize);
+            let kind = ["put", "delete", "split", "touch", "turn"][usize::from(header.kind()) - 1];
+            changes.push(format!(
+                "{kind} {}={}",
+                key.escape_ascii(),
+                value.escape_ascii()
+            ));
+            bytes = rest;
+        }
+        Ok(changes)
+    }
+}

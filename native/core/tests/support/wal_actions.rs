@@ -1,0 +1,141 @@
+//! The actions that the test driver performs on a WAL, and a seeded generator for them.
+
+/// One step of a WAL test. The driver clamps the numbers to values that are valid when the action
+/// runs.
+#[derive(Clone, Debug)]
+pub enum Action {
+    Append {
+        group: u32,
+        count: u64,
+        bytes: usize,
+    },
+    /// Replaces the last `back` entries with `count` entries of a newer term.
+    Replace {
+        group: u32,
+        back: u64,
+        count: u64,
+    },
+    Vote {
+        group: u32,
+    },
+    Commit {
+        group: u32,
+        back: u64,
+    },
+    Conf {
+        group: u32,
+        bytes: usize,
+    },
+    /// Submits records, hard states and a configuration of several groups in one batch.
+    Mixed {
+        bytes: usize,
+    },
+    Truncate {
+        group: u32,
+        back: u64,
+    },
+    /// Sets the log base to the last index plus `offset`. If `keep` is set and an entry exists
+    /// there, the base takes that entry's term, so the later entries are kept.
+    Rebase {
+        group: u32,
+        offset: i64,
+        keep: bool,
+    },
+    /// Removes the group from the WAL. Later actions may create it again.
+    Forget {
+        group: u32,
+    },
+    Step {
+        count: u8,
+    },
+    RunUntilIdle,
+    /// Closes the WAL cleanly and reopens it.
+    Reopen,
+    /// Kills the process. The machine keeps running, so unsynced writes survive.
+    Kill,
+    /// Cuts the power. Unsynced writes may be lost or torn.
+    PowerLoss {
+        seed: u64,
+    },
+}
+
+/// A SplitMix64 generator. The same seed produces the same actions.
+pub struct Prng(pub u64);
+
+impl Prng {
+    /// Returns a number in `0..bound`.
+    pub fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mut mixed = self.0;
+        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        (mixed ^ (mixed >> 31)) % bound
+    }
+
+    /// Like `action`, but occasionally returns a `Rebase`.
+    pub fn action_or_rebase(&mut self) -> Action {
+        if self.below(8) > 0 {
+            return self.action();
+        }
+        Action::Rebase {
+            group: 1 + self.below(3) as u32,
+            offset: self.below(24) as i64 - 16,
+            keep: self.below(3) > 0,
+        }
+    }
+
+    /// Like `action_or_rebase`, but occasionally returns a `Forget`.
+    pub fn action_or_rebase_or_forget(&mut self) -> Action {
+        if self.below(12) > 0 {
+            return self.action_or_rebase();
+        }
+        Action::Forget {
+            group: 1 + self.below(3) as u32,
+        }
+    }
+
+    /// Returns a random action that leaves the WAL open.
+    pub fn action(&mut self) -> Action {
+        let group = 1 + self.below(3) as u32;
+        match self.below(16) {
+            0..=4 => {
+                let (count, bytes) = (1 + self.below(6), self.below(300) as usize);
+                Action::Append {
+                    group,
+                    count,
+                    bytes,
+                }
+            }
+            5 => Action::Append {
+                group,
+                count: 20,
+                bytes: 60,
+            },
+            6 => Action::Replace {
+                group,
+                back: self.below(9),
+                count: 1 + self.below(6),
+            },
+            7 => Action::Vote { group },
+            8 => Action::Commit {
+                group,
+                back: self.below(20),
+            },
+            9 => Action::Conf {
+                group,
+                bytes: self.below(60) as usize,
+            },
+            10 => Action::Mixed {
+                bytes: self.below(200) as usize,
+            },
+            11 => Action::Truncate {
+                group,
+                back: self.below(15),
+            },
+            12 | 13 => Action::Step {
+                count: 1 + self.below(3) as u8,
+            },
+            _ => Action::RunUntilIdle,
+        }
+    }
+}

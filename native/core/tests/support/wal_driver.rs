@@ -1,0 +1,397 @@
+//! Runs actions on a WAL, crashes it, and checks the recovered state against a model.
+//!
+//! The recovered state must contain everything that was acknowledged, and must be a
+//! record-by-record prefix of what was submitted. Votes may be newer than that prefix, because they
+//! overtake queued records.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use eraft_core::record;
+use eraft_core::sys::{Fault, MemoryFileSystem};
+use eraft_core::wal::{Base, Batch, GroupState, HardState, Wal, WalError};
+
+pub use super::wal_actions::*;
+
+use super::wals::{self, Model};
+
+pub struct WalDriver {
+    pub fs: MemoryFileSystem,
+    pub wal: Option<Wal>,
+    /// The states that recovery may produce: the acknowledged state, then one for each record or
+    /// batch submitted since.
+    history: VecDeque<Model>,
+    /// The WAL sequence number and the position in `history` of each unacknowledged submission.
+    pending_seqs: VecDeque<(u64, usize)>,
+    pending_vote_seqs: VecDeque<(u64, usize)>,
+    /// The last position in `history` whose votes are acknowledged.
+    acked_votes_position: usize,
+    truncated: BTreeMap<u32, u64>,
+    salt: u64,
+}
+
+impl WalDriver {
+    pub fn new(fs: MemoryFileSystem) -> Self {
+        Self {
+            fs,
+            wal: None,
+            history: [Model::default()].into(),
+            pending_seqs: VecDeque::new(),
+            pending_vote_seqs: VecDeque::new(),
+            acked_votes_position: 0,
+            truncated: BTreeMap::new(),
+            salt: 0,
+        }
+    }
+
+    /// Opens the WAL and checks the recovered state. Returns the WAL's error if it cannot be
+    /// opened.
+    pub fn open(&mut self) -> Result<(), WalError> {
+        self.salt += 1;
+        let (wal, states) = wals::open(&self.fs, self.salt)?;
+        let recovered = self.find_recovered_model(&wal, &states);
+        self.history = [recovered].into();
+        (
+            self.pending_seqs,
+            self.pending_vote_seqs,
+            self.acked_votes_position,
+        ) = Default::default();
+        self.wal = Some(wal);
+        Ok(())
+    }
+
+    /// Returns the model that matches the recovered state. Panics if there is none.
+    fn find_recovered_model(&self, wal: &Wal, states: &[GroupState]) -> Model {
+        let mut reasons = Vec::new();
+        for state in states {
+            let floors = self.history.iter().map(|model| model.floor(state.group));
+            let truncated = self.truncated.get(&state.group).copied();
+            let truncated = truncated.max(floors.max()).unwrap_or(0);
+            assert!(
+                state.compacted_index <= truncated,
+                "{state:?}, but the log was truncated only up to {truncated}"
+            );
+        }
+        for (position, model) in self.history.iter().enumerate() {
+            if let Err(reason) = model.matches(wal, states) {
+                reasons.push(reason);
+                continue;
+            }
+            let mut later_models = self
+                .history
+                .iter()
+                .skip(position.max(self.acked_votes_position));
+            let vote_model = later_models
+                .find(|model| model.has_votes(states))
+                .expect("the recovered votes are not older than the acknowledged ones");
+            let mut model = model.clone();
+            for (group, state) in &vote_model.groups {
+                let HardState { term, vote, .. } = state.hard_state;
+                let hard_state = &mut model.groups.entry(*group).or_default().hard_state;
+                (hard_state.term, hard_state.vote) = (term, vote);
+            }
+            return model;
+        }
+        panic!("recovered data that was never submitted, or lost acknowledged data: {reasons:#?}");
+    }
+
+    fn latest(&self) -> &Model {
+        self.history.back().expect("the history is never empty")
+    }
+
+    /// Returns the index of the last entry known to be durable.
+    fn durable_last(&self, group: u32) -> u64 {
+        let last_indexes = self.history.iter().map(|model| model.last(group));
+        last_indexes.min().expect("the history is never empty")
+    }
+
+    /// Drops the models that precede the acknowledged state, because recovery must no longer
+    /// produce them.
+    fn acknowledge(&mut self) {
+        let wal = self.wal.as_ref().expect("open");
+        let mut obsolete = 0;
+        while let Some(&(_, position)) = self
+            .pending_seqs
+            .front()
+            .filter(|(t, _)| *t <= wal.durable_seq())
+        {
+            obsolete = position;
+            self.pending_seqs.pop_front();
+        }
+        while let Some(&(_, position)) = self
+            .pending_vote_seqs
+            .front()
+            .filter(|(seq, _)| *seq <= wal.durable_votes_seq())
+        {
+            self.acked_votes_position = position;
+            self.pending_vote_seqs.pop_front();
+        }
+        self.history.drain(..obsolete);
+        self.acked_votes_position = self.acked_votes_position.saturating_sub(obsolete);
+        for (_, position) in self
+            .pending_seqs
+            .iter_mut()
+            .chain(&mut self.pending_vote_seqs)
+        {
+            *position = position.saturating_sub(obsolete);
+        }
+    }
+
+    /// Checks that reads from the open WAL return the latest submitted records, also those that
+    /// were evicted from memory.
+    fn check_reads(&self) {
+        let wal = self.wal.as_ref().expect("open");
+        if wal.failure().is_some() {
+            return;
+        }
+        for group in wal
+            .status()
+            .groups
+            .iter()
+            .filter(|group| group.first_index <= group.last_index)
+        {
+            let entries = &self.latest().groups[&group.group].entries;
+            let expected = entries[group.first_index as usize - 1..].concat();
+            match wal.read(group.group, group.first_index, u64::MAX, usize::MAX) {
+                Ok(read) => assert!(read == expected, "{group:?}"),
+                Err(error) => assert!(matches!(error, WalError::Io { .. }), "{group:?}: {error}"),
+            }
+        }
+    }
+
+    fn submit(&mut self, batch: Batch) -> Result<(), WalError> {
+        let mut model = self.latest().clone();
+        let mut models = Vec::new();
+        for record_view in record::records(&batch.records).map(Result::unwrap) {
+            model.push(record_view);
+            models.push(model.clone());
+        }
+        model.apply_items(&batch);
+        models.push(model);
+        let seq = self.wal.as_ref().expect("open").submit(batch)?;
+        self.history.extend(models);
+        self.pending_seqs.push_back((seq, self.history.len() - 1));
+        self.pending_vote_seqs
+            .push_back((seq, self.history.len() - 1));
+        Ok(())
+    }
+
+    fn term(&self, group: u32) -> u64 {
+        self.latest()
+            .groups
+            .get(&group)
+            .map_or(1, |group| group.hard_state.term.max(1))
+    }
+
+    fn hard_state(&self, group: u32) -> HardState {
+        self.latest()
+            .groups
+            .get(&group)
+            .map_or(HardState::default(), |group| group.hard_state)
+    }
+
+    fn records(&self, group: u32, first: u64, count: u64, bytes: usize) -> Batch {
+        let term = self.term(group);
+        let records =
+            (first..first + count).flat_map(|index| wals::entry(group, index, term, bytes));
+        Batch {
+            records: records.collect(),
+            ..Batch::default()
+        }
+    }
+
+    fn vote(&self, group: u32) -> Batch {
+        let HardState { commit, .. } = self.hard_state(group);
+        let term = self.term(group) + 1;
+        wals::hard_state(group, term, 1 + term % 3, commit)
+    }
+
+    /// Opens the WAL and performs the actions, stopping at the first failure.
+    pub fn run(&mut self, actions: &[Action]) {
+        if self.open().is_ok() {
+            let _ = actions.iter().try_for_each(|action| self.perform(action));
+        }
+    }
+
+    /// Performs one action and returns the WAL's error, if any. After an error, call `open` again
+    /// or stop.
+    pub fn perform(&mut self, action: &Action) -> Result<(), WalError> {
+        match *action {
+            Action::Append {
+                group,
+                count,
+                bytes,
+            } => {
+                self.submit(self.records(group, self.latest().last(group) + 1, count, bytes))?;
+            }
+            Action::Replace { group, back, count } => self.replace(group, back, count)?,
+            Action::Vote { group } => self.submit(self.vote(group))?,
+            Action::Commit { group, back } => {
+                let HardState { term, vote, commit } = self.hard_state(group);
+                let commit = commit.max(self.latest().last(group).saturating_sub(back));
+                self.submit(wals::hard_state(group, term, vote, commit))?;
+            }
+            Action::Conf { group, bytes } => {
+                let conf = (group, self.latest().last(group), vec![7; bytes]);
+                self.submit(Batch {
+                    confs: vec![conf],
+                    ..Batch::default()
+                })?;
+            }
+            Action::Mixed { bytes } => self.mixed(bytes)?,
+            Action::Truncate { group, back } => {
+                let index = self.durable_last(group).saturating_sub(back);
+                let truncated = self.truncated.entry(group).or_default();
+                *truncated = index.max(*truncated);
+                self.wal.as_ref().expect("open").compact(group, index);
+            }
+            Action::Rebase {
+                group,
+                offset,
+                keep,
+            } => self.rebase(group, offset, keep)?,
+            Action::Forget { group } => self.forget(group)?,
+            Action::Step { count } => {
+                (0..count).for_each(|_| _ = self.wal.as_ref().expect("open").step())
+            }
+            Action::RunUntilIdle => {
+                wals::run_until_idle(self.wal.as_ref().expect("open"));
+                self.check_reads();
+            }
+            Action::Reopen => {
+                self.wal.as_ref().expect("open").close()?;
+                self.acknowledge();
+                self.restart(self.fs.clone())?;
+            }
+            Action::Kill => self.restart(self.fs.clone())?,
+            Action::PowerLoss { seed } => self.restart(self.fs.crash(seed))?,
+        }
+        self.acknowledge();
+        self.wal
+            .as_ref()
+            .expect("open")
+            .failure()
+            .map_or(Ok(()), Err)
+    }
+
+    /// Reopens the WAL on `fs`, which must contain everything acknowledged so far.
+    pub fn restart(&mut self, fs: MemoryFileSystem) -> Result<(), WalError> {
+        self.wal = None;
+        self.fs = fs;
+        self.open()
+    }
+
+    /// Cuts the power, cuts it again during recovery, and then recovers twice. The last recovery
+    /// must not lose anything that the one before it reported.
+    pub fn crash_while_recovering(&mut self, seed: u64) {
+        let fs = self.fs.crash(seed);
+        fs.fail_at(1 + seed % 40, Fault::PowerLoss);
+        let _ = wals::open(&fs, seed | 1 << 40);
+        self.restart(fs.crash(seed + 1))
+            .expect("the second recovery succeeds");
+        self.restart(self.fs.crash(seed + 2))
+            .expect("the third recovery succeeds");
+    }
+
+    /// Replaces a suffix of the log with entries of a new term. Truncated and committed entries are
+    /// never replaced.
+    fn replace(&mut self, group: u32, back: u64, count: u64) -> Result<(), WalError> {
+        let truncated = self.truncated.get(&group).copied().unwrap_or(0);
+        let commit = self.hard_state(group).commit;
+        let truncated = truncated.max(self.latest().floor(group));
+        let first = (self.latest().last(group) + 1).saturating_sub(back);
+        let first = first.max(truncated.max(commit) + 1);
+        self.submit(self.vote(group))?;
+        self.submit(self.records(group, first, count, 40))
+    }
+
+    fn rebase(&mut self, group: u32, offset: i64, keep: bool) -> Result<(), WalError> {
+        let truncated = self.truncated.get(&group).copied().unwrap_or(0);
+        let floor = truncated.max(self.latest().floor(group)).max(1);
+        let index = self.latest().last(group).saturating_add_signed(offset);
+        let model_group = self.latest().groups.get(&group);
+        let existing =
+            model_group.and_then(|model_group| model_group.position_at(index.max(floor)));
+        let base = match existing.filter(|_| keep) {
+            Some(existing) => existing,
+            None => {
+                // A term newer than that of every stored entry makes the base conflict with the
+                // log.
+                let index = index.max(floor.max(self.hard_state(group).commit) + 1);
+                self.submit(self.vote(group))?;
+                let term = self.term(group);
+                let (time, next_revision) = (term * 1000 + index, index * 2 + 2);
+                Base {
+                    index,
+                    term,
+                    time,
+                    next_revision,
+                }
+            }
+        };
+        let conf = Some((base.index, vec![5; base.index as usize % 40]));
+        let mut model = self.latest().clone();
+        model.rebase(group, base, conf.clone());
+        let Base {
+            index,
+            term,
+            time,
+            next_revision,
+        } = base;
+        let wal = self.wal.as_ref().expect("open");
+        let seq = wal.rebase(group, index, term, time, next_revision, conf)?;
+        self.history.push_back(model);
+        let position = self.history.len() - 1;
+        self.pending_seqs.push_back((seq, position));
+        self.pending_vote_seqs.push_back((seq, position));
+        Ok(())
+    }
+
+    /// Removes the group while another group keeps writing. Waits until the removal is durable,
+    /// because the WAL accepts no submissions for the group before then.
+    fn forget(&mut self, group: u32) -> Result<(), WalError> {
+        let mut model = self.latest().clone();
+        model.groups.remove(&group);
+        let seq = self.wal.as_ref().expect("open").remove_group(group)?;
+        self.history.push_back(model);
+        let position = self.history.len() - 1;
+        self.pending_seqs.push_back((seq, position));
+        self.pending_vote_seqs.push_back((seq, position));
+        let other = group % 3 + 1;
+        self.submit(self.records(other, self.latest().last(other) + 1, 2, 50))?;
+        let wal = self.wal.as_ref().expect("open");
+        while wal.durable_seq() < seq {
+            if !wal.step() {
+                return wal.failure().map_or(Ok(()), Err);
+            }
+        }
+        self.truncated.remove(&group);
+        Ok(())
+    }
+
+    fn mixed(&mut self, bytes: usize) -> Result<(), WalError> {
+        let mut batch = self.records(1, self.latest().last(1) + 1, 2, bytes);
+        let second = self.records(2, self.latest().last(2) + 1, 3, bytes);
+        batch.records.extend(second.records);
+        batch.hard_states = self.vote(3).hard_states;
+        let HardState { term, vote, .. } = self.hard_state(1);
+        let commit = self.latest().last(1) + 2;
+        batch
+            .hard_states
+            .push((1, HardState { term, vote, commit }));
+        batch.confs = vec![(2, self.latest().last(2), vec![9; bytes % 50])];
+        self.submit(batch)
+    }
+}
+
+/// Runs `scenario` once for each disk operation in `1..=operations`, on a disk that loses power at
+/// that operation.
+pub fn power_loss_at_every_operation(operations: u64, scenario: impl Fn(&mut WalDriver, u64)) {
+    for operation in 1..=operations {
+        let fs = MemoryFileSystem::new();
+        fs.fail_at(operation, Fault::PowerLoss);
+        let mut driver = WalDriver::new(fs);
+        let outcome = catch_unwind(AssertUnwindSafe(|| scenario(&mut driver, operation)));
+        assert!(outcome.is_ok(), "power loss at operation {operation}");
+    }
+}

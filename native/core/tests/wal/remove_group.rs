@@ -1,0 +1,145 @@
+//! Removing a group's log and creating it again under the same id, with crashes and corruption.
+
+use std::path::Path;
+
+use eraft_core::sys::MemoryFileSystem;
+use eraft_core::wal::*;
+use proptest::prelude::*;
+
+use crate::support::seeds;
+use crate::support::wal_driver::{Action, Prng, WalDriver, power_loss_at_every_operation};
+use crate::support::wals::*;
+
+fn random_actions(seed: u64, length: usize) -> Vec<Action> {
+    let mut prng = Prng(seed);
+    (0..length)
+        .map(|_| prng.action_or_rebase_or_forget())
+        .collect()
+}
+
+#[test]
+fn group_removals_survive_a_power_loss_at_any_operation() {
+    let actions = random_actions(3, 160);
+    let fault_free = MemoryFileSystem::new();
+    let mut driver = WalDriver::new(fault_free.clone());
+    driver.run(&actions);
+    assert_eq!(driver.wal.as_ref().unwrap().failure(), None);
+    let operations = fault_free.operation_count();
+    assert!(operations > 300, "{operations}");
+    power_loss_at_every_operation(operations, |driver, operation| {
+        driver.run(&actions);
+        driver.restart(driver.fs.crash(operation)).unwrap();
+        for action in random_actions(operation, 8) {
+            driver.perform(&action).unwrap();
+        }
+        driver
+            .perform(&Action::PowerLoss { seed: operation })
+            .unwrap();
+    });
+}
+
+fn any_action() -> impl Strategy<Value = Action> {
+    prop_oneof![
+        12 => any::<u64>().prop_map(|seed| Prng(seed).action_or_rebase()),
+        2 => (1u32..4).prop_map(|group| Action::Forget { group }),
+        1 => any::<u64>().prop_map(|seed| Action::PowerLoss { seed }),
+        1 => Just(Action::Kill),
+        1 => Just(Action::Reopen),
+    ]
+}
+
+proptest! {
+    #![proptest_config(seeds::config(300))]
+
+    /// Proptest prints the smallest failing list of actions.
+    #[test]
+    fn random_actions_with_group_removals_match_the_model(actions in prop::collection::vec(any_action(), 1..60)) {
+        let mut driver = WalDriver::new(MemoryFileSystem::new());
+        driver.open().unwrap();
+        for action in &actions {
+            driver.perform(action).unwrap();
+        }
+        driver.perform(&Action::Reopen).unwrap();
+        driver.perform(&Action::Kill).unwrap();
+    }
+}
+
+fn small_options(salt: u64) -> WalOptions {
+    WalOptions {
+        segment_bytes: 4096,
+        ..options(salt)
+    }
+}
+
+#[test]
+fn a_flipped_bit_in_any_byte_is_detected_or_harmless() {
+    let fs = MemoryFileSystem::new();
+    let mut model = Model::default();
+    let (wal, _) = open_with(&fs, small_options(77)).unwrap();
+    let submit = |model: &mut Model, batch: Batch| {
+        model.apply(&batch);
+        step_until_durable(&wal, wal.submit(batch).unwrap());
+    };
+    for index in 1..=12 {
+        submit(&mut model, entries(1, index..=index, 1));
+        submit(&mut model, entries(2, index..=index, 2));
+    }
+    submit(&mut model, hard_state(1, 5, 2, 4));
+    step_until_durable(&wal, wal.remove_group(1).unwrap());
+    model.groups.remove(&1);
+    submit(&mut model, entries(2, 13..=15, 2));
+    submit(&mut model, entries(1, 1..=2, 1));
+    wal.close().unwrap();
+    let (mut intact, mut rejected) = (0, 0);
+    for (name, bytes) in files(&fs).iter().filter(|(name, _)| name.ends_with(".log")) {
+        for position in 0..bytes.len() {
+            let corrupted = fs.clean_copy();
+            corrupted.flip_bits(
+                &Path::new(DIR).join(name),
+                position as u64,
+                1 << (position % 8),
+            );
+            match open_with(&corrupted, small_options(78)) {
+                Ok((wal, groups)) => {
+                    model.matches(&wal, &groups).unwrap();
+                    assert!(model.has_votes(&groups), "{name} {position}");
+                    intact += 1;
+                }
+                Err(WalError::Corrupted { .. }) => rejected += 1,
+                Err(error) => panic!("{name} {position}: {error}"),
+            }
+        }
+    }
+    assert!(rejected > 2000 && intact > 100, "{rejected} and {intact}");
+}
+
+/// A node runs for years while shards move, so removed groups must not accumulate.
+#[test]
+fn removed_groups_use_no_space() {
+    let fs = MemoryFileSystem::new();
+    let (wal, _) = open_with(&fs, small_options(1)).unwrap();
+    for group in 2..3000 {
+        wal.submit(entries(group, 1..=3, 1)).unwrap();
+        wal.submit(hard_state(group, 4, 1 << 50, 3)).unwrap();
+        let outcomes = [
+            wal.remove_group(group),
+            wal.submit(entries(group, 4..=4, 5)),
+        ];
+        assert!(matches!(
+            outcomes,
+            [Ok(_), Err(WalError::InvalidBatch { .. })]
+        ));
+        run_until_idle(&wal);
+    }
+    wal.submit(entries(1, 1..=1, 1)).unwrap();
+    run_until_idle(&wal);
+    let status = wal.status();
+    assert_eq!(
+        (status.groups.len(), status.segments <= 3),
+        (1, true),
+        "{status:?}"
+    );
+    drop(wal);
+    let (_, groups) = open_with(&fs, small_options(2)).unwrap();
+    assert_eq!(groups.iter().map(|g| g.group).collect::<Vec<_>>(), [1]);
+}
