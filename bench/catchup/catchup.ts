@@ -1,6 +1,6 @@
 // Measures how fast a node catches up on missed writes while the other nodes serve a steady load.
 import { setTimeout as delay } from 'node:timers/promises';
-import { fill } from '../../ts/cli/bench/load.js';
+import { prefillKeys } from '../../ts/cli/bench/load.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
@@ -77,7 +77,7 @@ export async function catchUp(way: Way, plan: CatchUpPlan, { place, note }: Benc
     const isNew = way === 'replacement';
     if (!isNew) await cluster.killReplica(absent);
     note(`${way}: writing ${plan.megabytes} MB that node ${absent} ${isNew ? 'will lose' : 'will miss'}`);
-    await fill(fillPlan(plan, cluster.endpoints), clients, () => undefined);
+    await prefillKeys(fillPlan(plan, cluster.endpoints), clients, () => undefined);
     if (isNew) await cluster.killReplica(absent);
     const restarted = way === 'log' ? await restart(cluster, absent, note) : {};
     return { ...(await measure(way, plan, cluster, clients, absent)), ...restarted };

@@ -1,6 +1,6 @@
 // A closed-loop load: each caller awaits one operation and then starts the next.
 import { seededRandom } from '../../ts/base/random.js';
-import { keyAt, keyIndexes } from '../../ts/cli/bench/keys.js';
+import { keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
 import { Latencies } from './latencies.js';
 import type { MeasuredStore } from './store.js';
 
@@ -27,7 +27,7 @@ export class EmbeddedLoad {
     // Generate the keys and the value in advance, so that their cost is not measured.
     this.#keys = Array.from({ length: keys }, (_, i) => keyAt(i, KEY_BYTES));
     this.#value = Uint8Array.from({ length: valueBytes }, () => Math.floor(random() * 256));
-    this.#nextIndex = work === 'hot-get' ? () => 0 : keyIndexes('uniform', keys, random);
+    this.#nextIndex = work === 'hot-get' ? () => 0 : keyIndexGenerator('uniform', keys, random);
   }
 
   /** Writes every key once. */

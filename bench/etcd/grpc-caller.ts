@@ -5,10 +5,10 @@
 // times as much CPU per call as etcd's tool, so it is the bottleneck for highly concurrent reads.
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fill, Load } from '../../ts/cli/bench/load.js';
+import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
-import { resultOf, startInterval } from '../../ts/cli/bench/report.js';
+import { buildResult, startInterval } from '../../ts/cli/bench/report.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
 import { startedAs } from '../lib/command.js';
 
@@ -89,15 +89,15 @@ async function run(plan: BenchPlan): Promise<void> {
   const [endpoint = ''] = plan.endpoints;
   const connections = Array.from({ length: plan.connections }, () => new EtcdConnection(endpoint));
   const stores = connections as unknown as KeyValue[];
-  if (plan.fill) await fill(plan, stores, () => undefined);
-  const load = new Load(plan, stores, new Recorder());
+  if (plan.fill) await prefillKeys(plan, stores, () => undefined);
+  const load = new LoadGenerator(plan, stores, new Recorder());
   const running = load.run();
   await delay(plan.warmupSeconds * 1_000);
   const recorder = new Recorder();
-  load.recordTo(recorder);
+  load.setRecorder(recorder);
   const interval = startInterval();
   await delay(plan.seconds * 1_000);
-  const result = resultOf(plan, recorder, interval(), 0);
+  const result = buildResult(plan, recorder, interval(), 0);
   load.stop();
   await running;
   for (const connection of connections) connection.close();

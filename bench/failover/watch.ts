@@ -8,13 +8,13 @@ export class Watch {
   #longestMs = 0;
   #last = performance.now();
 
-  done(): void {
+  recordSuccess(): void {
     this.#completed += 1;
     this.#look();
     this.#last = performance.now();
   }
 
-  failed(error: unknown): void {
+  recordError(error: unknown): void {
     const code = EraftError.is(error) ? error.code : 'unknown';
     this.#errors[code] = (this.#errors[code] ?? 0) + 1;
   }

@@ -3,7 +3,7 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
-import { SERVING } from '../../ts/cli/cluster/replica.js';
+import { SERVING_MARKER } from '../../ts/cli/cluster/replica.js';
 import type { Child } from './processes.js';
 import type { Workplace } from './workplace.js';
 
@@ -175,5 +175,5 @@ export class EraftCluster {
 }
 
 function serving(child: Child): Promise<void> {
-  return child.ready(() => child.stdout.includes(SERVING), SERVING_TIMEOUT_MS);
+  return child.ready(() => child.stdout.includes(SERVING_MARKER), SERVING_TIMEOUT_MS);
 }

@@ -1,6 +1,6 @@
 // Measures the impact on writes when a large shard splits or moves, both on that shard and on another one.
 import { setTimeout as delay } from 'node:timers/promises';
-import { fill } from '../../ts/cli/bench/load.js';
+import { prefillKeys } from '../../ts/cli/bench/load.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import type { Client } from '../../ts/client/client.js';
 import { Watch } from '../failover/watch.js';
@@ -69,7 +69,7 @@ async function fillHalves(
 ): Promise<void> {
   note(`writing ${megabytes} MB into one shard`);
   const halves = HALVES.map((prefix) => below(client, prefix));
-  await Promise.all(halves.map((half) => fill(fillPlan(megabytes / HALVES.length), [half], () => undefined)));
+  await Promise.all(halves.map((half) => prefillKeys(fillPlan(megabytes / HALVES.length), [half], () => undefined)));
   await untilQuiet(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
 }
 

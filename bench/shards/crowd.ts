@@ -1,7 +1,7 @@
 // Measures nodes with many idle groups: their CPU and memory cost, and their recovery time after a node fails or
 // restarts.
 import { setTimeout as delay } from 'node:timers/promises';
-import { fill } from '../../ts/cli/bench/load.js';
+import { prefillKeys } from '../../ts/cli/bench/load.js';
 import type { BenchContext } from '../lib/command.js';
 import type { EraftCluster } from '../lib/eraft-cluster.js';
 import { BenchError } from '../lib/errors.js';
@@ -101,7 +101,7 @@ export function restart({ groups, megabytes }: CrowdOptions, context: BenchConte
     const [absent, restarted] = NODES;
     await cluster.killReplica(absent);
     context.note(`restart: writing ${megabytes} MB in values of ${VALUE_BYTES} B`);
-    await fill(plan, [client], () => undefined);
+    await prefillKeys(plan, [client], () => undefined);
     const logBytes = (await cluster.facts()).find(({ id }) => id === restarted)?.logBytes ?? Number.NaN;
     await cluster.killReplica(restarted);
     const started = performance.now();

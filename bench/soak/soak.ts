@@ -2,7 +2,7 @@
 // period.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { fill, Load } from '../../ts/cli/bench/load.js';
+import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
@@ -82,7 +82,7 @@ export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (per
   try {
     const closed = benchPlanOf(plan, cluster.endpoints, 0);
     context.note(`filling ${plan.keys} keys`);
-    await fill(closed, clients, () => undefined);
+    await prefillKeys(closed, clients, () => undefined);
     const capacity = plan.rate > 0 ? undefined : await calibrate(closed, clients, plan.calibrateSeconds, context);
     const asked = capacity === undefined ? plan.rate : Math.round((capacity * plan.loadPercent) / 100);
     context.note(`steady load: ${asked} operations per second for ${plan.minutes} min`);
@@ -104,11 +104,11 @@ async function calibrate(
   seconds: number,
   { note }: BenchContext,
 ): Promise<number> {
-  const load = new Load(plan, clients, new Recorder());
+  const load = new LoadGenerator(plan, clients, new Recorder());
   const running = load.run();
   await delay((seconds * 1_000) / 4);
   const recorder = new Recorder();
-  load.recordTo(recorder);
+  load.setRecorder(recorder);
   const started = performance.now();
   await delay((seconds * 1_000 * 3) / 4);
   const perSecond = (recorder.operations * 1_000) / (performance.now() - started);

@@ -1,9 +1,9 @@
 // An open-loop load generator. It issues the due operations together every millisecond or two, which leaves most of the
 // CPU to the nodes.
 import { seededRandom } from '../../ts/base/random.js';
-import { keyAt, keyIndexes, someValue } from '../../ts/cli/bench/keys.js';
+import { keyAt, keyIndexGenerator, randomValue } from '../../ts/cli/bench/keys.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
-import type { Kind, Recorder } from '../../ts/cli/bench/recorder.js';
+import type { OperationKind, Recorder } from '../../ts/cli/bench/recorder.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
 
 const TICK_MS = 1;
@@ -15,7 +15,7 @@ const now = (): number => Number(process.hrtime.bigint());
 export type Target = Pick<KeyValue, 'put' | 'get'>;
 
 /** Receives the latency or the error of each operation. */
-type Counts = Pick<Recorder, 'done' | 'failed'>;
+type Counts = Pick<Recorder, 'recordSuccess' | 'recordError'>;
 
 /**
  * Operation n is scheduled for `start + n / rate`, and its latency is measured from that time even if it is issued
@@ -39,8 +39,8 @@ export class SteadyLoad {
     this.#clients = clients;
     this.#recorder = recorder;
     this.#random = seededRandom(plan.seed);
-    this.#nextKey = keyIndexes(plan.distribution, plan.keys, this.#random);
-    this.#value = someValue(plan, this.#random);
+    this.#nextKey = keyIndexGenerator(plan.distribution, plan.keys, this.#random);
+    this.#value = randomValue(plan, this.#random);
     this.#timer = setInterval(() => this.#beginDue(), TICK_MS);
   }
 
@@ -62,15 +62,15 @@ export class SteadyLoad {
   }
 
   async #operate(client: Target, intended: number): Promise<void> {
-    const kind: Kind = this.#random() * 100 < this.#plan.readPercent ? 'get' : 'put';
+    const kind: OperationKind = this.#random() * 100 < this.#plan.readPercent ? 'get' : 'put';
     const key = keyAt(this.#nextKey(), this.#plan.keyBytes);
     this.#outstanding += 1;
     try {
       if (kind === 'put') await client.put(key, this.#value);
       else await client.get(key);
-      this.#recorder.done(kind, now() - intended);
+      this.#recorder.recordSuccess(kind, now() - intended);
     } catch (error) {
-      this.#recorder.failed(error);
+      this.#recorder.recordError(error);
     } finally {
       this.#outstanding -= 1;
     }

@@ -27,10 +27,10 @@ export async function cut(store: ShardedStore, options: CutOptions, { note }: Be
   let longestMs = 0;
   let failure: unknown;
   const load = new SteadyLoad(plan, [store.client], {
-    done: (_, ns) => {
+    recordSuccess: (_, ns) => {
       longestMs = Math.max(longestMs, ns / 1e6);
     },
-    failed: (error) => {
+    recordError: (error) => {
       failure ??= error;
     },
   });

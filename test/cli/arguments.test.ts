@@ -1,7 +1,7 @@
 // Tests how the CLI separates options from data: a key or a value must never be parsed as an option.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { separateData } from '../../ts/cli/arguments.js';
+import { separateOptionsFromOperands } from '../../ts/cli/arguments.js';
 import { UsageError } from '../../ts/cli/exit.js';
 import { PROCESS_IO } from '../../ts/cli/io.js';
 import { buildProgram } from '../../ts/cli/program.js';
@@ -12,7 +12,7 @@ const assertGolden = goldenFile(import.meta.url);
 const program = buildProgram(PROCESS_IO, () => undefined);
 
 function separated(...argv: string[]): string {
-  return separateData(program, argv).join(' ');
+  return separateOptionsFromOperands(program, argv).join(' ');
 }
 
 test('an argument in the value position is the value, even if it looks like an option', () => {
@@ -45,8 +45,8 @@ test('options are recognized before the key and after the value', () => {
     () => separated('cas', 'a', '--if-absent', 'v'),
     (error) => {
       assert.ok(error instanceof UsageError);
-      assertMentions(error.why, '--if-absent');
-      assertGolden('an option in the place of the value', error.why);
+      assertMentions(error.reason, '--if-absent');
+      assertGolden('an option in the place of the value', error.reason);
       return true;
     },
   );

@@ -5,11 +5,11 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { Histogram } from '../../ts/cli/bench/histogram.js';
-import { KeyBytes, keyAt, keyIndexes } from '../../ts/cli/bench/keys.js';
-import { Load } from '../../ts/cli/bench/load.js';
+import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
+import { LoadGenerator } from '../../ts/cli/bench/load.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
-import { renderResult, resultOf, startInterval } from '../../ts/cli/bench/report.js';
+import { renderResult, buildResult, startInterval } from '../../ts/cli/bench/report.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
 
 const PLAN: BenchPlan = {
@@ -34,7 +34,7 @@ const PLAN: BenchPlan = {
 test('generated keys are within bounds, deterministic for a seed, and of the requested length', () => {
   for (const distribution of ['uniform', 'zipf', 'sequential'] as const) {
     const draw = (): number[] => {
-      const next = keyIndexes(distribution, 50, seededRandom(9));
+      const next = keyIndexGenerator(distribution, 50, seededRandom(9));
       return Array.from({ length: 1_000 }, next);
     };
     const drawn = draw();
@@ -45,13 +45,13 @@ test('generated keys are within bounds, deterministic for a seed, and of the req
     assert.deepEqual(draw(), drawn);
     assert.ok(new Set(drawn).size > 25, `${distribution} must produce many distinct keys`);
   }
-  const one = keyIndexes('zipf', 1, seededRandom(1));
+  const one = keyIndexGenerator('zipf', 1, seededRandom(1));
   assert.ok(Array.from({ length: 100 }, one).every((index) => index === 0));
   assert.equal(keyAt(42, 16), '0000000000000042');
 });
 
 test('the zipf distribution draws the first keys most often', () => {
-  const next = keyIndexes('zipf', 1_000, seededRandom(3));
+  const next = keyIndexGenerator('zipf', 1_000, seededRandom(3));
   const counts = new Map<number, number>();
   for (let i = 0; i < 20_000; i++) {
     const index = next();
@@ -83,12 +83,12 @@ function heldStore(): {
 test('open loop: the latency of an operation that a stall delays is measured from its scheduled time', async () => {
   const { store, waiting, begun } = heldStore();
   const recorder = new Recorder();
-  const load = new Load({ ...PLAN, rate: 1_000 }, [store], recorder);
+  const load = new LoadGenerator({ ...PLAN, rate: 1_000 }, [store], recorder);
   const running = load.run();
   await begun();
   const stalled = process.hrtime.bigint();
   // The only operation allowed in flight gets no response, so the scheduled operations queue up.
-  while (load.behindMax < 50) await new Promise((resolve) => setImmediate(resolve));
+  while (load.backlogMax < 50) await new Promise((resolve) => setImmediate(resolve));
   const stallUs = Number(process.hrtime.bigint() - stalled) / 1_000;
   for (let i = 0; i < 20; i++) {
     await begun();
@@ -109,7 +109,7 @@ test('open loop: the latency of an operation that a stall delays is measured fro
 
 test('closed loop: the number of operations in flight does not exceed the limit', async () => {
   const { store, waiting, begun } = heldStore();
-  const load = new Load({ ...PLAN, inFlight: 3 }, [store], new Recorder());
+  const load = new LoadGenerator({ ...PLAN, inFlight: 3 }, [store], new Recorder());
   const running = load.run();
   await begun();
   assert.equal(waiting.length, 3);
@@ -129,12 +129,12 @@ test('an interval reports its CPU time and its start and end times', () => {
 
 test('failed operations are counted by error code and excluded from the latencies', () => {
   const recorder = new Recorder();
-  recorder.done('put', 2_000_000);
-  recorder.done('get', 1_000_000);
-  recorder.failed(new EraftError('ERAFT_OVERLOADED', 'full'));
-  recorder.failed(new EraftError('ERAFT_OVERLOADED', 'full'));
+  recorder.recordSuccess('put', 2_000_000);
+  recorder.recordSuccess('get', 1_000_000);
+  recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
+  recorder.recordError(new EraftError('ERAFT_OVERLOADED', 'full'));
   const interval = { seconds: 2, startedAt: '', endedAt: '', cpuMicros: 7 };
-  const result = resultOf({ ...PLAN, workload: 'mixed' }, recorder, interval, 0);
+  const result = buildResult({ ...PLAN, workload: 'mixed' }, recorder, interval, 0);
   assert.deepEqual([result.operations, result.perSecond, result.errors], [2, 1, { ERAFT_OVERLOADED: 2 }]);
   assert.equal(result.kinds.put?.operations, 1);
   const text = renderResult(result);
@@ -144,9 +144,9 @@ test('failed operations are counted by error code and excluded from the latencie
 
 test('KeyBytes produces the same keys as keyAt', () => {
   for (const spread of [false, true]) {
-    const bytes = new KeyBytes(9, spread);
+    const bytes = new KeyBuffer(9, spread);
     for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0]) {
-      assert.equal(Buffer.from(bytes.of(index)).toString(), keyAt(index, 9, spread));
+      assert.equal(Buffer.from(bytes.encode(index)).toString(), keyAt(index, 9, spread));
     }
   }
   assert.equal(keyAt(71, 4, true), 'z071');
@@ -196,7 +196,7 @@ test('open loop: the generator never runs ahead of its schedule, and does not sp
       return { revision: begun };
     };
     const recorder = new Recorder();
-    const load = new Load({ ...PLAN, rate, inFlight: 100 }, [{ put } as unknown as KeyValue], recorder);
+    const load = new LoadGenerator({ ...PLAN, rate, inFlight: 100 }, [{ put } as unknown as KeyValue], recorder);
     const [started, turnsBefore] = [performance.now(), turns()];
     const running = load.run();
     await enough;

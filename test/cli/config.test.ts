@@ -6,9 +6,9 @@ import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { nearest } from '../../ts/base/nearest.js';
-import { loadSettings, printSettings, settingsAsJson, suspiciousVariables } from '../../ts/cli/config/load.js';
-import { flagOf, OPTIONS, variableOf } from '../../ts/cli/config/options.js';
-import { serveConfig } from '../../ts/cli/config/replica.js';
+import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../../ts/cli/config/load.js';
+import { flagName, OPTIONS, environmentVariableName } from '../../ts/cli/config/options.js';
+import { buildServeConfig } from '../../ts/cli/config/replica.js';
 import { EXIT, exitCodeOf, UsageError } from '../../ts/cli/exit.js';
 import { REPLICA_LIMITS } from '../../ts/host/options.js';
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
@@ -70,9 +70,9 @@ test('equivalent JSON and TOML files produce the same settings', () => {
     file('same.toml', 'id = 2\ndirectIo = false\nmaxLogBytes = -1\n[peers]\n1 = "127.0.0.1:1"\n2 = "127.0.0.1:2"\n'),
   );
   for (const name of Object.keys(values)) assert.deepEqual(json.get(name)?.value, toml.get(name)?.value, name);
-  assert.deepEqual(serveConfig(toml).peers, values.peers);
-  assert.equal(serveConfig(toml).peerListen, '127.0.0.1:2');
-  assert.equal(serveConfig(toml).limits.maxLogBytes, -1);
+  assert.deepEqual(buildServeConfig(toml).peers, values.peers);
+  assert.equal(buildServeConfig(toml).peerListen, '127.0.0.1:2');
+  assert.equal(buildServeConfig(toml).limits.maxLogBytes, -1);
 });
 
 test('an unknown key in the file is rejected, and the closest option is suggested', () => {
@@ -86,7 +86,7 @@ test('a missing or malformed file is rejected', () => {
   const toml = refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
   assertMentions(toml, 'TOML', 2);
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
-  assert.throws(() => serveConfig(load({ cacheBytes: '1000000GiB' })), misconfigured('cacheBytes', totalmem()));
+  assert.throws(() => buildServeConfig(load({ cacheBytes: '1000000GiB' })), misconfigured('cacheBytes', totalmem()));
   assertGolden('malformed JSON', refused(() => load({}, {}, file('c.json', '{'))).message);
   assertGolden('JSON that is not an object', refused(() => load({}, {}, file('d.json', '[1]'))).message);
 });
@@ -108,35 +108,35 @@ test('an invalid value is rejected with the name of its flag or variable', () =>
     ['dataDir', ''],
   ];
   for (const [name, value] of bad) {
-    assertMentions(refused(() => load({ [name]: value })).message, name, flagOf(name));
-    assert.match(refused(() => load({}, { [variableOf(name)]: value })).message, new RegExp(variableOf(name)));
+    assertMentions(refused(() => load({ [name]: value })).message, name, flagName(name));
+    assert.match(refused(() => load({}, { [environmentVariableName(name)]: value })).message, new RegExp(environmentVariableName(name)));
   }
 });
 
 test('contradictory values are rejected', () => {
   const peers = '1=127.0.0.1:1,2=127.0.0.1:2';
-  assertGolden('id missing from peers', refused(() => serveConfig(load({ id: '3', peers }))).message);
-  assertGolden('join without peerListen', refused(() => serveConfig(load({ join: '127.0.0.1:1' }))).message);
+  assertGolden('id missing from peers', refused(() => buildServeConfig(load({ id: '3', peers }))).message);
+  assertGolden('join without peerListen', refused(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
   const joining = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
-  assertGolden('join with peers', refused(() => serveConfig(load({ ...joining, peers }))).message);
-  assert.throws(() => serveConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
-  assert.throws(() => serveConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
+  assertGolden('join with peers', refused(() => buildServeConfig(load({ ...joining, peers }))).message);
+  assert.throws(() => buildServeConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
+  assert.throws(() => buildServeConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });
 
 test('an unprotected non-loopback address is rejected without --insecure', () => {
   assert.throws(
-    () => serveConfig(load({ listen: '10.0.0.1:2460' })),
+    () => buildServeConfig(load({ listen: '10.0.0.1:2460' })),
     misconfigured('10.0.0.1:2460', '--auth', '--insecure'),
   );
   const peers = '1=10.0.0.1:2470,2=10.0.0.2:2470';
-  assert.throws(() => serveConfig(load({ peers })), misconfigured('10.0.0.1:2470', '--tls-cert', '--insecure'));
-  assert.equal(serveConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
-  assert.match(refused(() => serveConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
-  for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) serveConfig(load({ listen: `${host}:1` }));
+  assert.throws(() => buildServeConfig(load({ peers })), misconfigured('10.0.0.1:2470', '--tls-cert', '--insecure'));
+  assert.equal(buildServeConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
+  assert.match(refused(() => buildServeConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
+  for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) buildServeConfig(load({ listen: `${host}:1` }));
 });
 
 test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do not', () => {
-  const warnings = suspiciousVariables({
+  const warnings = misspelledVariableWarnings({
     ERAFT_DATA_DRI: 'x',
     ERAFT_SERVICE_HOST: 'x',
     ERAFT_ENDPOINTS: 'x',
@@ -154,15 +154,15 @@ test('every storage, node and server setting has an option with the same default
     // The default of pollMicros depends on the machine.
     if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);
   }
-  const config = serveConfig(load());
+  const config = buildServeConfig(load());
   assert.deepEqual(config.storage, STORAGE_DEFAULTS);
   assert.deepEqual(config.limits, REPLICA_LIMITS);
   assert.deepEqual(config.serverLimits, SERVER_LIMITS);
 });
 
 test('every default is unchanged after it is formatted and parsed again', () => {
-  for (const { name, kind, default: value } of OPTIONS) {
-    if (value !== undefined) assert.deepEqual(kind.parse(kind.show(value)), value, name);
+  for (const { name, type, default: value } of OPTIONS) {
+    if (value !== undefined) assert.deepEqual(type.parse(type.format(value)), value, name);
   }
 });
 
@@ -170,15 +170,15 @@ test('docs/configuration.md lists every option with its default and description'
   const lines = readFileSync(new URL('../../../docs/configuration.md', import.meta.url), 'utf8').split('\n');
   const documented = lines.filter((line) => /^\| `[a-z]\w*` \|/.test(line));
   const known = OPTIONS.map(
-    ({ name, kind, default: value, about }) =>
-      `| \`${name}\` | ${value === undefined ? 'none' : `\`${kind.show(value)}\``} | ${about} |`,
+    ({ name, type, default: value, description }) =>
+      `| \`${name}\` | ${value === undefined ? 'none' : `\`${type.format(value)}\``} | ${description} |`,
   );
   assert.deepEqual(documented, known);
 });
 
 test('the printed configuration shows every option with its value and source', () => {
   const settings = load({ id: '7' });
-  const text = printSettings(settings);
+  const text = formatSettings(settings);
   assert.match(text, /^id +7 +flag --id$/m);
   assert.match(text, /^memtableBytes +64MiB +default$/m);
   const json = JSON.parse(settingsAsJson(settings)) as Record<string, { value: unknown; source: string }>;

@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { test } from 'node:test';
-import { KINDS_MAX, LogLimit, WINDOW_MS } from '../../ts/cli/log-limit.js';
+import { KINDS_MAX, LogRateLimiter, WINDOW_MS } from '../../ts/cli/log-limit.js';
 import { LogWriter } from '../../ts/cli/log-writer.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
-function limited(): { time: VirtualTime; limit: LogLimit<string>; lines: unknown[][] } {
+function limited(): { time: VirtualTime; limit: LogRateLimiter<string>; lines: unknown[][] } {
   const time = new VirtualTime();
   const lines: unknown[][] = [];
-  const limit = new LogLimit(1, new ProcessClock(time), (_, message, fields) =>
+  const limit = new LogRateLimiter(1, new ProcessClock(time), (_, message, fields) =>
     lines.push([message, fields?.suppressed]),
   );
   return { time, limit, lines };
@@ -17,13 +17,13 @@ function limited(): { time: VirtualTime; limit: LogLimit<string>; lines: unknown
 
 test('for a flapping connection, the first lines are logged at once and the last ones after the window', () => {
   const { time, limit, lines } = limited();
-  for (let i = 0; i <= 100; i++) limit.offer('info', `${i % 2 === 0 ? 'down' : 'up'} ${i}`);
+  for (let i = 0; i <= 100; i++) limit.log('info', `${i % 2 === 0 ? 'down' : 'up'} ${i}`);
   assert.deepEqual(lines.splice(0), [
     ['down 0', undefined],
     ['up 1', undefined],
   ]);
   time.runTo(WINDOW_MS + 1);
-  limit.offer('info', 'up 101');
+  limit.log('info', 'up 101');
   assert.deepEqual(lines, [
     ['up 99', 48],
     ['down 100', 49],
@@ -34,8 +34,8 @@ test('for a flapping connection, the first lines are logged at once and the last
 
 test('a flood of distinct warnings is limited and does not suppress an error', () => {
   const { limit, lines } = limited();
-  for (let i = 0; i < 1_000; i++) limit.offer('warn', 'x'.repeat(i));
-  limit.offer('error', 'failed');
+  for (let i = 0; i < 1_000; i++) limit.log('warn', 'x'.repeat(i));
+  limit.log('error', 'failed');
   assert.deepEqual(lines.slice(KINDS_MAX + 1), [['failed', undefined]]);
 });
 
@@ -43,7 +43,7 @@ test('an audit line is buffered even when the buffer for other lines is full', (
   const writer = new LogWriter(() => undefined, String);
   while (writer.dropped === 0) writer.write('x'.repeat(1024));
   writer.writeAudit('audit\n');
-  assert.ok(writer.takeHeld().endsWith('audit\n'));
+  assert.ok(writer.takeQueued().endsWith('audit\n'));
 });
 
 /** Runs `program` in a child process that has a `logger`, and returns the lines that it logged. */

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
-import { waitForName } from '../../ts/cli/serve/own-name.js';
+import { waitUntilHostResolves } from '../../ts/cli/serve/own-name.js';
 import { assertMentions } from '../support/messages.js';
 
 test('startup waits for an unresolvable host name until the node is asked to stop', async () => {
   const never = new Promise(() => undefined);
-  assert.equal(await waitForName('127.0.0.1', SILENT, never), true);
-  assert.equal(await waitForName('localhost', SILENT, never), true);
+  assert.equal(await waitUntilHostResolves('127.0.0.1', SILENT, never), true);
+  assert.equal(await waitUntilHostResolves('localhost', SILENT, never), true);
   const warnings: string[] = [];
   let stop: (how: string) => void = () => undefined;
   const stopped = new Promise<string>((resolve) => {
@@ -20,7 +20,7 @@ test('startup waits for an unresolvable host name until the node is asked to sto
       stop('SIGTERM');
     },
   };
-  assert.equal(await waitForName('no-such-host.invalid', logger, stopped), false);
+  assert.equal(await waitUntilHostResolves('no-such-host.invalid', logger, stopped), false);
   assertMentions(warnings.join(), 'no-such-host.invalid');
   assert.match(warnings.join(), /ENOTFOUND|EAI_AGAIN/);
 });

@@ -5,7 +5,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { splitPoints } from '../../ts/cli/cluster/split.js';
-import { readableKey } from '../../ts/cli/shard-table.js';
+import { formatKey } from '../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
 import { eraft, type Ran } from '../support/cli.js';
@@ -29,8 +29,8 @@ test('split points are spread evenly over digits and lower-case letters', () => 
 });
 
 test('a key is shown as text, quoted, in hex or truncated, depending on its content', () => {
-  assertGolden('start of the first shard', readableKey(''));
-  const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(readableKey);
+  assertGolden('start of the first shard', formatKey(''));
+  const shown = ['user:1', 'ключ', ' a', 'a\n', 'say "hi"', { base64: '/wA=' }, 'k'.repeat(99)].map(formatKey);
   const long = `${'k'.repeat(31)}…`;
   assert.deepEqual(shown, ['user:1', 'ключ', '" a"', '"a\\n"', '"say \\"hi\\""', '0xff00', long]);
 });
@@ -67,7 +67,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
     assertGolden('columns of the node table', cellsOf(nodeTable, / {2}/).join(' | '));
     assertMentions(firstLine(shardTable), 4);
     const [, start, nodes = ''] = cellsOf(shardTable, /^\d+ {2}/);
-    assert.equal(start, readableKey(''));
+    assert.equal(start, formatKey(''));
     assert.match(nodes, /^\d, \d, \d/);
   });
 

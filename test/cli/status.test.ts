@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
-import { bestOf, statusTable } from '../../ts/cli/commands/status.js';
+import { mergeStatuses, formatStatus } from '../../ts/cli/commands/status.js';
 import { EXIT } from '../../ts/cli/exit.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
@@ -44,7 +44,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
       { id: 3, address: '', reachable: false, role: 'unreachable' },
     ],
   };
-  assertGolden('table with remarks', statusTable(status));
+  assertGolden('table with remarks', formatStatus(status));
 });
 
 test('the node that still has the data is shown, even if most other nodes were wiped', () => {
@@ -54,9 +54,9 @@ test('the node that still has the data is shown, even if most other nodes were w
   const blank: ClusterStatus = { clusterId: '', leader: null, replicas: [emptied(1), emptied(2), away(3)] };
   const whole: ClusterStatus = { clusterId: 'c', leader: null, replicas: [away(1), away(2), survivor] };
   const best = { clusterId: 'c', leader: null, replicas: [emptied(1), emptied(2), survivor] };
-  assert.deepEqual(bestOf([blank, whole, blank]), best);
+  assert.deepEqual(mergeStatuses([blank, whole, blank]), best);
   const other: ClusterStatus = { clusterId: 'd', leader: 1, replicas: [{ ...emptied(1), role: 'leader' }, away(3)] };
-  assert.deepEqual(bestOf([whole, other]), other);
+  assert.deepEqual(mergeStatuses([whole, other]), other);
 });
 
 test('status shows an uninitialized node while the cluster has not formed', { timeout: 60_000 }, () =>

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
-import { issue, makeAuthority } from '../../ts/cli/authority.js';
+import { issueCertificate, createAuthority } from '../../ts/cli/authority.js';
 import { materialOf } from '../../ts/tls/material.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -22,8 +22,8 @@ for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.
 }
 
 test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_SEED=${plan.seed}`, async () => {
-  const authority = await makeAuthority();
-  const { cert, key } = await issue(authority, { name: 'eraft-node-1', hosts: ['localhost'], days: 1 });
+  const authority = await createAuthority();
+  const { cert, key } = await issueCertificate(authority, { name: 'eraft-node-1', hosts: ['localhost'], days: 1 });
   const texts = { ca: authority.cert, cert, key };
   for (const part of ['ca', 'cert'] as const) {
     const pemOf = (der: Buffer): string =>

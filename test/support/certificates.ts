@@ -5,21 +5,21 @@ import { connect as connectPlain } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { connect } from 'node:tls';
-import { issue, makeAuthority, type Subject } from '../../ts/cli/authority.js';
+import { issueCertificate, createAuthority, type CertificateSubject } from '../../ts/cli/authority.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
 
-export const [OURS, THEIRS] = await Promise.all([makeAuthority(), makeAuthority()]);
+export const [OURS, THEIRS] = await Promise.all([createAuthority(), createAuthority()]);
 export const ca = OURS.cert;
 export const EXPIRED = { days: -0.5 };
 export const ANYWHERE = '127.0.0.1:0';
 
-export async function ofClient(name: string, more: Partial<Subject> = {}, authority = OURS): Promise<Pems> {
-  return { ca, ...(await issue(authority, { name, hosts: [], days: 1, ...more })) };
+export async function ofClient(name: string, more: Partial<CertificateSubject> = {}, authority = OURS): Promise<Pems> {
+  return { ca, ...(await issueCertificate(authority, { name, hosts: [], days: 1, ...more })) };
 }
 
-export function ofNode(id: number, more: Partial<Subject> = {}, authority = OURS): Promise<Pems> {
+export function ofNode(id: number, more: Partial<CertificateSubject> = {}, authority = OURS): Promise<Pems> {
   return ofClient(`eraft-node-${id}`, { hosts: ['127.0.0.1', 'localhost'], ...more }, authority);
 }
 

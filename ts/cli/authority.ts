@@ -5,12 +5,12 @@ import { isIP } from 'node:net';
 import * as x509 from '@peculiar/x509';
 
 /** A certificate and its private key, both PEM-encoded. */
-export interface Issued {
+export interface CertAndKey {
   readonly cert: string;
   readonly key: string;
 }
 
-export interface Subject {
+export interface CertificateSubject {
   readonly name: string;
   /** The host names and IP addresses of a node. Empty for a client certificate. */
   readonly hosts: readonly string[];
@@ -19,14 +19,14 @@ export interface Subject {
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' };
 const DAY_MS = 86_400_000;
-const AUTHORITY_DAYS = 3_653;
+const AUTHORITY_VALIDITY_DAYS = 3_653;
 
-export async function makeAuthority(): Promise<Issued> {
-  const keys = await makeKeys();
+export async function createAuthority(): Promise<CertAndKey> {
+  const keys = await generateKeyPair();
   const certificate = await x509.X509CertificateGenerator.createSelfSigned({
     // The random suffix distinguishes the old CA from the new one while both are trusted during a rotation.
     name: [{ CN: [`eraft authority ${randomBytes(4).toString('hex')}`] }],
-    ...validFor(AUTHORITY_DAYS),
+    ...validityPeriod(AUTHORITY_VALIDITY_DAYS),
     keys,
     signingAlgorithm: ALGORITHM,
     extensions: [
@@ -35,44 +35,44 @@ export async function makeAuthority(): Promise<Issued> {
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
     ],
   });
-  return inPem(certificate, keys.privateKey);
+  return toPem(certificate, keys.privateKey);
 }
 
-export async function issue(authority: Issued, { name, hosts, days }: Subject): Promise<Issued> {
+export async function issueCertificate(authority: CertAndKey, { name, hosts, days }: CertificateSubject): Promise<CertAndKey> {
   const issuer = new x509.X509Certificate(authority.cert);
-  const secret = createPrivateKey(authority.key).export({ type: 'pkcs8', format: 'der' });
-  const { publicKey, privateKey } = await makeKeys();
+  const authorityKeyDer = createPrivateKey(authority.key).export({ type: 'pkcs8', format: 'der' });
+  const { publicKey, privateKey } = await generateKeyPair();
   const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
-  const names = hosts.map((value) => ({ type: isIP(value) === 0 ? 'dns' : 'ip', value }) as const);
+  const altNames = hosts.map((value) => ({ type: isIP(value) === 0 ? 'dns' : 'ip', value }) as const);
   const certificate = await x509.X509CertificateGenerator.create({
     subject: [{ CN: [name] }],
     issuer: issuer.subjectName,
-    ...validFor(days),
+    ...validityPeriod(days),
     publicKey,
-    signingKey: await webcrypto.subtle.importKey('pkcs8', secret, ALGORITHM, false, ['sign']),
+    signingKey: await webcrypto.subtle.importKey('pkcs8', authorityKeyDer, ALGORITHM, false, ['sign']),
     signingAlgorithm: ALGORITHM,
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
       new x509.KeyUsagesExtension(x509.KeyUsageFlags.digitalSignature, true),
       new x509.ExtendedKeyUsageExtension(hosts.length === 0 ? [clientAuth] : [serverAuth, clientAuth]),
-      ...(hosts.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(names)]),
+      ...(hosts.length === 0 ? [] : [new x509.SubjectAlternativeNameExtension(altNames)]),
       await x509.SubjectKeyIdentifierExtension.create(publicKey),
       await x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey),
     ],
   });
-  return inPem(certificate, privateKey);
+  return toPem(certificate, privateKey);
 }
 
-function makeKeys(): Promise<webcrypto.CryptoKeyPair> {
+function generateKeyPair(): Promise<webcrypto.CryptoKeyPair> {
   return webcrypto.subtle.generateKey(ALGORITHM, true, ['sign', 'verify']);
 }
 
 /** The period starts one day in the past, to tolerate clock skew. */
-function validFor(days: number): { notBefore: Date; notAfter: Date } {
+function validityPeriod(days: number): { notBefore: Date; notAfter: Date } {
   return { notBefore: new Date(Date.now() - DAY_MS), notAfter: new Date(Date.now() + days * DAY_MS) };
 }
 
-function inPem(certificate: x509.X509Certificate, key: webcrypto.CryptoKey): Issued {
+function toPem(certificate: x509.X509Certificate, key: webcrypto.CryptoKey): CertAndKey {
   return {
     cert: `${certificate.toString('pem').trim()}\n`,
     key: KeyObject.from(key).export({ type: 'pkcs8', format: 'pem' }).toString(),

@@ -20,93 +20,93 @@ import { EraftError } from '../base/errors.js';
 import { UsageError } from './exit.js';
 import type { Io } from './io.js';
 
-type Bytes = AsyncIterable<Uint8Array>;
+type ByteStream = AsyncIterable<Uint8Array>;
 
 /**
  * Writes the backup to its destination.
  *
  * @throws EraftError ERAFT_IO if the destination cannot be written. An error from `bytes` is rethrown unchanged.
  */
-export type WriteTo = (bytes: Bytes) => Promise<void>;
+export type BackupWriter = (bytes: ByteStream) => Promise<void>;
 
-export type Target =
-  | { readonly kind: 'stream'; readonly name: string; readonly write: WriteTo }
-  | { readonly kind: 'file'; readonly path: string; readonly part: string; readonly write: WriteTo };
+export type BackupTarget =
+  | { readonly kind: 'stream'; readonly name: string; readonly write: BackupWriter }
+  | { readonly kind: 'file'; readonly path: string; readonly partialPath: string; readonly write: BackupWriter };
 
-const STANDARD_OUTPUT = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
+const STDOUT_PATHS = ['-', '/dev/stdout', '/dev/fd/1', '/proc/self/fd/1'];
 
 /** @throws UsageError if the destination is a directory, or an existing file and `force` is false. */
-export function targetOf(given: string, force: boolean, { stdout }: Io): Target {
-  if (STANDARD_OUTPUT.includes(given)) {
+export function resolveBackupTarget(destination: string, force: boolean, { stdout }: Io): BackupTarget {
+  if (STDOUT_PATHS.includes(destination)) {
     const output = new Writable({ write: (chunk, _encoding, done) => void stdout.write(chunk, done) });
-    return { kind: 'stream', name: 'standard output', write: (bytes) => copy(bytes, output, 'standard output') };
+    return { kind: 'stream', name: 'standard output', write: (bytes) => copyStream(bytes, output, 'standard output') };
   }
-  const path = behindLinks(resolve(given));
-  const found = statsOf(path);
-  if (found?.isDirectory()) {
+  const path = resolveSymlinks(resolve(destination));
+  const stats = statIfExists(path);
+  if (stats?.isDirectory()) {
     throw new UsageError(`${path} is a directory`, 'a backup is a single file', `specify a file in that directory, such as ${path}/all.snap`);
   }
-  if (found !== undefined && (!found.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
-    return { kind: 'stream', name: path, write: (bytes) => copy(bytes, createWriteStream(path), path) };
+  if (stats !== undefined && (!stats.isFile() || /^\/(dev(?!\/shm\/)|proc)\//.test(path))) {
+    return { kind: 'stream', name: path, write: (bytes) => copyStream(bytes, createWriteStream(path), path) };
   }
-  if (found !== undefined && !force) {
+  if (stats !== undefined && !force) {
     throw new UsageError(
       `${path} exists`,
       'a backup does not overwrite an existing file by default',
       'choose another name, or add --force',
     );
   }
-  const part = `${path}.part`;
+  const partialPath = `${path}.part`;
   const options = { flags: 'w', mode: 0o600, flush: true };
-  return { kind: 'file', path, part, write: (bytes) => copy(bytes, createWriteStream(part, options), part) };
+  return { kind: 'file', path, partialPath, write: (bytes) => copyStream(bytes, createWriteStream(partialPath, options), partialPath) };
 }
 
 /** Renames the partial file to its final name, and syncs the directory so that the rename is durable. */
-export function finish({ part, path }: { readonly part: string; readonly path: string }): void {
-  renameSync(part, path);
-  const folder = openSync(dirname(path), 'r');
+export function commitBackupFile({ partialPath, path }: { readonly partialPath: string; readonly path: string }): void {
+  renameSync(partialPath, path);
+  const directoryFd = openSync(dirname(path), 'r');
   try {
-    fsyncSync(folder);
+    fsyncSync(directoryFd);
   } finally {
-    closeSync(folder);
+    closeSync(directoryFd);
   }
 }
 
-export function discard({ part }: { readonly part: string }): void {
-  rmSync(part, { force: true });
+export function discardBackupFile({ partialPath }: { readonly partialPath: string }): void {
+  rmSync(partialPath, { force: true });
 }
 
-async function copy(bytes: Bytes, to: Writable, name: string): Promise<void> {
-  let lost: unknown;
-  const watched = async function* (): Bytes {
+async function copyStream(bytes: ByteStream, output: Writable, name: string): Promise<void> {
+  let sourceError: unknown;
+  const source = async function* (): ByteStream {
     try {
       yield* bytes;
     } catch (error) {
-      lost = error;
+      sourceError = error;
       throw error;
     }
   };
   try {
-    await pipeline(watched, to);
+    await pipeline(source, output);
   } catch (cause) {
-    if (lost !== undefined) throw lost;
+    if (sourceError !== undefined) throw sourceError;
     throw new EraftError('ERAFT_IO', `cannot write to ${name}: ${(cause as Error).message}`, { cause });
   }
 }
 
 /** The same limit as in Linux. */
-const LINKS_MAX = 40;
+const SYMLINK_HOPS_MAX = 40;
 
 /** Follows symbolic links, including a link to a file that does not exist yet. */
-function behindLinks(path: string, hops = 0): string {
+function resolveSymlinks(path: string, hops = 0): string {
   try {
     return realpathSync(path);
   } catch {
     const target = lstatSync(path, { throwIfNoEntry: false })?.isSymbolicLink() ? readlinkSync(path) : undefined;
-    return target === undefined || hops > LINKS_MAX ? path : behindLinks(resolve(dirname(path), target), hops + 1);
+    return target === undefined || hops > SYMLINK_HOPS_MAX ? path : resolveSymlinks(resolve(dirname(path), target), hops + 1);
   }
 }
 
-function statsOf(path: string): Stats | undefined {
+function statIfExists(path: string): Stats | undefined {
   return statSync(path, { throwIfNoEntry: false });
 }

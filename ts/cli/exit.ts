@@ -8,13 +8,13 @@ export type ExitCode = (typeof EXIT)[keyof typeof EXIT];
 
 /** An error in the command line or the configuration, detected before anything was changed. */
 export class UsageError extends Error {
-  readonly why: string;
+  readonly reason: string;
   readonly advice: string;
 
-  constructor(what: string, why: string, advice: string) {
-    super(what);
+  constructor(message: string, reason: string, advice: string) {
+    super(message);
     this.name = 'UsageError';
-    this.why = why;
+    this.reason = reason;
     this.advice = advice;
   }
 }
@@ -22,7 +22,7 @@ export class UsageError extends Error {
 /**
  * Errors caused by the environment (the data directory, ports, certificates or versions) rather than by the request.
  */
-const ENVIRONMENT: ReadonlySet<ErrorCode> = new Set([
+const ENVIRONMENT_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_DATA_LOCKED',
   'ERAFT_DATA_MISMATCH',
   'ERAFT_DATA_DAMAGED',
@@ -41,13 +41,13 @@ export function exitCodeOf(error: unknown): ExitCode {
   if (!EraftError.is(error)) return EXIT.failure;
   if (error.outcome === 'unknown') return EXIT.outcomeUnknown;
   if (error.code === 'ERAFT_CONFIG') return EXIT.usage;
-  return ENVIRONMENT.has(error.code) ? EXIT.environment : EXIT.failure;
+  return ENVIRONMENT_ERRORS.has(error.code) ? EXIT.environment : EXIT.failure;
 }
 
 /** Formats an error for stderr, including the final newline. */
 export function renderError(error: unknown): string {
   if (error instanceof UsageError) {
-    return `eraft: ${error.message}\n  why:  ${error.why}\n  do:   ${error.advice}\n  code: exit ${EXIT.usage}; nothing was changed\n`;
+    return `eraft: ${error.message}\n  why:  ${error.reason}\n  do:   ${error.advice}\n  code: exit ${EXIT.usage}; nothing was changed\n`;
   }
   if (!EraftError.is(error)) {
     const stack = error instanceof Error ? (error.stack ?? error.message) : String(error);
@@ -62,17 +62,17 @@ export function renderError(error: unknown): string {
   }
   if (!/^\s*do:/m.test(error.message)) lines.push(`  do:   ${ADVICE[error.code]}`);
   const exit = `(exit ${exitCodeOf(error)})`;
-  if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exit}${touched(error)}`);
+  if (!/^\s*code:/m.test(error.message)) lines.push(`  code: ${error.code} ${exit}${outcomeSuffix(error)}`);
   return `${lines.join('\n').replace(/^(\s*code: ERAFT_\w+)\b(?! \(exit)/m, `$1 ${exit}`)}\n`;
 }
 
-function touched(error: EraftError): string {
+function outcomeSuffix(error: EraftError): string {
   if (error.outcome === 'unknown') return '; the write may have been applied';
-  if (error.outcome === 'not-applied' || ENVIRONMENT.has(error.code) || error.code === 'ERAFT_CONFIG') {
+  if (error.outcome === 'not-applied' || ENVIRONMENT_ERRORS.has(error.code) || error.code === 'ERAFT_CONFIG') {
     return '; nothing was changed';
   }
   return '';
 }
 
 /** Runs a command and resolves with its exit code. */
-export type Action = () => Promise<ExitCode>;
+export type CommandAction = () => Promise<ExitCode>;

@@ -4,16 +4,16 @@
 // `nohup` also redirects terminal output to a file, which can still be detected. So a process stops on SIGHUP only if
 // it writes to a terminal.
 
-function endsWithTerminal(): boolean {
+function writesToTerminal(): boolean {
   return process.stdout.isTTY === true || process.stderr.isTTY === true;
 }
 
 /** Returns the signals that should stop this process. */
 export function stopSignals(): readonly NodeJS.Signals[] {
-  return endsWithTerminal() ? ['SIGTERM', 'SIGINT', 'SIGHUP'] : ['SIGTERM', 'SIGINT'];
+  return writesToTerminal() ? ['SIGTERM', 'SIGINT', 'SIGHUP'] : ['SIGTERM', 'SIGINT'];
 }
 
 /** Installs an empty listener unless the process writes to a terminal. Without a listener, Node.js exits on SIGHUP. */
-export function ignoreHangUp(): void {
-  if (!endsWithTerminal()) process.on('SIGHUP', () => undefined);
+export function ignoreSighupIfDetached(): void {
+  if (!writesToTerminal()) process.on('SIGHUP', () => undefined);
 }

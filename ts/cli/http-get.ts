@@ -6,7 +6,7 @@ import { loadTls } from '../tls/load.js';
 import type { ClientTlsOptions } from '../tls/options.js';
 import { parseHostPort } from '../transport/address.js';
 
-export interface GetOptions {
+export interface HttpGetOptions {
   readonly timeoutMs: number;
   readonly tls?: ClientTlsOptions | undefined;
   readonly token?: string | undefined;
@@ -19,16 +19,16 @@ export interface GetOptions {
 export async function httpGet(
   endpoint: string,
   path: string,
-  o: GetOptions,
+  options: HttpGetOptions,
 ): Promise<{ status: number; body: string }> {
-  const place = parseHostPort(endpoint);
-  const tls = o.tls && (await loadTls(o.tls));
+  const address = parseHostPort(endpoint);
+  const tls = options.tls && (await loadTls(options.tls));
   const request = get({
-    ...place,
+    ...address,
     path,
-    headers: o.token === undefined ? {} : { authorization: `Bearer ${o.token}` },
-    signal: AbortSignal.timeout(o.timeoutMs),
-    ...(tls === undefined ? { agent: false } : { createConnection: () => tls.connect(place) }),
+    headers: options.token === undefined ? {} : { authorization: `Bearer ${options.token}` },
+    signal: AbortSignal.timeout(options.timeoutMs),
+    ...(tls === undefined ? { agent: false } : { createConnection: () => tls.connect(address) }),
   });
   request.on('error', () => undefined); // A later error is reported by the response stream.
   const [response] = (await once(request, 'response')) as [IncomingMessage];

@@ -35,7 +35,7 @@ export function write(stream: Writable, chunk: string | Uint8Array): Promise<boo
 }
 
 /** Formats rows of cells as lines with aligned columns. */
-export function tableOf(rows: readonly (readonly string[])[]): string[] {
+export function formatTable(rows: readonly (readonly string[])[]): string[] {
   const widths = (rows[0] ?? []).map((_, column) => Math.max(...rows.map((cells) => (cells[column] ?? '').length)));
   return rows.map((cells) =>
     cells
@@ -46,12 +46,12 @@ export function tableOf(rows: readonly (readonly string[])[]): string[] {
 }
 
 /** Returns the absolute path with symbolic links resolved. */
-export function followed(path: string): string {
-  const given = resolve(path);
+export function resolveRealPath(path: string): string {
+  const absolute = resolve(path);
   try {
-    return realpathSync(given);
+    return realpathSync(absolute);
   } catch {
-    return given; // the error is reported when the path is opened
+    return absolute; // the error is reported when the path is opened
   }
 }
 

@@ -11,14 +11,14 @@ export const KINDS_MAX = 128;
 
 type Fields = Readonly<Record<string, unknown>> | undefined;
 
-export class LogLimit<Level extends string> {
+export class LogRateLimiter<Level extends string> {
   readonly #repeatsMax: number;
   readonly #clock: Clock;
   readonly #write: (level: Level, message: string, fields: Fields) => void;
   readonly #counts = new Map<string, number>();
   /** For each kind that is over the limit, its most recent line, ordered by arrival. */
-  readonly #held = new Map<string, readonly [Level, string, Fields]>();
-  #window: Timer | undefined;
+  readonly #latestSuppressed = new Map<string, readonly [Level, string, Fields]>();
+  #windowTimer: Timer | undefined;
   #suppressed = 0;
 
   /** @param repeatsMax - The number of lines of one kind that are written per window before suppression starts. */
@@ -37,18 +37,18 @@ export class LogLimit<Level extends string> {
    * Writes the line unless its kind is over the limit. Two lines are of the same kind if they have the same level and
    * the same message, ignoring numbers.
    */
-  offer(level: Level, message: string, fields?: Fields): void {
-    this.#window ??= this.#clock.after(WINDOW_MS, () => this.endWindow());
-    const own = `${level} ${message.replaceAll(/\d+/g, '0')}`;
-    const kind = this.#counts.has(own) || this.#counts.size < KINDS_MAX ? own : level;
+  log(level: Level, message: string, fields?: Fields): void {
+    this.#windowTimer ??= this.#clock.after(WINDOW_MS, () => this.endWindow());
+    const messageKind = `${level} ${message.replaceAll(/\d+/g, '0')}`;
+    const kind = this.#counts.has(messageKind) || this.#counts.size < KINDS_MAX ? messageKind : level;
     const count = (this.#counts.get(kind) ?? 0) + 1;
     this.#counts.set(kind, count);
     if (count <= this.#repeatsMax) {
       this.#write(level, message, fields);
       return;
     }
-    if (this.#held.delete(kind)) this.#suppressed++;
-    this.#held.set(kind, [level, message, { ...fields, suppressed: count - this.#repeatsMax - 1 }]);
+    if (this.#latestSuppressed.delete(kind)) this.#suppressed++;
+    this.#latestSuppressed.set(kind, [level, message, { ...fields, suppressed: count - this.#repeatsMax - 1 }]);
   }
 
   /**
@@ -56,10 +56,10 @@ export class LogLimit<Level extends string> {
    * current state.
    */
   endWindow(): void {
-    this.#window?.cancel();
-    this.#window = undefined;
-    for (const line of this.#held.values()) this.#write(...line);
-    this.#held.clear();
+    this.#windowTimer?.cancel();
+    this.#windowTimer = undefined;
+    for (const line of this.#latestSuppressed.values()) this.#write(...line);
+    this.#latestSuppressed.clear();
     this.#counts.clear();
   }
 }

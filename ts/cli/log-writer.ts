@@ -3,25 +3,25 @@
 import { fstatSync, write, writeSync } from 'node:fs';
 
 /** The maximum size of the queue that fills while a write is in progress. Further lines are dropped. */
-const HELD_CHARACTERS_MAX = 1024 * 1024;
-const HELD_WITH_AUDIT_MAX = 16 * HELD_CHARACTERS_MAX;
+const QUEUED_CHARACTERS_MAX = 1024 * 1024;
+const QUEUED_WITH_AUDIT_MAX = 16 * QUEUED_CHARACTERS_MAX;
 
 /** Writes `text` asynchronously, and calls `done` when the write has completed or failed. */
-export type Put = (text: string, done: (error?: Error | null) => void) => void;
+export type LogSink = (text: string, done: (error?: Error | null) => void) => void;
 
 export class LogWriter {
-  readonly #put: Put;
-  readonly #lossLine: (lines: number) => string;
-  #held: string[] = [];
-  #heldCharacters = 0;
+  readonly #sink: LogSink;
+  readonly #formatDropNotice: (lineCount: number) => string;
+  #queue: string[] = [];
+  #queuedCharacters = 0;
   #writing = false;
   #dropped = 0;
-  #told = 0;
+  #reportedDrops = 0;
 
   /** @param formatDropNotice - Returns a log line which reports that the given number of lines were dropped. */
-  constructor(put: Put, lossLine: (lines: number) => string) {
-    this.#put = put;
-    this.#lossLine = lossLine;
+  constructor(sink: LogSink, formatDropNotice: (lineCount: number) => string) {
+    this.#sink = sink;
+    this.#formatDropNotice = formatDropNotice;
   }
 
   /** The total number of dropped lines. */
@@ -31,7 +31,7 @@ export class LogWriter {
 
   /** @param line - Must end with a newline. */
   write(line: string): void {
-    this.#add(line, HELD_CHARACTERS_MAX);
+    this.#enqueue(line, QUEUED_CHARACTERS_MAX);
   }
 
   /**
@@ -39,63 +39,63 @@ export class LogWriter {
    * dropped.
    */
   writeAudit(line: string): void {
-    this.#add(line, HELD_WITH_AUDIT_MAX);
+    this.#enqueue(line, QUEUED_WITH_AUDIT_MAX);
   }
 
   /** Called at process exit. Later lines are only queued, to be collected by `takeQueued`. */
-  hold(): void {
+  pause(): void {
     this.#writing = true;
   }
 
-  #add(line: string, heldMax: number): void {
-    if (this.#heldCharacters + line.length > heldMax) {
+  #enqueue(line: string, queuedMax: number): void {
+    if (this.#queuedCharacters + line.length > queuedMax) {
       this.#dropped++;
       return;
     }
-    this.#held.push(line);
-    this.#heldCharacters += line.length;
-    if (!this.#writing) this.#next();
+    this.#queue.push(line);
+    this.#queuedCharacters += line.length;
+    if (!this.#writing) this.#flush();
   }
 
   /** Empties the queue and returns its text. The caller is then responsible for writing it. */
-  takeHeld(): string {
-    const text = this.#held.join('');
-    this.#held = [];
-    this.#heldCharacters = 0;
+  takeQueued(): string {
+    const text = this.#queue.join('');
+    this.#queue = [];
+    this.#queuedCharacters = 0;
     return text;
   }
 
-  #next(): void {
-    const lines = this.#held.length;
-    const losses = this.#dropped;
-    const loss = losses > this.#told ? this.#lossLine(losses - this.#told) : '';
-    const text = this.takeHeld() + loss;
+  #flush(): void {
+    const lineCount = this.#queue.length;
+    const droppedSoFar = this.#dropped;
+    const dropNotice = droppedSoFar > this.#reportedDrops ? this.#formatDropNotice(droppedSoFar - this.#reportedDrops) : '';
+    const text = this.takeQueued() + dropNotice;
     if (text === '') return;
     this.#writing = true;
-    this.#put(text, (error) => {
+    this.#sink(text, (error) => {
       this.#writing = false;
       if (error === null || error === undefined) {
-        this.#told = losses;
-        this.#next();
+        this.#reportedDrops = droppedSoFar;
+        this.#flush();
       } else {
         // The next log line starts a new write attempt; a full disk may have free space by then.
-        this.#dropped += lines;
+        this.#dropped += lineCount;
       }
     });
   }
 }
 
 /** Creates a writer to the stderr of this process. Lines that are still queued at exit are written synchronously. */
-export function openLogWriter(lossLine: (lines: number) => string): LogWriter {
-  const kind = fstatSync(2);
+export function openLogWriter(formatDropNotice: (lineCount: number) => string): LogWriter {
+  const stderrStats = fstatSync(2);
   // `process.stderr` does not block on a pipe, but it blocks on a file or terminal, so those are written through the
   // thread pool.
-  const isPipe = kind.isFIFO() || kind.isSocket();
-  const writer = new LogWriter(isPipe ? (text, done) => process.stderr.write(text, done) : putInFile(2), lossLine);
+  const isPipe = stderrStats.isFIFO() || stderrStats.isSocket();
+  const writer = new LogWriter(isPipe ? (text, done) => process.stderr.write(text, done) : fileSink(2), formatDropNotice);
   process.on('exit', () => {
-    const rest = writer.takeHeld();
+    const remaining = writer.takeQueued();
     try {
-      if (rest !== '') writeSync(2, rest);
+      if (remaining !== '') writeSync(2, remaining);
     } catch {
       // stderr itself failed, so the error cannot be reported.
     }
@@ -103,23 +103,23 @@ export function openLogWriter(lossLine: (lines: number) => string): LogWriter {
   return writer;
 }
 
-function putInFile(file: number): Put {
-  let torn = false; // set if a failed write (on a full disk) may have left an incomplete line
+function fileSink(fd: number): LogSink {
+  let partialLine = false; // set if a failed write (on a full disk) may have left an incomplete line
   return (text, done) => {
-    const bytes = Buffer.from(torn ? `\n${text}` : text);
-    const from = (start: number): void => {
-      write(file, bytes, start, bytes.length - start, null, (error, written) => {
+    const bytes = Buffer.from(partialLine ? `\n${text}` : text);
+    const writeFrom = (start: number): void => {
+      write(fd, bytes, start, bytes.length - start, null, (error, written) => {
         if (error !== null) {
-          torn ||= start > 0;
+          partialLine ||= start > 0;
           done(error);
         } else if (start + written < bytes.length) {
-          from(start + written);
+          writeFrom(start + written);
         } else {
-          torn = false;
+          partialLine = false;
           done();
         }
       });
     };
-    from(0);
+    writeFrom(0);
   };
 }

@@ -2,12 +2,12 @@
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT, type Logger, SILENT } from '../base/logger.js';
-import { LogLimit, REPEATS_MAX } from './log-limit.js';
+import { LogRateLimiter, REPEATS_MAX } from './log-limit.js';
 import { openLogWriter } from './log-writer.js';
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const;
 type Level = (typeof LEVELS)[number];
-type Format = (level: Level, message: string, fields: object | undefined) => string;
+type LineFormatter = (level: Level, message: string, fields: object | undefined) => string;
 
 /** Fields that are added to every JSON line. The text format omits them. */
 export interface LogContext {
@@ -16,27 +16,27 @@ export interface LogContext {
 }
 
 /** The message that is logged in place of dropped lines. */
-const LOST = 'log lines were dropped: standard error was not being read, or its disk was full';
+const DROPPED_LINES_MESSAGE = 'log lines were dropped: standard error was not being read, or its disk was full';
 
 /** @param format - `text`, `json` or `auto`, which selects text on a terminal and JSON otherwise. */
-export function openLogger(least: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
-  if (least === 'silent') return SILENT;
+export function openLogger(minLevel: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
+  if (minLevel === 'silent') return SILENT;
   const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
-  const lineOf = isText ? textLine : jsonFormat(context);
-  const writer = openLogWriter((lines) => lineOf('warn', LOST, { lines }));
-  const limit = new LogLimit<Level>(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
-    writer.write(lineOf(...line)),
+  const formatLine = isText ? formatTextLine : createJsonFormatter(context);
+  const writer = openLogWriter((lines) => formatLine('warn', DROPPED_LINES_MESSAGE, { lines }));
+  const rateLimiter = new LogRateLimiter<Level>(repeatsMax, systemClock({ keepAlive: false }), (...line) =>
+    writer.write(formatLine(...line)),
   );
   process.prependListener('exit', () => {
-    writer.hold();
-    limit.endWindow();
+    writer.pause();
+    rateLimiter.endWindow();
   });
   const method = (level: Level): Logger[Level] => {
-    const isWanted = LEVELS.indexOf(level) >= LEVELS.indexOf(least as Level);
+    const enabled = LEVELS.indexOf(level) >= LEVELS.indexOf(minLevel as Level);
     return (message, fields) => {
-      if (message === AUDIT) writer.writeAudit(lineOf(level, message, fields));
-      else if (isWanted && level === 'debug') writer.write(lineOf(level, message, fields));
-      else if (isWanted) limit.offer(level, message, fields);
+      if (message === AUDIT) writer.writeAudit(formatLine(level, message, fields));
+      else if (enabled && level === 'debug') writer.write(formatLine(level, message, fields));
+      else if (enabled) rateLimiter.log(level, message, fields);
     };
   };
   return {
@@ -48,32 +48,32 @@ export function openLogger(least: string, format: string, context: LogContext, r
       return writer.dropped;
     },
     get suppressed() {
-      return limit.suppressed;
+      return rateLimiter.suppressed;
     },
   };
 }
 
-function jsonFormat(context: LogContext): Format {
+function createJsonFormatter(context: LogContext): LineFormatter {
   let line = '';
   const write = (text: string): void => {
     line = text;
   };
   const log = pino({ level: 'debug', base: {}, formatters: { level: (level) => ({ level }) } }, { write });
   return (level, message, fields) => {
-    log[level]({ ...context, ...plain(fields) }, message);
+    log[level]({ ...context, ...serializeFields(fields) }, message);
     return line;
   };
 }
 
 /** Replaces control characters, so that untrusted input cannot forge log lines or inject terminal escape sequences. */
-const textLine: Format = (level, message, fields) => {
+const formatTextLine: LineFormatter = (level, message, fields) => {
   const time = new Date().toISOString().slice(11, 23);
-  const { replica: _, ...said } = plain(fields);
-  return `${time} ${level.padEnd(5)} ${(message + pairs(said)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
+  const { replica: _, ...otherFields } = serializeFields(fields);
+  return `${time} ${level.padEnd(5)} ${(message + formatFields(otherFields)).replaceAll(/\p{Cc}/gu, ' ')}\n`;
 };
 
 /** Converts Error values to strings, because `JSON.stringify` omits their messages. */
-function plain(fields: object | undefined): Record<string, unknown> {
+function serializeFields(fields: object | undefined): Record<string, unknown> {
   const out: Record<string, unknown> = {};
   for (const [name, value] of Object.entries(fields ?? {})) {
     out[name] = value instanceof Error ? ('code' in value ? `${value.code}: ${value.message}` : value.message) : value;
@@ -81,7 +81,7 @@ function plain(fields: object | undefined): Record<string, unknown> {
   return out;
 }
 
-function pairs(fields: Record<string, unknown>): string {
+function formatFields(fields: Record<string, unknown>): string {
   return Object.entries(fields)
     .map(([name, value]) => `  ${name}=${typeof value === 'string' ? value : JSON.stringify(value)}`)
     .join('');

@@ -9,17 +9,17 @@
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { ExitCode } from './exit.js';
-import { ignoreHangUp } from './hang-up.js';
-import { prepareV8 } from './serve/v8.js';
+import { ignoreSighupIfDetached } from './hang-up.js';
+import { setV8Flags } from './serve/v8.js';
 
 /** After a command finishes, the process waits at most this long for its pending stderr output to be read. */
-const LAST_WORDS_MS = 2_000;
+const EXIT_GRACE_MS = 2_000;
 
 /** Runs one command. `argv` excludes the program name. */
 export async function main(argv: readonly string[]): Promise<ExitCode> {
-  ignoreHangUp();
+  ignoreSighupIfDetached();
   process.umask(0o077); // files that commands create contain data or private keys
-  if (argv[0] === 'serve') prepareV8();
+  if (argv[0] === 'serve') setV8Flags();
   const [{ runProgram }, { PROCESS_IO }] = await Promise.all([import('./program.js'), import('./io.js')]);
   // Without a listener, a failed write would crash the process with a stack trace. `write` reports the failure to its
   // caller instead.
@@ -27,9 +27,9 @@ export async function main(argv: readonly string[]): Promise<ExitCode> {
   return runProgram(argv, PROCESS_IO);
 }
 
-const started = process.argv[1];
-if (started !== undefined && realpathSync(started) === fileURLToPath(import.meta.url)) {
+const entryPath = process.argv[1];
+if (entryPath !== undefined && realpathSync(entryPath) === fileURLToPath(import.meta.url)) {
   const code = await main(process.argv.slice(2));
   process.exitCode = code;
-  setTimeout(() => process.exit(code), LAST_WORDS_MS).unref();
+  setTimeout(() => process.exit(code), EXIT_GRACE_MS).unref();
 }

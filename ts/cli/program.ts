@@ -2,38 +2,38 @@
 
 import { Command, CommanderError } from 'commander';
 import { VERSION } from '../base/version.js';
-import { separateData } from './arguments.js';
-import { addBackup } from './commands/backup.js';
-import { addBench } from './commands/bench.js';
-import { addCert } from './commands/cert.js';
-import { addCluster } from './commands/cluster.js';
-import { addCompletion } from './commands/completion.js';
-import { addDoctor } from './commands/doctor.js';
-import { addInspect } from './commands/inspect.js';
-import { addNode } from './commands/node.js';
-import { addReads } from './commands/reads.js';
-import { addRecover } from './commands/recover.js';
-import { addRestore } from './commands/restore.js';
-import { addServe } from './commands/serve.js';
-import { addShard } from './commands/shard.js';
-import { addStatus } from './commands/status.js';
-import { addUser } from './commands/user.js';
-import { addWatch } from './commands/watch.js';
-import { addWrites } from './commands/writes.js';
-import { type Action, EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
+import { separateOptionsFromOperands } from './arguments.js';
+import { addBackupCommands } from './commands/backup.js';
+import { addBenchCommand } from './commands/bench.js';
+import { addCertCommand } from './commands/cert.js';
+import { addClusterCommand } from './commands/cluster.js';
+import { addCompletionCommand } from './commands/completion.js';
+import { addDoctorCommand } from './commands/doctor.js';
+import { addInspectCommand } from './commands/inspect.js';
+import { addNodeCommand } from './commands/node.js';
+import { addReadCommands } from './commands/reads.js';
+import { addRecoverCommand } from './commands/recover.js';
+import { addRestoreCommand } from './commands/restore.js';
+import { addServeCommand } from './commands/serve.js';
+import { addShardCommand } from './commands/shard.js';
+import { addStatusCommand } from './commands/status.js';
+import { addUserCommand } from './commands/user.js';
+import { addWatchCommand } from './commands/watch.js';
+import { addWriteCommands } from './commands/writes.js';
+import { type CommandAction, EXIT, type ExitCode, exitCodeOf, renderError } from './exit.js';
 import type { Io } from './io.js';
 
-const AFTER_HELP = `
+const HELP_FOOTER = `
 Put options before the key or after the value. A key or value may look like an option.
 Exit codes: 0 success, 1 failure, 2 usage, 3 data directory or environment, 4 not found, 5 outcome unknown.
 Commands connect to --endpoints if given, otherwise to ERAFT_ENDPOINTS, otherwise to a cluster on this machine.`;
 
-export function buildProgram(io: Io, run: (action: Action) => void): Command {
+export function buildProgram(io: Io, run: (action: CommandAction) => void): Command {
   const program = new Command('eraft')
     .description('A replicated, linearizable key-value store.')
     .version(VERSION, '-V, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
-    .addHelpText('after', AFTER_HELP)
+    .addHelpText('after', HELP_FOOTER)
     .showHelpAfterError('(run with --help for usage)')
     .configureOutput({
       writeOut: (text) => void io.stdout.write(text),
@@ -42,47 +42,47 @@ export function buildProgram(io: Io, run: (action: Action) => void): Command {
     })
     .enablePositionalOptions() // options after a command name belong to that command
     .exitOverride();
-  addServe(program, io, run);
-  addCluster(program, io, run);
-  addReads(program, io, run);
-  addWrites(program, io, run);
-  addWatch(program, io, run);
-  addStatus(program, io, run);
-  addDoctor(program, io, run);
-  addNode(program, io, run);
-  addShard(program, io, run);
-  addCert(program, io, run);
-  addUser(program, io, run);
-  addBackup(program, io, run);
-  addRestore(program, io, run);
-  addRecover(program, io, run);
-  addInspect(program, io, run);
-  addBench(program, io, run);
-  addCompletion(program, io, run);
-  settleCommands(program);
+  addServeCommand(program, io, run);
+  addClusterCommand(program, io, run);
+  addReadCommands(program, io, run);
+  addWriteCommands(program, io, run);
+  addWatchCommand(program, io, run);
+  addStatusCommand(program, io, run);
+  addDoctorCommand(program, io, run);
+  addNodeCommand(program, io, run);
+  addShardCommand(program, io, run);
+  addCertCommand(program, io, run);
+  addUserCommand(program, io, run);
+  addBackupCommands(program, io, run);
+  addRestoreCommand(program, io, run);
+  addRecoverCommand(program, io, run);
+  addInspectCommand(program, io, run);
+  addBenchCommand(program, io, run);
+  addCompletionCommand(program, io, run);
+  applyCommonSettings(program);
   return program;
 }
 
 /** Applies the shared settings to all commands and subcommands, recursively. */
-function settleCommands(parent: Command): void {
+function applyCommonSettings(parent: Command): void {
   for (const command of parent.commands) {
     command.exitOverride().copyInheritedSettings(parent).helpOption('-h, --help', 'print this help');
-    settleCommands(command);
+    applyCommonSettings(command);
   }
 }
 
 /** Runs one command line and returns its exit code. Never throws: errors are written to stderr. */
 export async function runProgram(argv: readonly string[], io: Io): Promise<ExitCode> {
-  let action: Action | undefined;
-  const program = buildProgram(io, (chosen) => {
-    action = chosen;
+  let action: CommandAction | undefined;
+  const program = buildProgram(io, (selected) => {
+    action = selected;
   });
   try {
     if (argv.length === 0) {
       program.outputHelp({ error: true });
       return EXIT.usage;
     }
-    await program.parseAsync(separateData(program, argv), { from: 'user' });
+    await program.parseAsync(separateOptionsFromOperands(program, argv), { from: 'user' });
     return action === undefined ? EXIT.usage : await action();
   } catch (error) {
     if (error instanceof CommanderError) return error.exitCode === 0 ? EXIT.ok : EXIT.usage;

@@ -10,66 +10,66 @@ import { type Io, write } from './io.js';
  * The default timeout of a cluster change. It is long because a node must receive all data of a shard before the shard
  * can move to it.
  */
-export const PATIENCE_MS = 60_000;
+export const CLUSTER_CHANGE_TIMEOUT_MS = 60_000;
 
-const LOOK_MS = 500;
-const WAITING_AFTER_MS = 3_000;
-const WAITING = 'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
-const AGAIN = '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
+const POLL_INTERVAL_MS = 500;
+const WAITING_NOTICE_AFTER_MS = 3_000;
+const WAITING_NOTICE = 'eraft: still waiting. Ctrl-C stops waiting, but a change that has started may still complete: see eraft status\n';
+const TIMEOUT_ADVICE = '  do:   run eraft status to check the progress, or repeat the command: completed steps are kept';
 const CLEAR_LINE = '\r\x1b[K';
 
 /**
  * Connects and runs `change`. Unless the user set a timeout, it retries after each timeout for as long as shards are
  * still moving.
  */
-export function patiently<R>(
+export function runClusterChange<R>(
   flags: ClientFlags,
   io: Io,
-  ask: (client: Client) => Promise<R>,
+  change: (client: Client) => Promise<R>,
   timeoutMs: number,
 ): Promise<R> {
-  const isPatient = (flags.timeout ?? io.environment.ERAFT_TIMEOUT_MS) === undefined;
-  const work = async (client: Client): Promise<R> => {
+  const retryWhileMoving = (flags.timeout ?? io.environment.ERAFT_TIMEOUT_MS) === undefined;
+  const runWithRetries = async (client: Client): Promise<R> => {
     for (;;) {
       try {
-        return await ask(client);
+        return await change(client);
       } catch (error) {
         if (!EraftError.is(error) || error.code !== 'ERAFT_TIMEOUT') throw error;
-        if (isPatient && movesOf(await client.cluster.shards()).length > 0) continue;
-        throw new EraftError(error.code, `${error.message}\n${AGAIN}`, { cause: error.cause });
+        if (retryWhileMoving && describeMoves(await client.cluster.shards()).length > 0) continue;
+        throw new EraftError(error.code, `${error.message}\n${TIMEOUT_ADVICE}`, { cause: error.cause });
       }
     }
   };
-  return withClient(flags, io, (client) => showingProgress(client, io, work(client)), timeoutMs);
+  return withClient(flags, io, (client) => withProgress(client, io, runWithRetries(client)), timeoutMs);
 }
 
-async function showingProgress<R>(client: Client, io: Io, work: Promise<R>): Promise<R> {
+async function withProgress<R>(client: Client, io: Io, work: Promise<R>): Promise<R> {
   const { stderr } = io;
   let timer: NodeJS.Timeout;
-  let isOver = false;
-  const look = async (): Promise<void> => {
-    const line = await client.cluster.shards().then(progressOf, () => 'waiting for a leader');
-    if (isOver) return;
+  let finished = false;
+  const refresh = async (): Promise<void> => {
+    const line = await client.cluster.shards().then(describeProgress, () => 'waiting for a leader');
+    if (finished) return;
     stderr.write(`${CLEAR_LINE}${`eraft: ${line}`.slice(0, (stderr.columns || 80) - 1)}`);
-    timer = setTimeout(look, LOOK_MS);
+    timer = setTimeout(refresh, POLL_INTERVAL_MS);
   };
-  if (stderr.isTTY === true) timer = setTimeout(look, LOOK_MS);
-  else timer = setTimeout(() => void write(stderr, WAITING), WAITING_AFTER_MS);
+  if (stderr.isTTY === true) timer = setTimeout(refresh, POLL_INTERVAL_MS);
+  else timer = setTimeout(() => void write(stderr, WAITING_NOTICE), WAITING_NOTICE_AFTER_MS);
   try {
     return await work;
   } finally {
-    isOver = true;
+    finished = true;
     clearTimeout(timer);
     if (stderr.isTTY === true) stderr.write(CLEAR_LINE);
   }
 }
 
-function movesOf({ shards }: Configuration): readonly string[] {
+function describeMoves({ shards }: Configuration): readonly string[] {
   const moving = shards.filter(({ learners }) => learners.length > 0);
   return moving.map(({ id, learners }) => `shard ${id} to node ${learners.join(', ')}`);
 }
 
-function progressOf(now: Configuration): string {
-  const moves = movesOf(now);
+function describeProgress(configuration: Configuration): string {
+  const moves = describeMoves(configuration);
   return moves.length === 0 ? 'waiting for the cluster' : `moving ${moves.join('; ')}`;
 }

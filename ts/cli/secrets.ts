@@ -9,7 +9,7 @@ import { UsageError } from './exit.js';
  * @param flag - The flag that takes the token itself, for error messages. The file flag is `flag` plus `-file`.
  * @throws UsageError, or EraftError ERAFT_CONFIG for an invalid token.
  */
-export function secretOf(
+export function resolveSecret(
   flag: string,
   token: string | undefined,
   file: string | undefined,
@@ -18,16 +18,16 @@ export function secretOf(
   if (file === undefined) return token === undefined ? undefined : checkedToken(token, flag, lengthMin);
   if (token !== undefined)
     throw new UsageError(`${flag} and ${flag}-file cannot be combined`, 'both specify the token', 'remove one of them');
-  return checkedToken(read(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
+  return checkedToken(readTokenFile(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
 }
 
 /** The error omits the path, in case the user passed the token itself by mistake. */
-function read(flag: string, file: string): string {
+function readTokenFile(flag: string, file: string): string {
   try {
     return readFileSync(file, 'utf8');
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
-    const why = code === 'ENOENT' ? 'the file does not exist' : `reading it failed with ${code}`;
-    throw new UsageError(`cannot read the file given by ${flag}-file`, why, 'specify a readable file');
+    const reason = code === 'ENOENT' ? 'the file does not exist' : `reading it failed with ${code}`;
+    throw new UsageError(`cannot read the file given by ${flag}-file`, reason, 'specify a readable file');
   }
 }

@@ -1,6 +1,6 @@
 // Fuzz targets for operator input: addresses and option values.
 import assert from 'node:assert/strict';
-import { bytes, integer, type Kind, labels, peers } from '../../../ts/cli/config/kinds.js';
+import { bytes, integer, type OptionType, labels, peers } from '../../../ts/cli/config/kinds.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/network/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
 import { type Decoder, decoder, type Target, withCode } from '../decoder.js';
@@ -10,11 +10,11 @@ import { textOf } from './forms.js';
  * Returns a decoder for one kind of option. Its round trip checks that the output of --print-config can be parsed
  * again.
  */
-function option(kind: Kind, ...samples: string[]): Decoder {
+function option(kind: OptionType, ...samples: string[]): Decoder {
   return decoder({
     samples,
     decode: (text) => kind.parse(textOf(text)),
-    encode: kind.show,
+    encode: kind.format,
     isRefusal: (error) => error?.constructor === Error,
   });
 }

@@ -1,7 +1,7 @@
 // Tests from MIT 6.824, lab 4A: shard placement as nodes join and leave, and as operators move shards.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { statusTable } from '../../../ts/cli/commands/status.js';
+import { formatStatus } from '../../../ts/cli/commands/status.js';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import type { Client } from '../../../ts/client/client.js';
 import { goldenFile } from '../../support/golden.js';
@@ -179,7 +179,7 @@ test('the status suggests removing a crashed voter, and its removal promotes a l
   await store.join();
   await store.crash(3);
   await store.pass(3_000);
-  assert.match(statusTable(await store.wait(store.client.status())), /eraft node remove 3\b/);
+  assert.match(formatStatus(await store.wait(store.client.status())), /eraft node remove 3\b/);
   const nodes = await store.wait(store.cluster.remove(3));
   assert.deepEqual(
     nodes.map(({ role }) => role),

@@ -1,18 +1,18 @@
 // A latency histogram in the style of HdrHistogram, with a relative error of at most 0.1%.
 
 /** The number of buckets per power of two. */
-const STEPS = 1024;
-const STEP_BITS = 10;
+const SUB_BUCKETS = 1024;
+const SUB_BUCKET_BITS = 10;
 const VALUE_BITS_MAX = 42;
 const VALUE_MAX = 2 ** VALUE_BITS_MAX - 1;
-const TWO_32 = 2 ** 32;
+const TWO_POW_32 = 2 ** 32;
 
 /**
  * Each value below `2 * SUB_BUCKETS` has its own bucket. Above that, each power of two is divided into `SUB_BUCKETS`
  * buckets. A percentile is reported as the upper bound of its bucket, capped at the largest recorded value.
  */
 export class Histogram {
-  readonly #counts = new Float64Array((VALUE_BITS_MAX - STEP_BITS + 1) * STEPS);
+  readonly #counts = new Float64Array((VALUE_BITS_MAX - SUB_BUCKET_BITS + 1) * SUB_BUCKETS);
   #count = 0;
   #sum = 0;
   #min = VALUE_MAX;
@@ -20,13 +20,13 @@ export class Histogram {
 
   /** @param value - Rounded to an integer and clamped to [0, 2^42). */
   record(value: number): void {
-    const whole = Math.min(VALUE_MAX, Math.max(0, Math.round(value)));
-    const bucket = bucketOf(whole);
+    const clamped = Math.min(VALUE_MAX, Math.max(0, Math.round(value)));
+    const bucket = bucketIndex(clamped);
     this.#counts[bucket] = (this.#counts[bucket] ?? 0) + 1;
     this.#count += 1;
-    this.#sum += whole;
-    if (whole < this.#min) this.#min = whole;
-    if (whole > this.#max) this.#max = whole;
+    this.#sum += clamped;
+    if (clamped < this.#min) this.#min = clamped;
+    if (clamped > this.#max) this.#max = clamped;
   }
 
   get count(): number {
@@ -51,21 +51,21 @@ export class Histogram {
    * @returns 0 if the histogram is empty.
    */
   percentile(percent: number): number {
-    let left = Math.ceil((this.#count * percent) / 100);
-    if (left === 0) return 0;
+    let remaining = Math.ceil((this.#count * percent) / 100);
+    if (remaining === 0) return 0;
     let bucket = 0;
-    while (left > 0) left -= this.#counts[bucket++] ?? left;
-    return Math.min(this.#max, highestOf(bucket - 1));
+    while (remaining > 0) remaining -= this.#counts[bucket++] ?? remaining;
+    return Math.min(this.#max, bucketUpperBound(bucket - 1));
   }
 }
 
-function bucketOf(value: number): number {
-  const bits = value < TWO_32 ? 32 - Math.clz32(value) : 64 - Math.clz32(value / TWO_32);
-  const shift = Math.max(0, bits - STEP_BITS - 1);
-  return shift * STEPS + (value < TWO_32 ? value >>> shift : Math.floor(value / 2 ** shift));
+function bucketIndex(value: number): number {
+  const bits = value < TWO_POW_32 ? 32 - Math.clz32(value) : 64 - Math.clz32(value / TWO_POW_32);
+  const shift = Math.max(0, bits - SUB_BUCKET_BITS - 1);
+  return shift * SUB_BUCKETS + (value < TWO_POW_32 ? value >>> shift : Math.floor(value / 2 ** shift));
 }
 
-function highestOf(bucket: number): number {
-  const shift = Math.max(0, Math.floor(bucket / STEPS) - 1);
-  return (bucket - shift * STEPS + 1) * 2 ** shift - 1;
+function bucketUpperBound(bucket: number): number {
+  const shift = Math.max(0, Math.floor(bucket / SUB_BUCKETS) - 1);
+  return (bucket - shift * SUB_BUCKETS + 1) * 2 ** shift - 1;
 }

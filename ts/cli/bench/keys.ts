@@ -1,7 +1,7 @@
 // Generates the keys and values of a benchmark. The same seed produces the same sequence.
 import type { BenchPlan, Distribution } from './plan.js';
 
-const ZERO = 0x30;
+const ASCII_ZERO = 0x30;
 const ZIPF_THETA = 0.99;
 
 /**
@@ -23,7 +23,7 @@ function zipf(count: number, random: () => number): () => number {
 }
 
 /** Returns a generator of key indexes in [0, count). */
-export function keyIndexes(distribution: Distribution, count: number, random: () => number): () => number {
+export function keyIndexGenerator(distribution: Distribution, count: number, random: () => number): () => number {
   if (distribution === 'zipf') return zipf(count, random);
   if (distribution === 'uniform') return () => Math.floor(random() * count);
   let next = 0;
@@ -35,7 +35,7 @@ export function keyIndexes(distribution: Distribution, count: number, random: ()
 }
 
 /** With `spread`, keys cycle through these first characters, so that evenly split shards receive equal load. */
-const FIRST = '0123456789abcdefghijklmnopqrstuvwxyz';
+const SPREAD_PREFIXES = '0123456789abcdefghijklmnopqrstuvwxyz';
 
 /**
  * Returns the index as a zero-padded decimal key of exactly `bytes` bytes, so keys sort in index order. With `spread`,
@@ -43,33 +43,33 @@ const FIRST = '0123456789abcdefghijklmnopqrstuvwxyz';
  */
 export function keyAt(index: number, bytes: number, spread = false): string {
   const key = String(index).padStart(bytes, '0');
-  return spread ? `${FIRST[index % FIRST.length]}${key.slice(1)}` : key;
+  return spread ? `${SPREAD_PREFIXES[index % SPREAD_PREFIXES.length]}${key.slice(1)}` : key;
 }
 
 /**
  * Encodes the same keys as `keyAt` into one reused buffer. This is safe because the client copies a key before its call
  * returns.
  */
-export class KeyBytes {
+export class KeyBuffer {
   readonly #bytes: Uint8Array;
   readonly #spread: boolean;
   /** The number of digits of the previous index. All bytes before those digits are padding. */
   #digits = 0;
 
   constructor(bytes: number, spread = false) {
-    this.#bytes = new Uint8Array(bytes).fill(ZERO);
+    this.#bytes = new Uint8Array(bytes).fill(ASCII_ZERO);
     this.#spread = spread;
   }
 
   /** The returned buffer is valid until the next call. */
-  of(index: number): Uint8Array {
+  encode(index: number): Uint8Array {
     const bytes = this.#bytes;
-    let at = bytes.length;
-    for (let rest = index; rest > 0; rest = Math.floor(rest / 10)) bytes[--at] = ZERO + (rest % 10);
-    const digits = bytes.length - at;
-    if (digits < this.#digits) bytes.fill(ZERO, bytes.length - this.#digits, at);
+    let offset = bytes.length;
+    for (let remaining = index; remaining > 0; remaining = Math.floor(remaining / 10)) bytes[--offset] = ASCII_ZERO + (remaining % 10);
+    const digits = bytes.length - offset;
+    if (digits < this.#digits) bytes.fill(ASCII_ZERO, bytes.length - this.#digits, offset);
     this.#digits = digits;
-    if (this.#spread) bytes[0] = FIRST.charCodeAt(index % FIRST.length);
+    if (this.#spread) bytes[0] = SPREAD_PREFIXES.charCodeAt(index % SPREAD_PREFIXES.length);
     return bytes;
   }
 }
@@ -77,6 +77,6 @@ export class KeyBytes {
 /**
  * Returns an incompressible value. Callers create it once, so that generating values does not affect the measurement.
  */
-export function someValue(plan: BenchPlan, random: () => number): Uint8Array {
+export function randomValue(plan: BenchPlan, random: () => number): Uint8Array {
   return Uint8Array.from({ length: plan.valueBytes }, () => Math.floor(random() * 256));
 }

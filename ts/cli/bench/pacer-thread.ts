@@ -1,20 +1,20 @@
 // The worker thread of `Pacer`: sleeps until each tick is due, then posts a message to the main thread.
 import { parentPort, workerData } from 'node:worker_threads';
-import { CELL, type PacerData } from './pacer.js';
+import { CELL, type PacerWorkerData } from './pacer.js';
 
-const { cells, everyMs } = workerData as PacerData;
+const { cells, intervalMs } = workerData as PacerWorkerData;
 
 /**
  * @param start - The start of the schedule, from `process.hrtime`. The message arrives later than that, so counting
  *   from its arrival would delay every tick.
  */
 function run(start: bigint): void {
-  const sinceMs = Number(process.hrtime.bigint() - start) / 1e6;
-  for (let next = performance.now() - sinceMs + everyMs; ; next += everyMs) {
-    const left = next - performance.now();
-    if (left > 0) Atomics.wait(cells, CELL.stopped, 0, left);
+  const elapsedMs = Number(process.hrtime.bigint() - start) / 1e6;
+  for (let nextTickMs = performance.now() - elapsedMs + intervalMs; ; nextTickMs += intervalMs) {
+    const remainingMs = nextTickMs - performance.now();
+    if (remainingMs > 0) Atomics.wait(cells, CELL.stopped, 0, remainingMs);
     if (Atomics.load(cells, CELL.stopped) !== 0) return;
-    if (Atomics.exchange(cells, CELL.ringing, 1) === 0) parentPort?.postMessage(0);
+    if (Atomics.exchange(cells, CELL.tickPending, 1) === 0) parentPort?.postMessage(0);
   }
 }
 

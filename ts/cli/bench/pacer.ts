@@ -4,16 +4,16 @@ import { once } from 'node:events';
 import { Worker } from 'node:worker_threads';
 
 /** The data passed to the worker thread. `cells` is shared memory, indexed by `CELL`. */
-export interface PacerData {
+export interface PacerWorkerData {
   readonly cells: Int32Array;
-  readonly everyMs: number;
+  readonly intervalMs: number;
 }
 
 /**
  * Indexes of the shared flags. `stopped` ends the thread. `tickPending` is set until the main thread handles a tick, so
  * a busy event loop receives one tick instead of all that it missed.
  */
-export const CELL = { stopped: 0, ringing: 1 } as const;
+export const CELL = { stopped: 0, tickPending: 1 } as const;
 
 export class Pacer {
   /** The start of the schedule, on the `performance.now()` clock. */
@@ -31,22 +31,22 @@ export class Pacer {
    * Calls `onTick` every `intervalMs` milliseconds, counted from `startMs`, until `stop` is called. A tick is typically
    * late by a few tens of microseconds.
    */
-  static async start(everyMs: number, onAlarm: () => void): Promise<Pacer> {
+  static async start(intervalMs: number, onTick: () => void): Promise<Pacer> {
     const cells = new Int32Array(new SharedArrayBuffer(8));
-    const workerData: PacerData = { cells, everyMs };
+    const workerData: PacerWorkerData = { cells, intervalMs };
     const worker = new Worker(new URL('./pacer-thread.js', import.meta.url), { workerData });
     await once(worker, 'message'); // wait until the worker is ready
     worker.on('message', () => {
-      Atomics.store(cells, CELL.ringing, 0);
-      onAlarm();
+      Atomics.store(cells, CELL.tickPending, 0);
+      onTick();
     });
     return new Pacer(worker, cells);
   }
 
   async stop(): Promise<void> {
-    const gone = once(this.#worker, 'exit');
+    const exited = once(this.#worker, 'exit');
     Atomics.store(this.#cells, CELL.stopped, 1);
     Atomics.notify(this.#cells, CELL.stopped);
-    await gone;
+    await exited;
   }
 }

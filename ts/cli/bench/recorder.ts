@@ -2,7 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { Histogram } from './histogram.js';
 
-export type Kind = 'put' | 'get';
+export type OperationKind = 'put' | 'get';
 
 const PERCENTILES = [50, 90, 95, 99, 99.9, 99.99] as const;
 
@@ -14,41 +14,41 @@ export interface LatencySummary {
   readonly percentilesUs: Readonly<Record<string, number>>;
 }
 
-export interface KindSummary {
+export interface OperationSummary {
   readonly operations: number;
   readonly perSecond: number;
   readonly latency: LatencySummary | null;
 }
 
-const us = (ns: number): number => Math.round(ns / 10) / 100;
+const toMicros = (ns: number): number => Math.round(ns / 10) / 100;
 
 function summarize(histogram: Histogram): LatencySummary | null {
   if (histogram.count === 0) return null;
-  const percentiles = PERCENTILES.map((each) => [`p${each}`, us(histogram.percentile(each))] as const);
+  const percentiles = PERCENTILES.map((percent) => [`p${percent}`, toMicros(histogram.percentile(percent))] as const);
   return {
-    minUs: us(histogram.min),
-    meanUs: us(histogram.mean),
-    maxUs: us(histogram.max),
+    minUs: toMicros(histogram.min),
+    meanUs: toMicros(histogram.mean),
+    maxUs: toMicros(histogram.max),
     percentilesUs: Object.fromEntries(percentiles),
   };
 }
 
 export class Recorder {
-  readonly #histograms: Readonly<Record<Kind, Histogram>> = { put: new Histogram(), get: new Histogram() };
+  readonly #histograms: Readonly<Record<OperationKind, Histogram>> = { put: new Histogram(), get: new Histogram() };
   readonly #errors = new Map<string, number>();
   #recent = new Histogram();
-  #failed = 0;
+  #errorCount = 0;
 
   /** @param ns - The time from the operation's scheduled start to its response. */
-  done(kind: Kind, ns: number): void {
+  recordSuccess(kind: OperationKind, ns: number): void {
     this.#histograms[kind].record(ns);
     this.#recent.record(ns);
   }
 
-  failed(error: unknown): void {
+  recordError(error: unknown): void {
     const code = EraftError.is(error) ? error.code : error instanceof Error ? error.name : 'unknown';
     this.#errors.set(code, (this.#errors.get(code) ?? 0) + 1);
-    this.#failed += 1;
+    this.#errorCount += 1;
   }
 
   get operations(): number {
@@ -56,21 +56,21 @@ export class Recorder {
   }
 
   get errors(): number {
-    return this.#failed;
+    return this.#errorCount;
   }
 
   /** Returns the statistics since the previous call, for the progress line, and resets them. */
   takeRecent(): { readonly operations: number; readonly p50Us: number; readonly p99Us: number } {
     const recent = this.#recent;
     this.#recent = new Histogram();
-    return { operations: recent.count, p50Us: us(recent.percentile(50)), p99Us: us(recent.percentile(99)) };
+    return { operations: recent.count, p50Us: toMicros(recent.percentile(50)), p99Us: toMicros(recent.percentile(99)) };
   }
 
   summary(seconds: number): {
-    readonly kinds: Partial<Record<Kind, KindSummary>>;
+    readonly kinds: Partial<Record<OperationKind, OperationSummary>>;
     readonly errors: Record<string, number>;
   } {
-    const kinds: Partial<Record<Kind, KindSummary>> = {};
+    const kinds: Partial<Record<OperationKind, OperationSummary>> = {};
     for (const kind of ['put', 'get'] as const) {
       const histogram = this.#histograms[kind];
       if (histogram.count === 0) continue;

@@ -3,20 +3,20 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 import { Client } from '../../client/client.js';
-import { DEFAULT_ENDPOINTS, tokenOf } from '../commands/shared.js';
+import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/shared.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { stopSignals } from '../hang-up.js';
 import { type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { choosePorts } from './ports.js';
-import { type ReplicaPlan, SupervisedReplica } from './replica.js';
+import { type NodePlan, SupervisedNode } from './replica.js';
 import { splitStore } from './split.js';
 
 const NODES_DEFAULT = 3;
 const LEADER_POLL_MS = 200;
-const PATIENCE_MS = 10_000;
+const LEADER_WAIT_NOTICE_MS = 10_000;
 
-export interface ClusterPlan {
+export interface LocalClusterOptions {
   readonly dataDir: string;
   /**
    * The number of nodes. If undefined, the size of the cluster in `dataDir` is used, or the default for a new cluster.
@@ -33,90 +33,90 @@ export interface ClusterPlan {
 }
 
 /** The reason for stopping the cluster: a signal, or the exit code of a node that failed to start. */
-type End = { readonly signal: string } | { readonly refused: ExitCode };
+type StopReason = { readonly signal: string } | { readonly startupExitCode: ExitCode };
 
-export async function runCluster(plan: ClusterPlan, io: Io): Promise<ExitCode> {
+export async function runCluster(plan: LocalClusterOptions, io: Io): Promise<ExitCode> {
   const log = openLogWriter((lines) => `eraft: dropped ${lines} log lines because the output was not being read\n`);
-  const say = (text: string): void => log.write(`${text}\n`);
-  let end: (end: End) => void = () => undefined;
-  const ended = new Promise<End>((resolve) => {
-    end = resolve;
+  const printLine = (text: string): void => log.write(`${text}\n`);
+  let requestStop: (requestStop: StopReason) => void = () => undefined;
+  const stopRequested = new Promise<StopReason>((resolve) => {
+    requestStop = resolve;
   });
-  listenForSignals(say, (signal) => end({ signal }));
-  const plans = await planReplicas(plan);
-  const replicas = plans.map(
-    (each) =>
-      new SupervisedReplica(each, io.environment, {
-        line: (id, text) => say(`node ${id} | ${text}`),
-        restart: (id, how, inMs) => say(`eraft: node ${id} exited (${how}); restarting it in ${inMs} ms`),
-        refused: (id, exitCode) => {
-          say(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
-          end({ refused: exitCode as ExitCode });
+  listenForSignals(printLine, (signal) => requestStop({ signal }));
+  const plans = await planNodes(plan);
+  const nodes = plans.map(
+    (nodePlan) =>
+      new SupervisedNode(nodePlan, io.environment, {
+        onLogLine: (id, text) => printLine(`node ${id} | ${text}`),
+        onRestart: (id, cause, delayMs) => printLine(`eraft: node ${id} exited (${cause}); restarting it in ${delayMs} ms`),
+        onStartupFailure: (id, exitCode) => {
+          printLine(`eraft: node ${id} failed to start (exit ${exitCode}); see its message above`);
+          requestStop({ startupExitCode: exitCode as ExitCode });
         },
       }),
   );
-  const giveUp = new AbortController();
-  let inOrder: readonly boolean[] = [];
-  let reason: End;
+  const cancellation = new AbortController();
+  let stoppedCleanly: readonly boolean[] = [];
+  let reason: StopReason;
   try {
-    for (const replica of replicas) replica.start();
-    const up = Promise.all(replicas.map((replica) => replica.serving));
+    for (const node of nodes) node.start();
+    const allServing = Promise.all(nodes.map((node) => node.serving));
     const leader = await Promise.race([
-      up.then(() => waitForLeader(tokenOf({}, io), plans, say, giveUp.signal)),
-      ended,
+      allServing.then(() => waitForLeader(resolveToken({}, io), plans, printLine, cancellation.signal)),
+      stopRequested,
     ]);
     if (typeof leader === 'number') {
-      rememberPorts(plan.dataDir, plans);
+      savePorts(plan.dataDir, plans);
       const shards =
         plan.shards === 1
           ? 1
-          : await Promise.race([splitStore(endpointsOf(plans), plan.shards, tokenOf({}, io)), ended]);
-      if (typeof shards === 'number') await write(io.stdout, welcome(plan, plans, leader, shards));
+          : await Promise.race([splitStore(endpointsOf(plans), plan.shards, resolveToken({}, io)), stopRequested]);
+      if (typeof shards === 'number') await write(io.stdout, startupBanner(plan, plans, leader, shards));
     }
-    reason = await ended;
+    reason = await stopRequested;
   } finally {
-    giveUp.abort();
-    inOrder = await Promise.all(replicas.map((replica) => replica.stop()));
+    cancellation.abort();
+    stoppedCleanly = await Promise.all(nodes.map((node) => node.stop()));
   }
-  if ('refused' in reason) return reason.refused;
-  say('eraft: stopped; the data is kept');
-  return inOrder.every(Boolean) ? EXIT.ok : EXIT.failure;
+  if ('startupExitCode' in reason) return reason.startupExitCode;
+  printLine('eraft: stopped; the data is kept');
+  return stoppedCleanly.every(Boolean) ? EXIT.ok : EXIT.failure;
 }
 
 /**
  * Only the first signal has an effect, because one Ctrl-C can arrive twice: from the terminal, and forwarded by npm.
  */
-function listenForSignals(say: (text: string) => void, stop: (signal: string) => void): void {
+function listenForSignals(printLine: (text: string) => void, stop: (signal: string) => void): void {
   let stopping = false;
   for (const signal of stopSignals()) {
     process.on(signal, () => {
       if (stopping) return;
       stopping = true;
-      say('eraft: stopping the nodes');
+      printLine('eraft: stopping the nodes');
       stop(signal);
     });
   }
 }
 
-async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
-  const remembered = readPorts(plan.dataDir);
-  const nodes = nodesOf(plan, remembered?.client.length);
+async function planNodes(plan: LocalClusterOptions): Promise<NodePlan[]> {
+  const savedPorts = readPorts(plan.dataDir);
+  const nodes = resolveNodeCount(plan, savedPorts?.client.length);
   let clientPorts: number[];
   let peerPorts: number[];
   let redisPorts: number[] = [];
   try {
     mkdirSync(plan.dataDir, { recursive: true });
-    const free = await choosePorts(0, 3 * nodes); // one call, because separate calls could return duplicates
-    const chosen = {
-      client: free.slice(0, nodes),
-      peer: free.slice(nodes, 2 * nodes),
-      redis: free.slice(2 * nodes),
-      ...remembered,
+    const freePorts = await choosePorts(0, 3 * nodes); // one call, because separate calls could return duplicates
+    const autoPorts = {
+      client: freePorts.slice(0, nodes),
+      peer: freePorts.slice(nodes, 2 * nodes),
+      redis: freePorts.slice(2 * nodes),
+      ...savedPorts,
     };
-    clientPorts = plan.clientPortBase === 0 ? chosen.client : await choosePorts(plan.clientPortBase, nodes);
-    peerPorts = plan.peerPortBase === 0 ? chosen.peer : await choosePorts(plan.peerPortBase, nodes);
+    clientPorts = plan.clientPortBase === 0 ? autoPorts.client : await choosePorts(plan.clientPortBase, nodes);
+    peerPorts = plan.peerPortBase === 0 ? autoPorts.peer : await choosePorts(plan.peerPortBase, nodes);
     if (plan.redisPortBase !== undefined)
-      redisPorts = plan.redisPortBase === 0 ? chosen.redis : await choosePorts(plan.redisPortBase, nodes);
+      redisPorts = plan.redisPortBase === 0 ? autoPorts.redis : await choosePorts(plan.redisPortBase, nodes);
   } catch (error) {
     throw new EraftError('ERAFT_IO', `cannot use the data directory ${plan.dataDir}`, { cause: error });
   }
@@ -133,11 +133,11 @@ async function planReplicas(plan: ClusterPlan): Promise<ReplicaPlan[]> {
 }
 
 /** @throws UsageError if the count differs from that of the existing cluster, or if the port ranges would overlap. */
-function nodesOf(plan: ClusterPlan, known: number | undefined): number {
-  const { dataDir, clientPortBase, peerPortBase, nodes = known ?? NODES_DEFAULT } = plan;
-  if (known !== undefined && known !== nodes) {
+function resolveNodeCount(plan: LocalClusterOptions, existingCount: number | undefined): number {
+  const { dataDir, clientPortBase, peerPortBase, nodes = existingCount ?? NODES_DEFAULT } = plan;
+  if (existingCount !== undefined && existingCount !== nodes) {
     const advice = `omit --nodes, or specify an empty directory with --data-dir`;
-    throw new UsageError(`cannot start ${nodes} nodes`, `${dataDir} contains the data of a cluster of ${known} nodes`, advice);
+    throw new UsageError(`cannot start ${nodes} nodes`, `${dataDir} contains the data of a cluster of ${existingCount} nodes`, advice);
   }
   if (clientPortBase !== 0 && peerPortBase !== 0 && Math.abs(clientPortBase - peerPortBase) < nodes) {
     throw new UsageError(
@@ -161,7 +161,7 @@ function readPorts(dataDir: string): { readonly client: number[]; readonly peer:
 }
 
 /** Called only after the nodes have started, which shows that the ports are usable. */
-function rememberPorts(dataDir: string, plans: readonly ReplicaPlan[]): void {
+function savePorts(dataDir: string, plans: readonly NodePlan[]): void {
   const ports = { client: plans.map(({ clientPort }) => clientPort), peer: plans.map(({ peerPort }) => peerPort) };
   const redis = plans[0]?.redisPort && plans.map(({ redisPort }) => redisPort);
   writeFileSync(join(dataDir, PORTS_FILE), `${JSON.stringify({ ...ports, redis })}\n`);
@@ -170,24 +170,24 @@ function rememberPorts(dataDir: string, plans: readonly ReplicaPlan[]): void {
 /** Polls until a leader is known, and prints a notice if that takes long. Returns undefined if cancelled. */
 async function waitForLeader(
   token: string | undefined,
-  plans: readonly ReplicaPlan[],
-  say: (text: string) => void,
-  giveUp: AbortSignal,
+  plans: readonly NodePlan[],
+  printLine: (text: string) => void,
+  cancellation: AbortSignal,
 ): Promise<number | undefined> {
-  let told = Date.now();
-  while (!giveUp.aborted) {
-    const leader = await askForLeader(endpointsOf(plans), token);
+  let lastNoticeAt = Date.now();
+  while (!cancellation.aborted) {
+    const leader = await queryLeader(endpointsOf(plans), token);
     if (leader !== null) return leader;
-    if (Date.now() - told >= PATIENCE_MS) {
-      told = Date.now();
-      say('eraft: still waiting for a leader');
+    if (Date.now() - lastNoticeAt >= LEADER_WAIT_NOTICE_MS) {
+      lastNoticeAt = Date.now();
+      printLine('eraft: still waiting for a leader');
     }
     await new Promise((resolve) => setTimeout(resolve, LEADER_POLL_MS));
   }
   return undefined;
 }
 
-async function askForLeader(endpoints: readonly string[], token: string | undefined): Promise<number | null> {
+async function queryLeader(endpoints: readonly string[], token: string | undefined): Promise<number | null> {
   try {
     const client = await Client.connect(endpoints, { timeoutMs: 1_000, token });
     try {
@@ -202,14 +202,14 @@ async function askForLeader(endpoints: readonly string[], token: string | undefi
   }
 }
 
-function endpointsOf(plans: readonly ReplicaPlan[]): string[] {
+function endpointsOf(plans: readonly NodePlan[]): string[] {
   return plans.map(({ clientPort }) => `127.0.0.1:${clientPort}`);
 }
 
-function welcome(plan: ClusterPlan, plans: readonly ReplicaPlan[], leader: number, shards: number): string {
+function startupBanner(plan: LocalClusterOptions, plans: readonly NodePlan[], leader: number, shards: number): string {
   const endpoints = endpointsOf(plans);
-  const usual = endpoints[0] === DEFAULT_ENDPOINTS[0];
-  const where = usual ? '' : ` --endpoints ${endpoints.join(',')}`;
+  const isDefaultEndpoint = endpoints[0] === DEFAULT_ENDPOINTS[0];
+  const endpointsFlag = isDefaultEndpoint ? '' : ` --endpoints ${endpoints.join(',')}`;
   const lines = plans.map(({ id, clientPort, peerPort, redisPort, dataDir }) => {
     const redis = redisPort === undefined ? '' : `   redis://127.0.0.1:${redisPort}`;
     const role = id === leader ? ' (leader)' : '';
@@ -222,9 +222,9 @@ ${lines.join('\n')}
 Web console: http://${endpoints[0]}/
 
 Try, in another terminal:
-  npx eraft put greeting hello${where}
-  npx eraft get greeting${where}
-  npx eraft status${where}
+  npx eraft put greeting hello${endpointsFlag}
+  npx eraft get greeting${endpointsFlag}
+  npx eraft status${endpointsFlag}
 
 Ctrl-C stops all nodes; the data is kept in ${plan.dataDir}
 `;

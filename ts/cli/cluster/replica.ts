@@ -6,14 +6,14 @@ import { fileURLToPath } from 'node:url';
 
 const MAIN = fileURLToPath(new URL('../main.js', import.meta.url));
 /** The line that a supervised node prints to stdout once it is serving. Its log goes to stderr. */
-export const SERVING = 'serving';
+export const SERVING_MARKER = 'serving';
 const BACKOFF_MS_MIN = 500;
 const BACKOFF_MS_MAX = 15_000;
 /** The backoff is reset for a process that ran for at least this long. */
-const HEALTHY_MS = 30_000;
+const BACKOFF_RESET_MS = 30_000;
 const KILL_AFTER_MS = 35_000;
 
-export interface ReplicaPlan {
+export interface NodePlan {
   readonly id: number;
   readonly dataDir: string;
   readonly clientPort: number;
@@ -23,39 +23,39 @@ export interface ReplicaPlan {
   readonly logLevel: string;
 }
 
-export interface ReplicaEvents {
+export interface SupervisorEvents {
   /** Called for each line that the node writes to stderr. */
-  line(id: number, text: string): void;
+  onLogLine(id: number, text: string): void;
   /** Called when the process has exited and will be restarted after `delayMs`. */
-  restart(id: number, how: string, inMs: number): void;
+  onRestart(id: number, cause: string, delayMs: number): void;
   /** Called when the process failed before it ever served. It is not restarted, because it would fail again. */
-  refused(id: number, exitCode: number): void;
+  onStartupFailure(id: number, exitCode: number): void;
 }
 
-export class SupervisedReplica {
-  readonly plan: ReplicaPlan;
-  readonly #events: ReplicaEvents;
+export class SupervisedNode {
+  readonly plan: NodePlan;
+  readonly #events: SupervisorEvents;
   readonly #environment: Readonly<Record<string, string | undefined>>;
   #child: ChildProcess | undefined;
-  #timer: NodeJS.Timeout | undefined;
+  #restartTimer: NodeJS.Timeout | undefined;
   #backoffMs = BACKOFF_MS_MIN;
   #stopping = false;
-  #settled: Promise<void> = Promise.resolve();
-  #tellServing: () => void = () => undefined;
+  #exitHandled: Promise<void> = Promise.resolve();
+  #resolveServing: () => void = () => undefined;
   /**
    * True once the node has served. Its configuration and data directory are then known to work, so any later exit leads
    * to a restart.
    */
-  #proven = false;
+  #hasServed = false;
   /** Resolves when the node serves for the first time. */
   readonly serving: Promise<void>;
 
-  constructor(plan: ReplicaPlan, environment: Readonly<Record<string, string | undefined>>, events: ReplicaEvents) {
+  constructor(plan: NodePlan, environment: Readonly<Record<string, string | undefined>>, events: SupervisorEvents) {
     this.plan = plan;
     this.#environment = environment;
     this.#events = events;
     this.serving = new Promise((resolve) => {
-      this.#tellServing = resolve;
+      this.#resolveServing = resolve;
     });
   }
 
@@ -65,7 +65,7 @@ export class SupervisedReplica {
 
   start(): void {
     const { id, dataDir, clientPort, peerPort, redisPort, peers, logLevel } = this.plan;
-    const started = Date.now();
+    const startedAt = Date.now();
     const child = spawn(
       process.execPath,
       [
@@ -76,43 +76,43 @@ export class SupervisedReplica {
       ],
       // The child is detached so that Ctrl-C reaches only the supervisor, which then stops the nodes gracefully. If the
       // supervisor dies, the stdin pipe closes, and that stops the node.
-      { stdio: ['pipe', 'pipe', 'pipe'], detached: true, env: optionsLeftOut(this.#environment) },
+      { stdio: ['pipe', 'pipe', 'pipe'], detached: true, env: withoutPerNodeOptions(this.#environment) },
     );
     this.#child = child;
     child.stdin?.on('error', () => undefined); // ignore EPIPE: the child may have exited
-    if (child.stdout !== null) createInterface({ input: child.stdout }).on('line', (text) => this.#heard(text));
+    if (child.stdout !== null) createInterface({ input: child.stdout }).on('line', (text) => this.#onStdoutLine(text));
     if (child.stderr !== null) {
-      createInterface({ input: child.stderr }).on('line', (text) => this.#events.line(id, text));
+      createInterface({ input: child.stderr }).on('line', (text) => this.#events.onLogLine(id, text));
     }
-    this.#settled = this.#watch(child, started);
+    this.#exitHandled = this.#handleExit(child, startedAt);
   }
 
-  #heard(text: string): void {
-    if (text !== SERVING) return;
-    this.#proven = true;
-    this.#tellServing();
+  #onStdoutLine(text: string): void {
+    if (text !== SERVING_MARKER) return;
+    this.#hasServed = true;
+    this.#resolveServing();
   }
 
-  async #watch(child: ChildProcess, started: number): Promise<void> {
+  async #handleExit(child: ChildProcess, startedAt: number): Promise<void> {
     const [code, signal] = (await once(child, 'close')) as [number | null, NodeJS.Signals | null];
     this.#child = undefined;
     if (this.#stopping) return;
     const { id } = this.plan;
-    if (!this.#proven && code !== null && code !== 0) {
-      this.#events.refused(id, code);
+    if (!this.#hasServed && code !== null && code !== 0) {
+      this.#events.onStartupFailure(id, code);
       return;
     }
-    if (Date.now() - started >= HEALTHY_MS) this.#backoffMs = BACKOFF_MS_MIN;
-    const wait = this.#backoffMs;
-    this.#backoffMs = Math.min(BACKOFF_MS_MAX, wait * 2);
-    this.#events.restart(id, signal === null ? `exit ${code}` : String(signal), wait);
-    this.#timer = setTimeout(() => this.start(), wait);
+    if (Date.now() - startedAt >= BACKOFF_RESET_MS) this.#backoffMs = BACKOFF_MS_MIN;
+    const delayMs = this.#backoffMs;
+    this.#backoffMs = Math.min(BACKOFF_MS_MAX, delayMs * 2);
+    this.#events.onRestart(id, signal === null ? `exit ${code}` : String(signal), delayMs);
+    this.#restartTimer = setTimeout(() => this.start(), delayMs);
   }
 
   /** Stops the node gracefully, or kills it after `KILL_AFTER_MS`. Returns false if it had to be killed. */
   async stop(): Promise<boolean> {
     this.#stopping = true;
-    clearTimeout(this.#timer);
+    clearTimeout(this.#restartTimer);
     const child = this.#child;
     if (child === undefined) return true;
     let killed = false;
@@ -121,7 +121,7 @@ export class SupervisedReplica {
       child.kill('SIGKILL');
     }, KILL_AFTER_MS);
     child.stdin?.end();
-    await this.#settled;
+    await this.#exitHandled;
     clearTimeout(timer);
     return !killed;
   }
@@ -131,8 +131,8 @@ export class SupervisedReplica {
  * Removes the `serve` options that must differ between nodes (ids, addresses, directories and certificates). Otherwise
  * all nodes would inherit the same values.
  */
-function optionsLeftOut(environment: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
-  const own = new Set([
+function withoutPerNodeOptions(environment: Readonly<Record<string, string | undefined>>): NodeJS.ProcessEnv {
+  const perNodeVariables = new Set([
     'ERAFT_ID',
     'ERAFT_DATA_DIR',
     'ERAFT_PEERS',
@@ -141,6 +141,6 @@ function optionsLeftOut(environment: Readonly<Record<string, string | undefined>
     'ERAFT_ADVERTISE',
   ]);
   return Object.fromEntries(
-    Object.entries(environment).filter(([name]) => !own.has(name) && !name.startsWith('ERAFT_TLS')),
+    Object.entries(environment).filter(([name]) => !perNodeVariables.has(name) && !name.startsWith('ERAFT_TLS')),
   );
 }

@@ -1,8 +1,8 @@
 // Splits the store of a local cluster into shards.
 import { Client } from '../../client/client.js';
 
-const PATIENCE_MS = 60_000;
-const SYMBOLS = 36;
+const TIMEOUT_MS = 60_000;
+const RADIX = 36;
 
 /**
  * Returns the split keys that divide an empty store into `shards` ranges. The ranges are even for keys that start with
@@ -12,10 +12,10 @@ const SYMBOLS = 36;
  * @returns For example `['9', 'i', 'r']` for 4 shards. For more than 36 shards, each key has two characters.
  */
 export function splitPoints(shards: number): string[] {
-  const length = shards <= SYMBOLS ? 1 : 2;
+  const length = shards <= RADIX ? 1 : 2;
   return Array.from({ length: shards - 1 }, (_, i) =>
-    Math.floor(((i + 1) * SYMBOLS ** length) / shards)
-      .toString(SYMBOLS)
+    Math.floor(((i + 1) * RADIX ** length) / shards)
+      .toString(RADIX)
       .padStart(length, '0'),
   );
 }
@@ -25,7 +25,7 @@ export function splitPoints(shards: number): string[] {
  * left unchanged: shards are never merged, so further splits could exceed `count`.
  */
 export async function splitStore(endpoints: readonly string[], count: number, token?: string): Promise<number> {
-  const client = await Client.connect(endpoints, { timeoutMs: PATIENCE_MS, token });
+  const client = await Client.connect(endpoints, { timeoutMs: TIMEOUT_MS, token });
   try {
     let { shards } = await client.cluster.shards();
     if (shards.length === 1) for (const key of splitPoints(count)) ({ shards } = await client.cluster.split(key));

@@ -1,10 +1,10 @@
 // `eraft bench`: the load generator.
 import { Argument, type Command } from 'commander';
 import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workload } from '../bench/plan.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, tokenOf, wholeNumber, withClientFlags } from './shared.js';
+import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, parseInteger, withClientFlags } from './shared.js';
 
 interface BenchFlags extends ClientFlags {
   readonly connections: string;
@@ -24,35 +24,35 @@ interface BenchFlags extends ClientFlags {
   readonly json?: boolean;
 }
 
-function oneOf<T extends string>(name: string, given: string, names: readonly T[]): T {
-  const found = names.find((each) => each === given);
+function parseChoice<T extends string>(name: string, value: string, choices: readonly T[]): T {
+  const found = choices.find((choice) => choice === value);
   if (found !== undefined) return found;
   throw new UsageError(
-    `invalid value ${JSON.stringify(given)} for ${name}`,
+    `invalid value ${JSON.stringify(value)} for ${name}`,
     'it is not one of the supported values',
-    `use one of ${names.join(', ')}`,
+    `use one of ${choices.join(', ')}`,
   );
 }
 
-export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
+export function parseBenchPlan(workload: Workload, flags: BenchFlags, io: Io): BenchPlan {
   const plan: BenchPlan = {
     workload,
-    endpoints: endpointsOf(flags, io),
-    timeoutMs: timeoutOf(flags, io),
-    connections: wholeNumber('--connections', flags.connections, 1, 10_000),
-    inFlight: wholeNumber('--in-flight', flags.inFlight, 1, 1_000_000),
-    rate: wholeNumber('--rate', flags.rate, 0, 10_000_000),
-    seconds: wholeNumber('--duration', flags.duration, 1, 86_400),
-    warmupSeconds: wholeNumber('--warmup', flags.warmup, 0, 86_400),
-    keys: wholeNumber('--keys', flags.keys, 1, 100_000_000),
-    keyBytes: wholeNumber('--key-size', flags.keySize, 1, 4_096),
-    valueBytes: wholeNumber('--value-size', flags.valueSize, 0, 1024 * 1024),
-    distribution: oneOf<Distribution>('--distribution', flags.distribution, DISTRIBUTIONS),
+    endpoints: resolveEndpoints(flags, io),
+    timeoutMs: resolveTimeout(flags, io),
+    connections: parseInteger('--connections', flags.connections, 1, 10_000),
+    inFlight: parseInteger('--in-flight', flags.inFlight, 1, 1_000_000),
+    rate: parseInteger('--rate', flags.rate, 0, 10_000_000),
+    seconds: parseInteger('--duration', flags.duration, 1, 86_400),
+    warmupSeconds: parseInteger('--warmup', flags.warmup, 0, 86_400),
+    keys: parseInteger('--keys', flags.keys, 1, 100_000_000),
+    keyBytes: parseInteger('--key-size', flags.keySize, 1, 4_096),
+    valueBytes: parseInteger('--value-size', flags.valueSize, 0, 1024 * 1024),
+    distribution: parseChoice<Distribution>('--distribution', flags.distribution, DISTRIBUTIONS),
     spread: flags.spread === true,
-    readPercent: wholeNumber('--read-percent', flags.readPercent, 0, 100),
-    consistency: oneOf('--consistency', flags.consistency, ['linearizable', 'stale'] as const),
+    readPercent: parseInteger('--read-percent', flags.readPercent, 0, 100),
+    consistency: parseChoice('--consistency', flags.consistency, ['linearizable', 'stale'] as const),
     fill: flags.fill,
-    seed: wholeNumber('--seed', flags.seed, 0, 2 ** 32 - 1),
+    seed: parseInteger('--seed', flags.seed, 0, 2 ** 32 - 1),
   };
   const digits = String(plan.keys - 1).length + (plan.spread === true ? 1 : 0);
   if (plan.keyBytes < digits) {
@@ -66,14 +66,14 @@ export function planOf(workload: Workload, flags: BenchFlags, io: Io): BenchPlan
 }
 
 async function bench(workload: Workload, flags: BenchFlags, io: Io): Promise<ExitCode> {
-  const plan = planOf(workload, flags, io);
+  const plan = parseBenchPlan(workload, flags, io);
   const [{ runBench }, { renderResult }] = await Promise.all([import('../bench/run.js'), import('../bench/report.js')]);
-  const result = await runBench(plan, io, { token: tokenOf(flags, io), tls: tlsOf(flags, io) });
+  const result = await runBench(plan, io, { token: resolveToken(flags, io), tls: resolveTls(flags, io) });
   await write(io.stdout, flags.json === true ? `${JSON.stringify(result, null, 2)}\n` : renderResult(result));
   return result.operations > 0 ? EXIT.ok : EXIT.failure;
 }
 
-export function addBench(program: Command, io: Io, run: (action: Action) => void): void {
+export function addBenchCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   withClientFlags(
     program.command('bench').addArgument(new Argument('<workload>', 'the operations to run').choices([...WORKLOADS])),
   )

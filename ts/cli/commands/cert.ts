@@ -9,11 +9,11 @@ import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import { isNodeName, nodeName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
-import type { Issued, Subject } from '../authority.js';
-import type { Action } from '../exit.js';
+import type { CertAndKey, CertificateSubject } from '../authority.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { wholeNumber } from './shared.js';
+import { parseInteger } from './shared.js';
 
 interface CertFlags {
   readonly dir: string;
@@ -21,28 +21,28 @@ interface CertFlags {
   readonly force?: boolean;
 }
 
-interface Wanted extends Omit<Subject, 'days'> {
+interface CertificateRequest extends Omit<CertificateSubject, 'days'> {
   /** The file name without the `.crt` or `.key` extension. */
-  readonly file: string;
+  readonly baseName: string;
 }
 
 const LOOPBACK = ['localhost', '127.0.0.1', '::1'];
 const DAYS_MAX = 3_650;
 
-function forNode(id: number, given: readonly string[]): Wanted {
-  const hosts = given.flatMap((list) => list.split(','));
-  const bad = hosts.find((host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)));
-  if (bad === undefined)
-    return { file: `node-${id}`, name: nodeName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
+function nodeCertificateRequest(id: number, hostLists: readonly string[]): CertificateRequest {
+  const hosts = hostLists.flatMap((list) => list.split(','));
+  const invalidHost = hosts.find((host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)));
+  if (invalidHost === undefined)
+    return { baseName: `node-${id}`, name: nodeName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
   throw new UsageError(
-    `${JSON.stringify(bad)} is not a valid host`,
+    `${JSON.stringify(invalidHost)} is not a valid host`,
     'a certificate lists the hosts that clients connect to',
     'use a host name or an IP address, without a port',
   );
 }
 
-function forClient(name: string): Wanted {
-  if (/^[\w.@-]{1,64}$/.test(name) && !isNodeName(name)) return { file: `client-${name}`, name, hosts: [] };
+function clientCertificateRequest(name: string): CertificateRequest {
+  if (/^[\w.@-]{1,64}$/.test(name) && !isNodeName(name)) return { baseName: `client-${name}`, name, hosts: [] };
   throw new UsageError(
     `${JSON.stringify(name)} is not a valid client name`,
     'a name has up to 64 letters, digits or the characters . _ @ -, and eraft-node-ID is reserved for nodes',
@@ -50,27 +50,27 @@ function forClient(name: string): Wanted {
   );
 }
 
-async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags, io: Io): Promise<ExitCode> {
+async function createCertificates(requests: readonly CertificateRequest[], createCa: boolean, flags: CertFlags, io: Io): Promise<ExitCode> {
   const { dir, force } = flags;
-  const days = wholeNumber('--days', flags.days, 1, DAYS_MAX);
-  const files = [...(isNew ? ['ca'] : []), ...wanted.map(({ file }) => file)];
-  const taken = files.flatMap((file) => pathsOf(dir, file)).find((path) => existsSync(path));
-  if (taken !== undefined && force !== true) {
-    const advice = isNew ? 'use eraft cert node to add a certificate, or choose another --dir' : 'to renew it, add --force';
-    throw new UsageError(`${taken} exists`, 'it may be in use', advice);
+  const days = parseInteger('--days', flags.days, 1, DAYS_MAX);
+  const baseNames = [...(createCa ? ['ca'] : []), ...requests.map(({ baseName }) => baseName)];
+  const existingPath = baseNames.flatMap((baseName) => certAndKeyPaths(dir, baseName)).find((path) => existsSync(path));
+  if (existingPath !== undefined && force !== true) {
+    const advice = createCa ? 'use eraft cert node to add a certificate, or choose another --dir' : 'to renew it, add --force';
+    throw new UsageError(`${existingPath} exists`, 'it may be in use', advice);
   }
-  const { makeAuthority, issue } = await import('../authority.js');
-  const authority = isNew ? await makeAuthority() : await authorityIn(dir);
-  const [ca, caKey] = pathsOf(dir, 'ca');
-  if (isNew) await save(dir, 'ca', authority);
-  for (const each of wanted) {
-    const [cert, key] = pathsOf(dir, each.file);
-    const issued = await issue(authority, { ...each, days });
-    await demandHostsKept(cert, issued);
-    await save(dir, each.file, issued);
-    await write(io.stdout, `${each.file}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
+  const { createAuthority, issueCertificate } = await import('../authority.js');
+  const authority = createCa ? await createAuthority() : await loadAuthority(dir);
+  const [ca, caKey] = certAndKeyPaths(dir, 'ca');
+  if (createCa) await saveCertAndKey(dir, 'ca', authority);
+  for (const item of requests) {
+    const [cert, key] = certAndKeyPaths(dir, item.baseName);
+    const issued = await issueCertificate(authority, { ...item, days });
+    await assertNoHostsDropped(cert, issued);
+    await saveCertAndKey(dir, item.baseName, issued);
+    await write(io.stdout, `${item.baseName}: --tls-ca ${ca} --tls-cert ${cert} --tls-key ${key}\n`);
   }
-  if (isNew)
+  if (createCa)
     await write(io.stdout, `clients: --tls-ca ${ca}\nDo not copy ${caKey} to the nodes: it can issue certificates for the cluster.\n`);
   return EXIT.ok;
 }
@@ -79,35 +79,35 @@ async function make(wanted: readonly Wanted[], isNew: boolean, flags: CertFlags,
  * Rejects a renewal that omits hosts of the existing certificate. A node reloads its certificate immediately, so
  * connections to the omitted hosts would start to fail.
  */
-async function demandHostsKept(path: string, { cert }: Issued): Promise<void> {
+async function assertNoHostsDropped(path: string, { cert }: CertAndKey): Promise<void> {
   const hostsOf = (pem: string): string[] =>
     new X509Certificate(pem).subjectAltName?.replaceAll(/DNS:|IP Address:/g, '').split(', ') ?? [];
-  const before = await readFile(path, 'utf8')
+  const previousHosts = await readFile(path, 'utf8')
     .then(hostsOf)
     .catch(() => []);
-  const lost = before.filter((host) => !hostsOf(cert).includes(host));
-  if (lost.length === 0) return;
+  const droppedHosts = previousHosts.filter((host) => !hostsOf(cert).includes(host));
+  if (droppedHosts.length === 0) return;
   throw new UsageError(
-    `the existing certificate ${path} also covers ${lost.join(', ')}`,
+    `the existing certificate ${path} also covers ${droppedHosts.join(', ')}`,
     'clients that connect to an omitted host would reject the new certificate',
     'list all hosts, or delete the file first',
   );
 }
 
-function pathsOf(dir: string, file: string): [cert: string, key: string] {
-  return [join(dir, `${file}.crt`), join(dir, `${file}.key`)];
+function certAndKeyPaths(dir: string, baseName: string): [cert: string, key: string] {
+  return [join(dir, `${baseName}.crt`), join(dir, `${baseName}.key`)];
 }
 
 /**
  * Loads the CA from `dir`. During a CA rotation, `ca.crt` holds two certificates; the one that matches `ca.key` is
  * used.
  */
-async function authorityIn(dir: string): Promise<Issued> {
+async function loadAuthority(dir: string): Promise<CertAndKey> {
   try {
-    const [all = '', key = ''] = await Promise.all(pathsOf(dir, 'ca').map((path) => readFile(path, 'utf8')));
-    const secret = createPrivateKey(key);
-    if (secret.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
-    const cert = all.split(/(?=-----BEGIN)/).find((each) => new X509Certificate(each).checkPrivateKey(secret));
+    const [bundle = '', key = ''] = await Promise.all(certAndKeyPaths(dir, 'ca').map((path) => readFile(path, 'utf8')));
+    const privateKey = createPrivateKey(key);
+    if (privateKey.asymmetricKeyDetails?.namedCurve !== 'prime256v1') throw new Error('ca.key was not created by eraft (it is not a P-256 key)');
+    const cert = bundle.split(/(?=-----BEGIN)/).find((item) => new X509Certificate(item).checkPrivateKey(privateKey));
     if (cert === undefined) throw new Error('ca.key does not match any certificate in ca.crt');
     return { cert, key };
   } catch (error) {
@@ -116,10 +116,10 @@ async function authorityIn(dir: string): Promise<Issued> {
   }
 }
 
-async function save(dir: string, file: string, { cert, key }: Issued): Promise<void> {
+async function saveCertAndKey(dir: string, baseName: string, { cert, key }: CertAndKey): Promise<void> {
   try {
     await mkdir(dir, { recursive: true, mode: 0o700 });
-    for (const [i, path] of pathsOf(dir, file).entries()) {
+    for (const [i, path] of certAndKeyPaths(dir, baseName).entries()) {
       await rm(path, { force: true }); // an overwritten file would keep its old permissions
       await writeFile(path, i === 0 ? cert : key, { flag: 'wx', mode: 0o600, flush: true });
     }
@@ -128,35 +128,35 @@ async function save(dir: string, file: string, { cert, key }: Issued): Promise<v
   }
 }
 
-export function addCert(program: Command, io: Io, run: (action: Action) => void): void {
+export function addCertCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const cert = program.command('cert').description('create TLS certificates for nodes and clients');
-  const command = (name: string, about: string): Command =>
+  const addSubcommand = (name: string, description: string): Command =>
     cert
       .command(name)
-      .description(about)
+      .description(description)
       .option('--dir <path>', 'directory of the certificate authority and the certificates', 'eraft-certs')
       .option('--days <days>', 'validity period of the certificates', '365');
-  command('init', 'create a certificate authority, and a certificate for each node of a new cluster')
+  addSubcommand('init', 'create a certificate authority, and a certificate for each node of a new cluster')
     .argument('<hosts...>', 'the host of each node, in node id order; separate several names of one node with commas')
     .action((hosts: string[], flags: CertFlags) =>
       run(() =>
-        make(
-          hosts.map((host, i) => forNode(i + 1, [host])),
+        createCertificates(
+          hosts.map((host, i) => nodeCertificateRequest(i + 1, [host])),
           true,
           flags,
           io,
         ),
       ),
     );
-  command('node', 'create the certificate of one node')
+  addSubcommand('node', 'create the certificate of one node')
     .argument('<id>', 'the node id; for a joining node, the highest id that the cluster has ever had plus one')
     .argument('<hosts...>', 'the host names and IP addresses at which the node is reached')
     .option('--force', 'overwrite an existing certificate')
     .action((id: string, hosts: string[], flags: CertFlags) =>
-      run(() => make([forNode(wholeNumber('the node id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
+      run(() => createCertificates([nodeCertificateRequest(parseInteger('the node id', id, 1, UINT32_MAX), hosts)], false, flags, io)),
     );
-  command('client', 'create a client certificate')
+  addSubcommand('client', 'create a client certificate')
     .argument('<name>', 'the name of the user that the client authenticates as')
     .option('--force', 'overwrite an existing certificate')
-    .action((name: string, flags: CertFlags) => run(() => make([forClient(name)], false, flags, io)));
+    .action((name: string, flags: CertFlags) => run(() => createCertificates([clientCertificateRequest(name)], false, flags, io)));
 }

@@ -5,13 +5,13 @@ import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { limitsText } from '../../doctor/splits.js';
 import { isLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { bytes, choice, integer, type Kind } from '../config/kinds.js';
-import type { Action } from '../exit.js';
+import { bytes, choice, integer, type OptionType } from '../config/kinds.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { patiently } from '../progress.js';
-import { configurationText } from './shard.js';
-import { type ClientFlags, oddNumber, TIMEOUT_MS, wholeNumber, withClientFlags } from './shared.js';
+import { runClusterChange } from '../progress.js';
+import { formatConfiguration } from './shard.js';
+import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './shared.js';
 
 interface ClusterFlags {
   readonly nodes?: string;
@@ -28,12 +28,12 @@ const NODES_MAX = 10;
 const SHARDS_MAX = 1_000;
 
 async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
-  const clientPortBase = portBase('--client-port-base', flags.clientPortBase);
-  const peerPortBase = portBase('--peer-port-base', flags.peerPortBase);
+  const clientPortBase = parsePortBase('--client-port-base', flags.clientPortBase);
+  const peerPortBase = parsePortBase('--peer-port-base', flags.peerPortBase);
   const redisPortBase =
-    flags.redisPortBase === undefined ? undefined : portBase('--redis-port-base', flags.redisPortBase);
-  const nodes = flags.nodes === undefined ? undefined : wholeNumber('--nodes', flags.nodes, 1, NODES_MAX);
-  const shards = wholeNumber('--shards', flags.shards, 1, SHARDS_MAX);
+    flags.redisPortBase === undefined ? undefined : parsePortBase('--redis-port-base', flags.redisPortBase);
+  const nodes = flags.nodes === undefined ? undefined : parseInteger('--nodes', flags.nodes, 1, NODES_MAX);
+  const shards = parseInteger('--shards', flags.shards, 1, SHARDS_MAX);
   let logLevel: string;
   try {
     logLevel = String(choice('debug', 'info', 'warn', 'error', 'silent').parse(flags.logLevel));
@@ -51,31 +51,31 @@ async function cluster(flags: ClusterFlags, io: Io): Promise<ExitCode> {
   );
 }
 
-function portBase(name: string, given: string): number {
-  return wholeNumber(name, given, 0, 65_536 - NODES_MAX);
+function parsePortBase(name: string, value: string): number {
+  return parseInteger(name, value, 0, 65_536 - NODES_MAX);
 }
 
 /**
  * Parses the value of a setting. The returned function applies it to the cluster, and resolves with the text to print.
  */
-type Setting = (value: string, io: Io) => (client: Client) => Promise<string>;
+type SettingParser = (value: string, io: Io) => (client: Client) => Promise<string>;
 
-function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting {
-  const limitOf = (value: string): number => {
+function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advice: string): SettingParser {
+  const parseLimit = (value: string): number => {
     try {
       const limit = Number(kind.parse(value));
       if (!isLimit(limit)) throw new Error('is too large');
       return limit;
     } catch (error) {
       throw new UsageError(
-        `invalid value ${JSON.stringify(value)} for split-${by}`,
+        `invalid value ${JSON.stringify(value)} for split-${dimension}`,
         `it ${(error as Error).message}`,
         advice,
       );
     }
   };
   return (value) => {
-    const limits = { [by]: value === 'off' ? null : limitOf(value) };
+    const limits = { [dimension]: value === 'off' ? null : parseLimit(value) };
     return async ({ cluster }) => `${limitsText(await cluster.setSplitLimits(limits))}\n`;
   };
 }
@@ -83,20 +83,20 @@ function splitLimit(by: keyof SplitLimits, kind: Kind, advice: string): Setting 
 /** The cluster-wide settings, by their names in `eraft cluster set`. */
 const SETTINGS = {
   replicas: (value, io) => {
-    const count = oddNumber('replicas', value);
+    const count = parseOddCount('replicas', value);
     return async ({ cluster }) => {
-      const found = await cluster.setReplicas(count);
+      const configuration = await cluster.setReplicas(count);
       await write(io.stderr, 'eraft: shards are being rebalanced, except those that were placed manually; run eraft status to follow the progress\n');
-      return configurationText(found, true);
+      return formatConfiguration(configuration, true);
     };
   },
-  'split-size': splitLimit('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),
-  'split-load': splitLimit('load', integer(SPLIT_LIMITS_MIN.load), 'specify operations per second, such as 50000, or off'),
-} satisfies Record<string, Setting>;
-const ABOUT_SETTINGS =
+  'split-size': splitLimitSetting('size', bytes(SPLIT_LIMITS_MIN.size), 'specify a size, such as 8GiB, or off'),
+  'split-load': splitLimitSetting('load', integer(SPLIT_LIMITS_MIN.load), 'specify operations per second, such as 50000, or off'),
+} satisfies Record<string, SettingParser>;
+const SETTINGS_HELP =
   'replicas: the number of replicas of each shard; split-size, split-load: the size in bytes, or the operations per second, above which a shard splits automatically, or off';
 
-export function addCluster(program: Command, io: Io, run: (action: Action) => void): void {
+export function addClusterCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = program
     .command('cluster')
     .description('run a cluster on this machine, for development')
@@ -113,12 +113,12 @@ export function addCluster(program: Command, io: Io, run: (action: Action) => vo
     .option('--log-level <level>', 'debug, info, warn, error or silent', 'warn')
     .action((flags: ClusterFlags) => run(() => cluster(flags, io)));
   withClientFlags(command.command('set'))
-    .addArgument(new Argument('<setting>', ABOUT_SETTINGS).choices(Object.keys(SETTINGS)))
+    .addArgument(new Argument('<setting>', SETTINGS_HELP).choices(Object.keys(SETTINGS)))
     .argument('<value>')
     .description('change a setting of a running cluster')
     .action((setting: keyof typeof SETTINGS, value: string, flags: ClientFlags) =>
       run(async () => {
-        await write(io.stdout, await patiently(flags, io, SETTINGS[setting](value, io), TIMEOUT_MS));
+        await write(io.stdout, await runClusterChange(flags, io, SETTINGS[setting](value, io), DEFAULT_TIMEOUT_MS));
         return EXIT.ok;
       }),
     );

@@ -1,27 +1,27 @@
 // `eraft completion`: prints a shell script that completes commands and flags.
 import { Argument, type Command, type Option } from 'commander';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
-interface Word {
+interface CommandCompletion {
   readonly name: string;
-  readonly about: string;
+  readonly description: string;
   /** The subcommands and flags that may follow the command. */
-  readonly next: readonly string[];
+  readonly candidates: readonly string[];
 }
 
-function wordsOf(program: Command): Word[] {
+function listCompletions(program: Command): CommandCompletion[] {
   return program.commands.map((command) => ({
     name: command.name(),
-    about: command.description(),
-    next: [...new Set([...command.commands.map((each) => each.name()), ...flagsOf(command), '--help'])],
+    description: command.description(),
+    candidates: [...new Set([...command.commands.map((subcommand) => subcommand.name()), ...collectFlags(command), '--help'])],
   }));
 }
 
-function flagsOf(command: Command): string[] {
-  const own = command.options.filter((option) => !option.hidden).flatMap(longFlags);
-  return [...own, ...command.commands.flatMap(flagsOf)];
+function collectFlags(command: Command): string[] {
+  const ownFlags = command.options.filter((option) => !option.hidden).flatMap(longFlags);
+  return [...ownFlags, ...command.commands.flatMap(collectFlags)];
 }
 
 /** Returns the long flags of an option. If an option has two long names, commander stores the first one in `short`. */
@@ -29,8 +29,8 @@ function longFlags({ short, long }: Option): string[] {
   return [short, long].filter((flag) => flag?.startsWith('--')) as string[];
 }
 
-function bash(words: readonly Word[]): string {
-  const cases = words.map(({ name, next }) => `    ${name}) words="${next.join(' ')}" ;;`).join('\n');
+function bashScript(completions: readonly CommandCompletion[]): string {
+  const cases = completions.map(({ name, candidates }) => `    ${name}) words="${candidates.join(' ')}" ;;`).join('\n');
   return `# eraft completion for bash: source <(eraft completion bash)
 _eraft() {
   local current="\${COMP_WORDS[COMP_CWORD]}" words
@@ -38,18 +38,18 @@ _eraft() {
 ${cases}
     *) words="" ;;
   esac
-  if [ "$COMP_CWORD" -eq 1 ]; then words="${words.map(({ name }) => name).join(' ')} --help --version"; fi
+  if [ "$COMP_CWORD" -eq 1 ]; then words="${completions.map(({ name }) => name).join(' ')} --help --version"; fi
   COMPREPLY=($(compgen -W "$words" -- "$current"))
 }
 complete -o default -F _eraft eraft
 `;
 }
 
-function zsh(words: readonly Word[]): string {
-  const names = words
-    .map(({ name, about }) => `    '${name}:${about.replaceAll("'", '').replaceAll(':', ' -')}'`)
+function zshScript(completions: readonly CommandCompletion[]): string {
+  const names = completions
+    .map(({ name, description }) => `    '${name}:${description.replaceAll("'", '').replaceAll(':', ' -')}'`)
     .join('\n');
-  const cases = words.map(({ name, next }) => `    ${name}) compadd -- ${next.join(' ')} ;;`).join('\n');
+  const cases = completions.map(({ name, candidates }) => `    ${name}) compadd -- ${candidates.join(' ')} ;;`).join('\n');
   return `#compdef eraft
 # eraft completion for zsh: eraft completion zsh > "\${fpath[1]}/_eraft"
 _eraft() {
@@ -70,26 +70,26 @@ compdef _eraft eraft
 `;
 }
 
-function fishWord(word: string): string {
+function fishArgument(word: string): string {
   return word.startsWith('--') ? `-l ${word.slice(2)}` : `-a ${word}`;
 }
 
-function fish(words: readonly Word[]): string {
-  const lines = words.flatMap(({ name, about, next }) => [
-    `complete -c eraft -n __fish_use_subcommand -a ${name} -d '${about.replaceAll("'", '')}'`,
-    ...next.map((word) => `complete -c eraft -n '__fish_seen_subcommand_from ${name}' ${fishWord(word)}`),
+function fishScript(completions: readonly CommandCompletion[]): string {
+  const lines = completions.flatMap(({ name, description, candidates }) => [
+    `complete -c eraft -n __fish_use_subcommand -a ${name} -d '${description.replaceAll("'", '')}'`,
+    ...candidates.map((word) => `complete -c eraft -n '__fish_seen_subcommand_from ${name}' ${fishArgument(word)}`),
   ]);
   return `# eraft completion for fish: eraft completion fish > ~/.config/fish/completions/eraft.fish\n${lines.join('\n')}\n`;
 }
 
-const SHELLS = { bash, zsh, fish } as const;
+const SHELLS = { bashScript, zshScript, fishScript } as const;
 
 async function completion(program: Command, shell: keyof typeof SHELLS, io: Io): Promise<ExitCode> {
-  await write(io.stdout, SHELLS[shell](wordsOf(program)));
+  await write(io.stdout, SHELLS[shell](listCompletions(program)));
   return EXIT.ok;
 }
 
-export function addCompletion(program: Command, io: Io, run: (action: Action) => void): void {
+export function addCompletionCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   program
     .command('completion')
     .addArgument(new Argument('<shell>').choices(Object.keys(SHELLS)))

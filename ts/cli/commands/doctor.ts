@@ -7,14 +7,14 @@ import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import { tlsReason } from '../../tls/reasons.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
-import type { GetOptions } from '../http-get.js';
-import { type Io, tableOf, write } from '../io.js';
-import { type ClientFlags, endpointsOf, timeoutOf, tlsOf, tokenOf, withClientFlags } from './shared.js';
-import { bestOf } from './status.js';
+import type { HttpGetOptions } from '../http-get.js';
+import { type Io, formatTable, write } from '../io.js';
+import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClientFlags } from './shared.js';
+import { mergeStatuses } from './status.js';
 
-const ADVERTISED_MAX = 256;
+const DISCOVERED_NODES_MAX = 256;
 
 interface DoctorFlags extends ClientFlags {
   readonly json?: boolean;
@@ -24,57 +24,57 @@ interface DoctorFlags extends ClientFlags {
  * Fetches one node's status. `clientError` is set if the caller's credentials or options caused the failure, rather
  * than the cluster.
  */
-async function probe(address: string, options: GetOptions): Promise<Probe & { readonly denial?: EraftError }> {
+async function probe(address: string, options: HttpGetOptions): Promise<Probe & { readonly clientError?: EraftError }> {
   const { httpGet } = await import('../http-get.js');
   try {
     const { status, body } = await httpGet(address, '/v1/status', options);
     if (status === 200) return { address, status: parseClusterStatus(body) };
-    const { code = 'ERAFT_FAILED', message = `it responded with HTTP status ${status}` } = problemIn(body);
-    const isDenial = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
-    return { address, failure: String(message), ...(isDenial && { denial: new EraftError(code, String(message)) }) };
+    const { code = 'ERAFT_FAILED', message = `it responded with HTTP status ${status}` } = parseErrorBody(body);
+    const isClientError = ['ERAFT_UNAUTHENTICATED', 'ERAFT_FORBIDDEN', 'ERAFT_TLS'].includes(code);
+    return { address, failure: String(message), ...(isClientError && { clientError: new EraftError(code, String(message)) }) };
   } catch (error) {
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
-      return { address, failure: error.message, denial: error };
+      return { address, failure: error.message, clientError: error };
     if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
-    const ofTls = tlsReason(error);
-    return { address, failure: ofTls ?? networkReason(error as Error), isOfTls: ofTls !== undefined };
+    const tlsFailure = tlsReason(error);
+    return { address, failure: tlsFailure ?? networkReason(error as Error), isOfTls: tlsFailure !== undefined };
   }
 }
 
 /** Parses an error response: either JSON, or the one-line reply that a port sends after a TLS mismatch. */
-function problemIn(body: string): { readonly code?: ErrorCode; readonly message?: string } {
+function parseErrorBody(body: string): { readonly code?: ErrorCode; readonly message?: string } {
   if (body.startsWith('{')) return JSON.parse(body);
   const message = /^ERAFT_TLS: (.*)/.exec(body)?.[1];
   return message === undefined ? {} : { code: 'ERAFT_TLS', message };
 }
 
-async function examine(endpoints: readonly string[], options: GetOptions): Promise<Diagnosis> {
-  const { diagnose, SILENCE } = await import('../../doctor/diagnose.js');
+async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOptions): Promise<Diagnosis> {
+  const { diagnose, SILENCE: EMPTY_STATUS } = await import('../../doctor/diagnose.js');
   const probeAll = (addresses: readonly string[]) =>
     Promise.all([...new Set(addresses)].map((address) => probe(address, options)));
-  const given = await probeAll(endpoints);
-  const first = bestOf(given.flatMap(({ status }) => status ?? []));
-  const [denial] = given.flatMap((each) => each.denial ?? []);
-  if (first === undefined && denial !== undefined) throw denial;
-  if (first === undefined) return diagnose(SILENCE, given);
-  const advertised = first.replicas
+  const endpointProbes = await probeAll(endpoints);
+  const bestStatus = mergeStatuses(endpointProbes.flatMap(({ status }) => status ?? []));
+  const [clientError] = endpointProbes.flatMap((result) => result.clientError ?? []);
+  if (bestStatus === undefined && clientError !== undefined) throw clientError;
+  if (bestStatus === undefined) return diagnose(EMPTY_STATUS, endpointProbes);
+  const advertised = bestStatus.replicas
     .map(({ address }) => address)
     .filter((address) => address !== '' && !endpoints.includes(address));
-  const probes = [...given, ...(await probeAll(advertised.slice(0, ADVERTISED_MAX)))];
-  const own = probes
+  const probes = [...endpointProbes, ...(await probeAll(advertised.slice(0, DISCOVERED_NODES_MAX)))];
+  const sameClusterStatuses = probes
     .flatMap(({ status }) => status ?? [])
-    .filter(({ clusterId }) => [first.clusterId, ''].includes(clusterId));
-  return diagnose(bestOf(own) ?? first, probes);
+    .filter(({ clusterId }) => [bestStatus.clusterId, ''].includes(clusterId));
+  return diagnose(mergeStatuses(sameClusterStatuses) ?? bestStatus, probes);
 }
 
-function report({ checks, findings }: Diagnosis): string {
-  const mark = (state: string): string => (state === 'critical' || state === 'warning' ? state.toUpperCase() : state);
+function formatDiagnosis({ checks, findings }: Diagnosis): string {
+  const formatState = (state: string): string => (state === 'critical' || state === 'warning' ? state.toUpperCase() : state);
   const problems = findings.filter(({ severity }) => severity !== 'note').length;
   const lines = [
-    ...tableOf(checks.map(({ name, state, seen }) => [mark(state), name, seen])),
+    ...formatTable(checks.map(({ name, state, seen }) => [formatState(state), name, seen])),
     ...findings.flatMap(({ severity, what, why, remedy }) => [
       '',
-      `${mark(severity)}: ${what}`,
+      `${formatState(severity)}: ${what}`,
       `  why:  ${why}`,
       `  do:   ${remedy}`,
     ]),
@@ -88,13 +88,13 @@ function report({ checks, findings }: Diagnosis): string {
 }
 
 async function doctor(flags: DoctorFlags, io: Io): Promise<ExitCode> {
-  const options = { timeoutMs: timeoutOf(flags, io), tls: tlsOf(flags, io), token: tokenOf(flags, io) };
-  const diagnosis = await examine(endpointsOf(flags, io), options);
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(diagnosis, null, 2)}\n` : report(diagnosis));
+  const options = { timeoutMs: resolveTimeout(flags, io), tls: resolveTls(flags, io), token: resolveToken(flags, io) };
+  const diagnosis = await diagnoseCluster(resolveEndpoints(flags, io), options);
+  await write(io.stdout, flags.json === true ? `${JSON.stringify(diagnosis, null, 2)}\n` : formatDiagnosis(diagnosis));
   return diagnosis.state === 'ok' ? EXIT.ok : EXIT.failure;
 }
 
-export function addDoctor(program: Command, io: Io, run: (action: Action) => void): void {
+export function addDoctorCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   withClientFlags(
     program.command('doctor').description('diagnose the cluster and suggest fixes; exits with 1 if it finds a problem'),
   )

@@ -2,18 +2,18 @@
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
 import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import {
   type ClientFlags,
   type EncodingFlags,
-  encodingOf,
+  parseOutputEncoding,
   explainForbiddenRange,
-  keyOf,
+  parseKey,
   type RangeFlags,
-  rangeOf,
-  wholeNumber,
+  parseRange,
+  parseInteger,
   withClient,
   withClientFlags,
   withRangeFlags,
@@ -40,7 +40,7 @@ function withReadFlags(command: Command): Command {
     .option('--hex-key', 'parse key arguments as hexadecimal');
 }
 
-function readOptionsOf({ consistency }: ReadFlags): ReadOptions {
+function parseReadOptions({ consistency }: ReadFlags): ReadOptions {
   if (consistency === undefined || consistency === 'linearizable' || consistency === 'stale') {
     return consistency === undefined ? {} : { consistency };
   }
@@ -51,30 +51,30 @@ function readOptionsOf({ consistency }: ReadFlags): ReadOptions {
   );
 }
 
-async function get(given: string, flags: ReadFlags, io: Io): Promise<ExitCode> {
-  const how = encodingOf(flags);
-  const options = readOptionsOf(flags);
-  const key = keyOf(given, flags.hexKey);
+async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode> {
+  const encoding = parseOutputEncoding(flags);
+  const options = parseReadOptions(flags);
+  const key = parseKey(keyText, flags.hexKey);
   const entry = await withClient(flags, io, (client) => client.getEntry(key, options));
   if (entry === undefined) {
-    await write(io.stderr, `eraft: the key ${JSON.stringify(given)} does not exist\n`);
+    await write(io.stderr, `eraft: the key ${JSON.stringify(keyText)} does not exist\n`);
     return EXIT.notFound;
   }
-  if (how === 'json') {
-    const shown = { key: jsonBytes(entry.key), value: jsonBytes(entry.value), revision: entry.revision };
-    await write(io.stdout, `${JSON.stringify(shown)}\n`);
-  } else if (how === 'text') {
+  if (encoding === 'json') {
+    const json = { key: jsonBytes(entry.key), value: jsonBytes(entry.value), revision: entry.revision };
+    await write(io.stdout, `${JSON.stringify(json)}\n`);
+  } else if (encoding === 'text') {
     await write(io.stdout, entry.value);
     if (io.stdout.isTTY === true) await write(io.stdout, '\n');
   } else {
-    await write(io.stdout, `${Buffer.from(entry.value).toString(how)}\n`);
+    await write(io.stdout, `${Buffer.from(entry.value).toString(encoding)}\n`);
   }
   return EXIT.ok;
 }
 
-function scanOptionsOf(flags: ScanFlags): ScanOptions {
-  const options: ScanOptions = { ...readOptionsOf(flags), ...rangeOf(flags) };
-  if (flags.limit !== undefined) options.limit = wholeNumber('--limit', flags.limit, 1);
+function parseScanOptions(flags: ScanFlags): ScanOptions {
+  const options: ScanOptions = { ...parseReadOptions(flags), ...parseRange(flags) };
+  if (flags.limit !== undefined) options.limit = parseInteger('--limit', flags.limit, 1);
   if (flags.reverse === true) options.reverse = true;
   if (flags.keysOnly === true) options.keysOnly = true;
   if (flags.snapshot === true) options.snapshot = true;
@@ -86,18 +86,18 @@ function scanOptionsOf(flags: ScanFlags): ScanOptions {
  * contains them.
  */
 async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
-  const how = encodingOf(flags);
-  const options = scanOptionsOf(flags);
-  const shown = (bytes: Uint8Array): string =>
-    Buffer.from(bytes).toString(how === 'text' || how === 'json' ? 'utf8' : how);
+  const encoding = parseOutputEncoding(flags);
+  const options = parseScanOptions(flags);
+  const formatBytes = (bytes: Uint8Array): string =>
+    Buffer.from(bytes).toString(encoding === 'text' || encoding === 'json' ? 'utf8' : encoding);
   await withClient(flags, io, async (client) => {
     for await (const page of client.scan(options).pages()) {
       const lines = page.map(({ key, value, revision }) => {
-        if (how === 'json') {
-          const rest = flags.keysOnly === true ? {} : { value: jsonBytes(value) };
-          return JSON.stringify({ key: jsonBytes(key), ...rest, revision });
+        if (encoding === 'json') {
+          const valueField = flags.keysOnly === true ? {} : { value: jsonBytes(value) };
+          return JSON.stringify({ key: jsonBytes(key), ...valueField, revision });
         }
-        return flags.keysOnly === true ? shown(key) : `${shown(key)}\t${shown(value)}`;
+        return flags.keysOnly === true ? formatBytes(key) : `${formatBytes(key)}\t${formatBytes(value)}`;
       });
       if (lines.length > 0) await write(io.stdout, `${lines.join('\n')}\n`);
       if (io.stdout.destroyed) return;
@@ -108,7 +108,7 @@ async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
   return EXIT.ok;
 }
 
-export function addReads(program: Command, io: Io, run: (action: Action) => void): void {
+export function addReadCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
   withReadFlags(
     program.command('get').argument('<key>').description('print the value of a key; exit code 4 if it does not exist'),
   ).action((key: string, flags: ReadFlags) => run(() => get(key, flags, io)));

@@ -4,10 +4,10 @@ import { createInterface } from 'node:readline';
 import type { Command } from 'commander';
 import type { SurvivingShard } from '../../embed/surviving-shards.js';
 import type { Survivor } from '../../embed/survivor.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { followed, type Io, write } from '../io.js';
-import { readableKey } from '../shard-table.js';
+import { resolveRealPath, type Io, write } from '../io.js';
+import { formatKey } from '../shard-table.js';
 
 interface RecoverFlags {
   readonly dataDir: string;
@@ -17,32 +17,32 @@ interface RecoverFlags {
   readonly json?: boolean;
 }
 
-function survivorText(dir: string, it: Survivor): string {
-  const others = it.others.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
+function formatSurvivor(dir: string, survivor: Survivor): string {
+  const others = survivor.others.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
   const lines = [
     ['directory', dir],
-    ['cluster', it.cluster || 'unknown'],
-    ['node', `${it.id} (${it.role})`],
+    ['cluster', survivor.cluster || 'unknown'],
+    ['node', `${survivor.id} (${survivor.role})`],
     ['other nodes', others.join(', ') || 'none'],
-    ['last written', it.lastWritten?.toISOString() ?? 'unknown'],
-    ['last term', it.lastTerm],
-    ['last index', `${it.lastIndex}, known to be committed up to ${it.committedIndex}`],
-    ...(it.shards.length < 2 ? [] : it.shards.map(shardLine)),
-    ...it.problems.map((problem) => ['PROBLEM', problem]),
+    ['last written', survivor.lastWritten?.toISOString() ?? 'unknown'],
+    ['last term', survivor.lastTerm],
+    ['last index', `${survivor.lastIndex}, known to be committed up to ${survivor.committedIndex}`],
+    ...(survivor.shards.length < 2 ? [] : survivor.shards.map(shardLine)),
+    ...survivor.problems.map((problem) => ['PROBLEM', problem]),
   ];
   return lines.map(([name, value]) => `${String(name).padEnd(14)}${value}\n`).join('');
 }
 
 function shardLine({ id, start, lastTerm, lastIndex }: SurvivingShard): [string, string] {
-  return [`shard ${id}`, `from ${readableKey(start)}, last term ${lastTerm}, last index ${lastIndex}`];
+  return [`shard ${id}`, `from ${formatKey(start)}, last term ${lastTerm}, last index ${lastIndex}`];
 }
 
-const CHOICE = `
+const NODE_CHOICE_HELP = `
 If several nodes survived, recover the one with the highest last term; if the terms are equal, the highest last index.
 With several shards, compare them shard by shard: only one node can be recovered, with the shards that it stores.
 `;
 
-const CONSEQUENCES = `
+const CONSEQUENCES_WARNING = `
 This creates a new cluster from this data directory:
 - Writes that this node had not received are lost, even if they were acknowledged.
 - Writes that were never acknowledged may appear.
@@ -52,7 +52,7 @@ This creates a new cluster from this data directory:
 `;
 
 /** @throws UsageError if stdin is not a terminal. */
-async function isConfirmed(io: Io): Promise<boolean> {
+async function promptForConfirmation(io: Io): Promise<boolean> {
   const input = io.stdin as Io['stdin'] & { readonly isTTY?: boolean };
   if (input.isTTY !== true) {
     throw new UsageError(
@@ -67,30 +67,30 @@ async function isConfirmed(io: Io): Promise<boolean> {
 }
 
 async function recover(flags: RecoverFlags, io: Io): Promise<ExitCode> {
-  const dir = followed(flags.dataDir);
+  const dir = resolveRealPath(flags.dataDir);
   const { recover } = await import('../../embed/recovery.js');
-  let found: Survivor | undefined;
+  let inspected: Survivor | undefined;
   const confirm = async (survivor: Survivor): Promise<boolean> => {
-    found = survivor;
-    const text = `${survivorText(dir, survivor)}${CHOICE}${flags.dryRun === true ? '' : CONSEQUENCES}`;
+    inspected = survivor;
+    const text = `${formatSurvivor(dir, survivor)}${NODE_CHOICE_HELP}${flags.dryRun === true ? '' : CONSEQUENCES_WARNING}`;
     if (flags.json !== true) await write(io.stdout, text);
-    const goesOn = flags.dryRun !== true && (flags.yes === true || (await isConfirmed(io)));
-    if (goesOn) await write(io.stderr, '\neraft: copying all data; the original data is not modified\n');
-    return goesOn;
+    const proceed = flags.dryRun !== true && (flags.yes === true || (await promptForConfirmation(io)));
+    if (proceed) await write(io.stderr, '\neraft: copying all data; the original data is not modified\n');
+    return proceed;
   };
-  const kept = await recover({ dir, confirm, force: flags.force, dryRun: flags.dryRun });
-  if (flags.json === true) await write(io.stdout, `${JSON.stringify({ ...found, kept }, null, 2)}\n`);
-  else if (kept !== null) {
-    const next = `The old data is in ${kept}. Delete that directory once the new cluster is healthy.`;
+  const oldDataDir = await recover({ dir, confirm, force: flags.force, dryRun: flags.dryRun });
+  if (flags.json === true) await write(io.stdout, `${JSON.stringify({ ...inspected, oldDataDir }, null, 2)}\n`);
+  else if (oldDataDir !== null) {
+    const cleanupHint = `The old data is in ${oldDataDir}. Delete that directory once the new cluster is healthy.`;
     await write(
       io.stdout,
-      `\n${dir} is now a new cluster of one node. Start it as before, then add other nodes with --join.\n${next}\n`,
+      `\n${dir} is now a new cluster of one node. Start it as before, then add other nodes with --join.\n${cleanupHint}\n`,
     );
   } else if (flags.dryRun !== true) await write(io.stderr, 'eraft: nothing was changed\n');
-  return kept !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
+  return oldDataDir !== null || flags.dryRun === true ? EXIT.ok : EXIT.failure;
 }
 
-export function addRecover(program: Command, io: Io, run: (action: Action) => void): void {
+export function addRecoverCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   program
     .command('recover')
     .description('create a new cluster from one node after a quorum is permanently lost (may lose data)')

@@ -9,21 +9,21 @@ import { decodeGroupConf, encodeGroupConf, foundedBy } from '../../proto/group-c
 import type { InspectedSnapshot } from '../../storage/files.js';
 import type { Peers } from '../config/kinds.js';
 import { loadSettings } from '../config/load.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { followed, type Io, write } from '../io.js';
-import { totalOf } from './inspect.js';
+import { resolveRealPath, type Io, write } from '../io.js';
+import { backupTotals } from './inspect.js';
 
 interface RestoreFlags extends Readonly<Record<string, unknown>> {
   readonly config?: string;
 }
 
 /** The node and the cluster for which the data directory is created. */
-interface Target {
+interface RestoreTarget {
   readonly dataDir: string;
   readonly id: number;
-  readonly ids: readonly number[];
-  readonly founders: string;
+  readonly nodeIds: readonly number[];
+  readonly bootstrapId: string;
 }
 
 /**
@@ -31,29 +31,29 @@ interface Target {
  *
  * @throws UsageError
  */
-function targetOf(flags: RestoreFlags, { environment }: Io): Target {
+function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): RestoreTarget {
   const settings = loadSettings({ flags, environment, file: flags.config ?? environment.ERAFT_CONFIG });
-  const given = <T>(name: string): T => settings.get(name)?.value as T;
+  const settingValue = <T>(name: string): T => settings.get(name)?.value as T;
   if (settings.get('dataDir')?.source === 'default')
     throw new UsageError('no data directory was specified', 'restore creates a new data directory and does not use the default path', 'specify --data-dir or --config');
-  if (given('join') !== undefined)
+  if (settingValue('join') !== undefined)
     throw new UsageError(
       `cannot restore a node that has the join option (${settings.get('join')?.source})`,
       'a joining node receives its data from the cluster',
       'restore and start the first node, then let this node join with an empty data directory',
     );
-  const id = given<number>('id');
-  const peers = Object.keys(given<Peers | undefined>('peers') ?? {}).map(Number);
-  const ids = peers.length === 0 ? [id] : peers;
-  if (ids.includes(id)) return { dataDir: given('dataDir'), id, ids, founders: foundersOf(given('clusterName'), ids) };
+  const id = settingValue<number>('id');
+  const peers = Object.keys(settingValue<Peers | undefined>('peers') ?? {}).map(Number);
+  const nodeIds = peers.length === 0 ? [id] : peers;
+  if (nodeIds.includes(id)) return { dataDir: settingValue('dataDir'), id, nodeIds, bootstrapId: foundersOf(settingValue('clusterName'), nodeIds) };
   throw new UsageError(
-    `node ${id} is not among the peers ${ids.join(', ')}`,
+    `node ${id} is not among the peers ${nodeIds.join(', ')}`,
     '--peers must list every node, including this one',
     'correct --id or --peers',
   );
 }
 
-async function backupAt(file: string): Promise<readonly InspectedSnapshot[]> {
+async function verifyBackup(file: string): Promise<readonly InspectedSnapshot[]> {
   const { inspectBackup } = await import('../../storage/files.js');
   try {
     return (await inspectBackup(file)).snapshots;
@@ -68,28 +68,28 @@ async function backupAt(file: string): Promise<readonly InspectedSnapshot[]> {
  *
  * @throws EraftError ERAFT_VERSION if this version supports no such level.
  */
-function levelFor(shards: readonly InspectedSnapshot[]): FeatureLevel {
+function chooseFeatureLevel(shards: readonly InspectedSnapshot[]): FeatureLevel {
   const confs = shards.map(({ conf }) => conf).filter((conf) => conf !== '');
   const levels = confs.map((conf) => decodeGroupConf(Buffer.from(conf, 'hex')).level);
-  const needed = levels.reduce((a, b) => (b.number > a.number ? b : a), BUILD.levels[0]);
-  const level = BUILD.levels.find(({ number }) => number >= needed.number);
+  const required = levels.reduce((a, b) => (b.number > a.number ? b : a), BUILD.levels[0]);
+  const level = BUILD.levels.find(({ number }) => number >= required.number);
   if (level !== undefined) return level;
-  throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${whyTooOld(needed, infoOf(BUILD))}`);
+  throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${whyTooOld(required, infoOf(BUILD))}`);
 }
 
 /**
  * Rewrites a disk error from the storage engine, whose message assumes a running node. During a restore no node is
  * running, and the data directory may be partly written.
  */
-function explainDiskFault(cause: unknown, dir: string): unknown {
+function explainDiskError(cause: unknown, dir: string): unknown {
   if (!EraftError.is(cause) || (cause.code !== 'ERAFT_DISK_FULL' && cause.code !== 'ERAFT_IO')) return cause;
-  const [why, advice] =
+  const [reason, advice] =
     cause.code === 'ERAFT_DISK_FULL'
       ? ['the disk is full', 'free some space']
       : [/^\s*why:\s*(.*)/m.exec(cause.message)?.[1] ?? cause.message, 'check free space, permissions and the disk'];
   const lines = [
     `cannot restore into ${dir}`,
-    `  why:  ${why}`,
+    `  why:  ${reason}`,
     `  do:   ${advice}, or choose another --data-dir. Then run eraft restore again`,
     `  code: ${cause.code}; the backup is unchanged, but the data directory may contain a partial restore`,
   ];
@@ -97,28 +97,28 @@ function explainDiskFault(cause: unknown, dir: string): unknown {
 }
 
 async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitCode> {
-  const target = targetOf(flags, io);
+  const target = resolveRestoreTarget(flags, io);
   if (file === '-' || (existsSync(file) && statSync(file).isFIFO()))
     throw new UsageError('cannot restore from a pipe', 'the backup is read twice: to verify it and to restore it', 'save it to a file first');
-  const path = followed(file);
-  const shards = await backupAt(path);
+  const path = resolveRealPath(file);
+  const shards = await verifyBackup(path);
   const { restoreFolder } = await import('../../storage/files.js');
-  const conf = encodeGroupConf(foundedBy(target.ids, levelFor(shards)));
-  const dir = followed(target.dataDir);
-  await restoreFolder(path, conf, { dir, replica: target.id, founders: target.founders }).catch((error: unknown) => {
-    throw explainDiskFault(error, dir);
+  const conf = encodeGroupConf(foundedBy(target.nodeIds, chooseFeatureLevel(shards)));
+  const dir = resolveRealPath(target.dataDir);
+  await restoreFolder(path, conf, { dir, replica: target.id, founders: target.bootstrapId }).catch((error: unknown) => {
+    throw explainDiskError(error, dir);
   });
-  const others =
-    target.ids.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
-  const { keys, revision } = totalOf(shards);
+  const otherNodesHint =
+    target.nodeIds.length === 1 ? '' : '. Restore the other nodes from the same file before you start any of them';
+  const { keys, revision } = backupTotals(shards);
   await write(
     io.stdout,
-    `restored ${keys} keys, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${others}\n`,
+    `restored ${keys} keys, revision ${revision}, into ${dir} for node ${target.id} of a new cluster${otherNodesHint}\n`,
   );
   return EXIT.ok;
 }
 
-export function addRestore(program: Command, io: Io, run: (action: Action) => void): void {
+export function addRestoreCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   program
     .command('restore')
     .argument('<file>', 'the backup file')

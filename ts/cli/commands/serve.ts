@@ -1,9 +1,9 @@
 // `eraft serve`: runs one node in the foreground until it receives a stop signal.
 import { type Command, Option as Flag } from 'commander';
-import { loadSettings, printSettings, settingsAsJson, suspiciousVariables } from '../config/load.js';
-import { flagOf, type Group, OPTIONS } from '../config/options.js';
-import { serveConfig } from '../config/replica.js';
-import type { Action } from '../exit.js';
+import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../config/load.js';
+import { flagName, type OptionGroup, OPTIONS } from '../config/options.js';
+import { buildServeConfig } from '../config/replica.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 
@@ -14,7 +14,7 @@ interface ServeFlags extends Readonly<Record<string, unknown>> {
   readonly untilInputEnds?: boolean;
 }
 
-const GROUPS: Readonly<Record<Group, string>> = {
+const HELP_HEADINGS: Readonly<Record<OptionGroup, string>> = {
   replica: 'Node:',
   logging: 'Logging:',
   storage: 'Storage:',
@@ -25,19 +25,19 @@ const GROUPS: Readonly<Record<Group, string>> = {
 async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
   const file = flags.config ?? io.environment.ERAFT_CONFIG;
   const settings = loadSettings({ flags, environment: io.environment, file });
-  const warnings = suspiciousVariables(io.environment);
+  const warnings = misspelledVariableWarnings(io.environment);
   if (flags.printConfig === true) {
     for (const warning of warnings) await write(io.stderr, `eraft: ${warning}\n`);
-    await write(io.stdout, flags.json === true ? settingsAsJson(settings) : printSettings(settings));
-    serveConfig(settings); // validate, so that an invalid configuration fails here too
+    await write(io.stdout, flags.json === true ? settingsAsJson(settings) : formatSettings(settings));
+    buildServeConfig(settings); // validate, so that an invalid configuration fails here too
     return EXIT.ok;
   }
-  const config = serveConfig(settings);
-  const { runReplica } = await import('../serve/replica-process.js');
-  return runReplica(config, warnings, flags.untilInputEnds === true ? io.stdin : undefined);
+  const config = buildServeConfig(settings);
+  const { runNode } = await import('../serve/replica-process.js');
+  return runNode(config, warnings, flags.untilInputEnds === true ? io.stdin : undefined);
 }
 
-export function addServe(program: Command, io: Io, run: (action: Action) => void): void {
+export function addServeCommand(program: Command, io: Io, run: (action: CommandAction) => void): void {
   const command = program
     .command('serve')
     .description('run one node: a standalone store, or a member of a cluster (--peers)')
@@ -45,12 +45,12 @@ export function addServe(program: Command, io: Io, run: (action: Action) => void
     .option('--print-config', 'print the value and the source of every option, then exit')
     .option('--json', 'with --print-config, print JSON')
     .addOption(new Flag('--until-input-ends', 'stop when standard input closes, as it does when a supervisor exits').hideHelp());
-  for (const { name, kind, about, group, default: byDefault } of OPTIONS) {
-    const text = byDefault === undefined ? about : `${about} (default ${kind.show(byDefault)})`;
-    const flag = new Flag(`${flagOf(name)}${kind.placeholder === '' ? ' [true|false]' : ` ${kind.placeholder}`}`, text);
-    if (kind.repeats === true)
-      flag.argParser((part, before?: string) => (before === undefined ? part : `${before},${part}`));
-    command.addOption(flag.helpGroup(GROUPS[group]));
+  for (const { name, type, description, group, default: defaultValue } of OPTIONS) {
+    const text = defaultValue === undefined ? description : `${description} (default ${type.format(defaultValue)})`;
+    const flag = new Flag(`${flagName(name)}${type.placeholder === '' ? ' [true|false]' : ` ${type.placeholder}`}`, text);
+    if (type.repeatable === true)
+      flag.argParser((part, previous?: string) => (previous === undefined ? part : `${previous},${part}`));
+    command.addOption(flag.helpGroup(HELP_HEADINGS[group]));
   }
   command.addHelpText(
     'after',

@@ -10,7 +10,7 @@ import { VOTERS_MAX } from '../../proto/group-conf.js';
 import type { ClientTlsOptions } from '../../tls/options.js';
 import { UsageError } from '../exit.js';
 import { type Io, readAll } from '../io.js';
-import { secretOf } from '../secrets.js';
+import { resolveSecret } from '../secrets.js';
 
 /** The default client addresses of a local cluster started by `eraft cluster`. */
 export const DEFAULT_ENDPOINTS = ['127.0.0.1:2460', '127.0.0.1:2461', '127.0.0.1:2462'];
@@ -26,9 +26,9 @@ export interface ClientFlags {
   readonly tokenFile?: string;
 }
 
-export const TIMEOUT_MS = 5_000;
+export const DEFAULT_TIMEOUT_MS = 5_000;
 
-export function withClientFlags(command: Command, timeoutMs = TIMEOUT_MS): Command {
+export function withClientFlags(command: Command, timeoutMs = DEFAULT_TIMEOUT_MS): Command {
   return command
     .option(
       '-e, --endpoints <list>',
@@ -43,40 +43,40 @@ export function withClientFlags(command: Command, timeoutMs = TIMEOUT_MS): Comma
     .option('--timeout <ms>', `timeout in milliseconds (ERAFT_TIMEOUT_MS; default ${timeoutMs})`);
 }
 
-export function endpointsOf(flags: ClientFlags, io: Io): readonly string[] {
-  const given = flags.endpoints ?? io.environment.ERAFT_ENDPOINTS;
-  if (given === undefined) return DEFAULT_ENDPOINTS;
-  const list = given
+export function resolveEndpoints(flags: ClientFlags, io: Io): readonly string[] {
+  const text = flags.endpoints ?? io.environment.ERAFT_ENDPOINTS;
+  if (text === undefined) return DEFAULT_ENDPOINTS;
+  const list = text
     .split(',')
     .map((part) => part.trim())
     .filter((part) => part !== '');
   if (list.length > 0) return list;
   throw new UsageError(
     'the endpoint list is empty',
-    `--endpoints or ERAFT_ENDPOINTS is ${JSON.stringify(given)}`,
+    `--endpoints or ERAFT_ENDPOINTS is ${JSON.stringify(text)}`,
     'specify at least one address, as host:port',
   );
 }
 
 /** Returns undefined if TLS is not enabled. */
-export function tlsOf(flags: ClientFlags, { environment }: Io): ClientTlsOptions | undefined {
+export function resolveTls(flags: ClientFlags, { environment }: Io): ClientTlsOptions | undefined {
   const {
     tlsCa: ca = environment.ERAFT_TLS_CA,
     tlsCert: cert = environment.ERAFT_TLS_CERT,
     tlsKey: key = environment.ERAFT_TLS_KEY,
   } = flags;
-  const isOn = flags.tls ?? !['', 'false', '0'].includes(environment.ERAFT_TLS ?? '');
-  return isOn || (ca ?? cert ?? key) !== undefined ? { ca, cert, key } : undefined;
+  const enabled = flags.tls ?? !['', 'false', '0'].includes(environment.ERAFT_TLS ?? '');
+  return enabled || (ca ?? cert ?? key) !== undefined ? { ca, cert, key } : undefined;
 }
 
-export function timeoutOf(flags: ClientFlags, io: Io, otherwise = TIMEOUT_MS): number {
-  const given = flags.timeout ?? io.environment.ERAFT_TIMEOUT_MS;
-  return given === undefined ? otherwise : wholeNumber('--timeout', given, 1, 2 ** 31 - 1);
+export function resolveTimeout(flags: ClientFlags, io: Io, defaultMs = DEFAULT_TIMEOUT_MS): number {
+  const text = flags.timeout ?? io.environment.ERAFT_TIMEOUT_MS;
+  return text === undefined ? defaultMs : parseInteger('--timeout', text, 1, 2 ** 31 - 1);
 }
 
-export function tokenOf({ token, tokenFile }: ClientFlags, { environment }: Io): string | undefined {
-  if ((token ?? tokenFile) !== undefined) return secretOf('--token', token, tokenFile);
-  return secretOf('--token', environment.ERAFT_TOKEN || undefined, environment.ERAFT_TOKEN_FILE || undefined);
+export function resolveToken({ token, tokenFile }: ClientFlags, { environment }: Io): string | undefined {
+  if ((token ?? tokenFile) !== undefined) return resolveSecret('--token', token, tokenFile);
+  return resolveSecret('--token', environment.ERAFT_TOKEN || undefined, environment.ERAFT_TOKEN_FILE || undefined);
 }
 
 /**
@@ -84,12 +84,12 @@ export function tokenOf({ token, tokenFile }: ClientFlags, { environment }: Io):
  *
  * @throws UsageError unless `text` is an integer in [min, max].
  */
-export function wholeNumber(name: string, given: string, least: number, most = Number.MAX_SAFE_INTEGER): number {
-  const value = /^-?\d+$/.test(given) ? Number(given) : Number.NaN;
-  if (Number.isSafeInteger(value) && value >= least && value <= most) return value;
-  const range = most === Number.MAX_SAFE_INTEGER ? `of at least ${least}` : `from ${least} to ${most}`;
+export function parseInteger(name: string, text: string, min: number, max = Number.MAX_SAFE_INTEGER): number {
+  const value = /^-?\d+$/.test(text) ? Number(text) : Number.NaN;
+  if (Number.isSafeInteger(value) && value >= min && value <= max) return value;
+  const range = max === Number.MAX_SAFE_INTEGER ? `of at least ${min}` : `from ${min} to ${max}`;
   throw new UsageError(
-    `invalid value ${JSON.stringify(given)} for ${name}`,
+    `invalid value ${JSON.stringify(text)} for ${name}`,
     `it must be an integer ${range}`,
     'correct the value',
   );
@@ -100,8 +100,8 @@ export function wholeNumber(name: string, given: string, least: number, most = N
  *
  * @throws UsageError unless it is odd and at most `VOTERS_MAX`.
  */
-export function oddNumber(name: string, given: string): number {
-  const count = wholeNumber(name, given, 1, VOTERS_MAX);
+export function parseOddCount(name: string, text: string): number {
+  const count = parseInteger(name, text, 1, VOTERS_MAX);
   if (count % 2 === 1) return count;
   throw new UsageError(`invalid value ${count} for ${name}`, 'an even number tolerates no more failures than the odd number below it', 'use an odd number');
 }
@@ -110,18 +110,18 @@ export function oddNumber(name: string, given: string): number {
 export async function withClient<R>(
   flags: ClientFlags,
   io: Io,
-  work: (client: Client) => Promise<R>,
-  otherwiseMs?: number,
+  action: (client: Client) => Promise<R>,
+  defaultTimeoutMs?: number,
 ): Promise<R> {
-  const endpoints = endpointsOf(flags, io);
-  const timeoutMs = timeoutOf(flags, io, otherwiseMs);
+  const endpoints = resolveEndpoints(flags, io);
+  const timeoutMs = resolveTimeout(flags, io, defaultTimeoutMs);
   const { Client } = await import('../../client/client.js');
-  const options = { timeoutMs, tls: tlsOf(flags, io), token: tokenOf(flags, io) };
+  const options = { timeoutMs, tls: resolveTls(flags, io), token: resolveToken(flags, io) };
   const client = await Client.connect(endpoints, options).catch((error: unknown) => {
-    throw explainUnreached(error);
+    throw explainConnectError(error);
   });
   try {
-    return await work(client);
+    return await action(client);
   } finally {
     await client.close({ timeoutMs: 1 });
   }
@@ -131,14 +131,14 @@ export async function withClient<R>(
  * Replaces the default advice for ERAFT_UNAVAILABLE, which is to run `eraft status`: that command would fail to connect
  * too.
  */
-function explainUnreached(cause: unknown): unknown {
+function explainConnectError(cause: unknown): unknown {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_UNAVAILABLE') return cause;
   const advice =
     'start eraft (eraft serve or eraft cluster), or specify running nodes with --endpoints. If the nodes are still starting, retry';
   return new EraftError(cause.code, `${cause.message}\n  do:   ${advice}`, { cause });
 }
 
-export type Encoded = 'text' | 'hex' | 'base64';
+export type OutputEncoding = 'text' | 'hex' | 'base64';
 
 export interface EncodingFlags {
   readonly hex?: boolean;
@@ -147,8 +147,8 @@ export interface EncodingFlags {
 }
 
 /** @throws UsageError if more than one encoding flag is set. */
-export function encodingOf({ hex, base64, json }: EncodingFlags): Encoded | 'json' {
-  const chosen = [hex && 'hex', base64 && 'base64', json && 'json'].filter((each) => typeof each === 'string');
+export function parseOutputEncoding({ hex, base64, json }: EncodingFlags): OutputEncoding | 'json' {
+  const chosen = [hex && 'hex', base64 && 'base64', json && 'json'].filter((name) => typeof name === 'string');
   if (chosen.length > 1) {
     throw new UsageError(
       `--${chosen.join(' and --')} cannot be combined`,
@@ -160,11 +160,11 @@ export function encodingOf({ hex, base64, json }: EncodingFlags): Encoded | 'jso
 }
 
 /** Returns the key argument unchanged, or its decoded bytes if --hex-key is set. */
-export function keyOf(given: string, hexKey: boolean | undefined): string | Uint8Array {
-  if (hexKey !== true) return given;
-  if (/^([0-9a-fA-F]{2})+$/.test(given)) return new Uint8Array(Buffer.from(given, 'hex'));
+export function parseKey(text: string, hexKey: boolean | undefined): string | Uint8Array {
+  if (hexKey !== true) return text;
+  if (/^([0-9a-fA-F]{2})+$/.test(text)) return new Uint8Array(Buffer.from(text, 'hex'));
   throw new UsageError(
-    `the key ${JSON.stringify(given)} is not hexadecimal`,
+    `the key ${JSON.stringify(text)} is not hexadecimal`,
     '--hex-key is set',
     'use two hexadecimal digits per byte, as in 00ff',
   );
@@ -184,11 +184,11 @@ export function withRangeFlags(command: Command): Command {
     .option('--to <key>', 'only keys less than this key');
 }
 
-export function rangeOf(flags: RangeFlags): RangeOptions {
+export function parseRange(flags: RangeFlags): RangeOptions {
   const options: ScanOptions = {};
-  if (flags.prefix !== undefined) options.prefix = keyOf(flags.prefix, flags.hexKey);
-  if (flags.from !== undefined) options.gte = keyOf(flags.from, flags.hexKey);
-  if (flags.to !== undefined) options.lt = keyOf(flags.to, flags.hexKey);
+  if (flags.prefix !== undefined) options.prefix = parseKey(flags.prefix, flags.hexKey);
+  if (flags.from !== undefined) options.gte = parseKey(flags.from, flags.hexKey);
+  if (flags.to !== undefined) options.lt = parseKey(flags.to, flags.hexKey);
   return options;
 }
 
@@ -204,19 +204,19 @@ export function explainForbiddenRange(cause: unknown, { prefix, from, to }: Rang
 }
 
 /** Reads a value from the argument, from standard input (if the argument is `-`), or from a file. */
-export async function valueBytes(given: string | undefined, file: string | undefined, io: Io): Promise<Uint8Array> {
-  if (given !== undefined && file !== undefined) {
+export async function readValue(text: string | undefined, file: string | undefined, io: Io): Promise<Uint8Array> {
+  if (text !== undefined && file !== undefined) {
     throw new UsageError('a value argument and --file cannot be combined', 'both specify the value', 'remove one of them');
   }
   if (file !== undefined) return readValueFile(file);
-  if (given === undefined) {
+  if (text === undefined) {
     throw new UsageError(
       'missing value',
       'neither a value argument nor --file was given',
       "add the value, or '-' to read it from standard input",
     );
   }
-  return given === '-' ? readAll(io.stdin) : new TextEncoder().encode(given);
+  return text === '-' ? readAll(io.stdin) : new TextEncoder().encode(text);
 }
 
 function readValueFile(file: string): Uint8Array {

@@ -2,10 +2,10 @@
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
 import type { Condition, Expiring } from '../../client/key-value.js';
-import type { Action } from '../exit.js';
+import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, keyOf, valueBytes, wholeNumber, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, parseKey, readValue, parseInteger, withClient, withClientFlags } from './shared.js';
 
 interface WriteFlags extends ClientFlags {
   readonly json?: boolean;
@@ -22,83 +22,83 @@ interface CasFlags extends WriteFlags {
 }
 
 /** Prints `json` if --json is set, and `text` otherwise. */
-async function tell(io: Io, flags: WriteFlags, facts: Readonly<Record<string, unknown>>, words: string): Promise<void> {
-  await write(io.stdout, flags.json === true ? `${JSON.stringify(facts)}\n` : `${words}\n`);
+async function printResult(io: Io, flags: WriteFlags, json: Readonly<Record<string, unknown>>, text: string): Promise<void> {
+  await write(io.stdout, flags.json === true ? `${JSON.stringify(json)}\n` : `${text}\n`);
 }
 
-function expiryOf({ ttlMs }: WriteFlags): Expiring {
-  return { ttlMs: ttlMs === undefined ? undefined : wholeNumber('--ttl-ms', ttlMs, 1) };
+function parseTtl({ ttlMs }: WriteFlags): Expiring {
+  return { ttlMs: ttlMs === undefined ? undefined : parseInteger('--ttl-ms', ttlMs, 1) };
 }
 
-async function put(given: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
-  const bytes = await valueBytes(value, flags.file, io);
-  const { revision } = await withClient(flags, io, (client) => client.put(key, bytes, expiryOf(flags)));
-  await tell(io, flags, { revision }, `revision ${revision}`);
+async function put(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
+  const bytes = await readValue(value, flags.file, io);
+  const { revision } = await withClient(flags, io, (client) => client.put(key, bytes, parseTtl(flags)));
+  await printResult(io, flags, { revision }, `revision ${revision}`);
   return EXIT.ok;
 }
 
-async function append(given: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
-  const bytes = await valueBytes(value, flags.file, io);
+async function append(keyText: string, value: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
+  const bytes = await readValue(value, flags.file, io);
   const { revision, length } = await withClient(flags, io, (client) => client.append(key, bytes));
-  await tell(io, flags, { revision, length }, `revision ${revision}, ${length} bytes`);
+  await printResult(io, flags, { revision, length }, `revision ${revision}, ${length} bytes`);
   return EXIT.ok;
 }
 
-async function remove(given: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
+async function remove(keyText: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
   const { revision } = await withClient(flags, io, (client) => client.delete(key));
-  await tell(io, flags, { revision }, `revision ${revision}`);
+  await printResult(io, flags, { revision }, `revision ${revision}`);
   return EXIT.ok;
 }
 
-async function increment(given: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
-  const summand = by === undefined ? 1 : wholeNumber('<by>', by, Number.MIN_SAFE_INTEGER);
-  const { revision, value } = await withClient(flags, io, (client) => client.increment(key, summand, expiryOf(flags)));
-  await tell(io, flags, { revision, value }, String(value));
+async function increment(keyText: string, by: string | undefined, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
+  const delta = by === undefined ? 1 : parseInteger('<by>', by, Number.MIN_SAFE_INTEGER);
+  const { revision, value } = await withClient(flags, io, (client) => client.increment(key, delta, parseTtl(flags)));
+  await printResult(io, flags, { revision, value }, String(value));
   return EXIT.ok;
 }
 
-async function touch(given: string, ms: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
-  const ttlMs = ms === 'never' ? null : wholeNumber('<ms>', ms, 1);
+async function touch(keyText: string, ms: string, flags: WriteFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
+  const ttlMs = ms === 'never' ? null : parseInteger('<ms>', ms, 1);
   const ok = await withClient(flags, io, (client) => client.touch(key, ttlMs));
-  const done = ttlMs === null ? 'does not expire' : `expires in ${ttlMs} ms`;
-  await tell(io, flags, { ok }, ok ? done : 'not changed: the key does not exist');
+  const expiryText = ttlMs === null ? 'does not expire' : `expires in ${ttlMs} ms`;
+  await printResult(io, flags, { ok }, ok ? expiryText : 'not changed: the key does not exist');
   return ok ? EXIT.ok : EXIT.notFound;
 }
 
 /** @throws UsageError unless exactly one condition flag is set. */
-function conditionOf(key: string | Uint8Array, flags: CasFlags): Condition {
-  const found: Condition[] = [];
-  if (flags.ifRevision !== undefined) found.push({ key, revision: wholeNumber('--if-revision', flags.ifRevision, 0) });
-  if (flags.ifValue !== undefined) found.push({ key, value: flags.ifValue });
-  if (flags.ifAbsent === true) found.push({ key, exists: false });
-  if (flags.ifPresent === true) found.push({ key, exists: true });
-  const [only] = found;
-  if (found.length === 1 && only !== undefined) return only;
+function parseCondition(key: string | Uint8Array, flags: CasFlags): Condition {
+  const conditions: Condition[] = [];
+  if (flags.ifRevision !== undefined) conditions.push({ key, revision: parseInteger('--if-revision', flags.ifRevision, 0) });
+  if (flags.ifValue !== undefined) conditions.push({ key, value: flags.ifValue });
+  if (flags.ifAbsent === true) conditions.push({ key, exists: false });
+  if (flags.ifPresent === true) conditions.push({ key, exists: true });
+  const [condition] = conditions;
+  if (conditions.length === 1 && condition !== undefined) return condition;
   throw new UsageError(
-    found.length === 0 ? 'no condition' : `${found.length} conditions`,
+    conditions.length === 0 ? 'no condition' : `${conditions.length} conditions`,
     'cas needs exactly one condition',
     'specify one of --if-revision, --if-value, --if-absent and --if-present',
   );
 }
 
-async function compareAndSwap(given: string, value: string | undefined, flags: CasFlags, io: Io): Promise<ExitCode> {
-  const key = keyOf(given, flags.hexKey);
-  const condition = conditionOf(key, flags);
-  const bytes = await valueBytes(value, flags.file, io);
-  const decision = await withClient(flags, io, (client) => client.compareAndSwap(condition, bytes, expiryOf(flags)));
-  if (decision.ok) {
-    await tell(io, flags, { ok: true, revision: decision.revision }, `revision ${decision.revision}`);
+async function compareAndSwap(keyText: string, value: string | undefined, flags: CasFlags, io: Io): Promise<ExitCode> {
+  const key = parseKey(keyText, flags.hexKey);
+  const condition = parseCondition(key, flags);
+  const bytes = await readValue(value, flags.file, io);
+  const result = await withClient(flags, io, (client) => client.compareAndSwap(condition, bytes, parseTtl(flags)));
+  if (result.ok) {
+    await printResult(io, flags, { ok: true, revision: result.revision }, `revision ${result.revision}`);
     return EXIT.ok;
   }
-  const current = decision.failed[0]?.current;
-  const shown = current === undefined ? null : { value: jsonBytes(current.value), revision: current.revision };
-  const words = current === undefined ? 'the key does not exist' : `the key is at revision ${current.revision}`;
-  await tell(io, flags, { ok: false, current: shown }, `not changed: ${words}`);
+  const current = result.failed[0]?.current;
+  const currentJson = current === undefined ? null : { value: jsonBytes(current.value), revision: current.revision };
+  const text = current === undefined ? 'the key does not exist' : `the key is at revision ${current.revision}`;
+  await printResult(io, flags, { ok: false, current: currentJson }, `not changed: ${text}`);
   return EXIT.notFound;
 }
 
@@ -109,16 +109,16 @@ function withWriteFlags(command: Command, hasValue: boolean): Command {
   return hasValue ? command.option('--file <path>', 'read the value from a file') : command;
 }
 
-export function addWrites(program: Command, io: Io, run: (action: Action) => void): void {
-  const value = "the value, or '-' for standard input";
-  const expires = 'the key expires after this many milliseconds';
-  withWriteFlags(program.command('put').argument('<key>').argument('[value]', value), true)
+export function addWriteCommands(program: Command, io: Io, run: (action: CommandAction) => void): void {
+  const valueHelp = "the value, or '-' for standard input";
+  const ttlHelp = 'the key expires after this many milliseconds';
+  withWriteFlags(program.command('put').argument('<key>').argument('[value]', valueHelp), true)
     .description('set the value of a key')
-    .option('--ttl-ms <ms>', expires)
-    .action((key: string, given: string | undefined, flags: WriteFlags) => run(() => put(key, given, flags, io)));
-  withWriteFlags(program.command('append').argument('<key>').argument('[value]', value), true)
+    .option('--ttl-ms <ms>', ttlHelp)
+    .action((key: string, valueText: string | undefined, flags: WriteFlags) => run(() => put(key, valueText, flags, io)));
+  withWriteFlags(program.command('append').argument('<key>').argument('[value]', valueHelp), true)
     .description('append to the value of a key')
-    .action((key: string, given: string | undefined, flags: WriteFlags) => run(() => append(key, given, flags, io)));
+    .action((key: string, valueText: string | undefined, flags: WriteFlags) => run(() => append(key, valueText, flags, io)));
   withWriteFlags(program.command('delete').argument('<key>'), false)
     .description('delete a key; succeeds even if the key does not exist')
     .action((key: string, flags: WriteFlags) => run(() => remove(key, flags, io)));
@@ -127,7 +127,7 @@ export function addWrites(program: Command, io: Io, run: (action: Action) => voi
     false,
   )
     .description('add to the integer stored at a key and print the result')
-    .option('--ttl-ms <ms>', `${expires}, unless it already has a TTL`)
+    .option('--ttl-ms <ms>', `${ttlHelp}, unless it already has a TTL`)
     .action((key: string, by: string | undefined, flags: WriteFlags) => run(() => increment(key, by, flags, io)));
   withWriteFlags(
     program.command('touch').argument('<key>').argument('<ms>', "milliseconds from now, or 'never'"),
@@ -135,14 +135,14 @@ export function addWrites(program: Command, io: Io, run: (action: Action) => voi
   )
     .description('set when a key expires; exit code 4 if it does not exist')
     .action((key: string, ms: string, flags: WriteFlags) => run(() => touch(key, ms, flags, io)));
-  withWriteFlags(program.command('cas').argument('<key>').argument('[value]', value), true)
+  withWriteFlags(program.command('cas').argument('<key>').argument('[value]', valueHelp), true)
     .description('set a value if a condition is met (compare and swap); exit code 4 if it is not')
     .option('--if-revision <revision>', 'only if the key has this revision (0: does not exist)')
     .option('--if-value <value>', 'only if the key has this value')
     .option('--if-absent', 'only if the key does not exist')
     .option('--if-present', 'only if the key exists')
-    .option('--ttl-ms <ms>', expires)
-    .action((key: string, given: string | undefined, flags: CasFlags) =>
-      run(() => compareAndSwap(key, given, flags, io)),
+    .option('--ttl-ms <ms>', ttlHelp)
+    .action((key: string, valueText: string | undefined, flags: CasFlags) =>
+      run(() => compareAndSwap(key, valueText, flags, io)),
     );
 }

@@ -4,13 +4,13 @@ import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
 import { nearest } from '../../base/nearest.js';
 import { UsageError } from '../exit.js';
-import { secret, type Value } from './kinds.js';
-import { flagOf, OPTIONS, type Option, variableOf } from './options.js';
+import { secret, type OptionValue } from './kinds.js';
+import { flagName, OPTIONS, type ServeOption, environmentVariableName } from './options.js';
 
 export interface Setting {
-  readonly option: Option;
+  readonly option: ServeOption;
   /** Undefined if the option is not set and has no default. */
-  readonly value: Value | undefined;
+  readonly value: OptionValue | undefined;
   /**
    * The origin of the value, for messages: `flag --listen`, `environment ERAFT_LISTEN`, `file eraft.toml` or `default`.
    */
@@ -19,7 +19,7 @@ export interface Setting {
 
 export type Settings = ReadonlyMap<string, Setting>;
 
-export interface Sources {
+export interface SettingSources {
   /** The values of command-line flags, by option name. */
   readonly flags: Readonly<Record<string, unknown>>;
   readonly environment: Readonly<Record<string, string | undefined>>;
@@ -27,49 +27,49 @@ export interface Sources {
 }
 
 /** @throws UsageError for an unknown key, an invalid value or an unreadable file. */
-export function loadSettings(sources: Sources): Settings {
-  const file = sources.file === undefined ? {} : readFile(sources.file);
+export function loadSettings(sources: SettingSources): Settings {
+  const file = sources.file === undefined ? {} : readConfigFile(sources.file);
   const settings = new Map<string, Setting>();
   for (const option of OPTIONS) {
     const { name } = option;
     const fromFlag = sources.flags[name];
-    const fromEnvironment = sources.environment[variableOf(name)];
-    if (fromFlag !== undefined) settings.set(name, setting(option, fromFlag, `flag ${flagOf(name)}`));
+    const fromEnvironment = sources.environment[environmentVariableName(name)];
+    if (fromFlag !== undefined) settings.set(name, parseSetting(option, fromFlag, `flag ${flagName(name)}`));
     else if (fromEnvironment !== undefined)
-      settings.set(name, setting(option, fromEnvironment, `environment ${variableOf(name)}`));
-    else if (name in file) settings.set(name, setting(option, file[name], `file ${sources.file}`));
+      settings.set(name, parseSetting(option, fromEnvironment, `environment ${environmentVariableName(name)}`));
+    else if (name in file) settings.set(name, parseSetting(option, file[name], `file ${sources.file}`));
     else settings.set(name, { option, value: option.default, source: 'default' });
   }
   return settings;
 }
 
-function setting(option: Option, given: unknown, source: string): Setting {
-  if (typeof given === 'string' && given.includes('PRIVATE KEY-----'))
+function parseSetting(option: ServeOption, rawValue: unknown, source: string): Setting {
+  if (typeof rawValue === 'string' && rawValue.includes('PRIVATE KEY-----'))
     throw new UsageError(
       `${option.name} (${source}) contains a private key`,
       'option values can be printed, which would expose the key',
       'set the option to the path of the key file',
     );
   try {
-    return { option, value: option.kind.parse(given), source };
+    return { option, value: option.type.parse(rawValue), source };
   } catch (error) {
-    const why = error instanceof Error ? error.message : String(error);
+    const message = error instanceof Error ? error.message : String(error);
     throw new UsageError(
-      `invalid value ${option.kind === secret ? secret.show('') : JSON.stringify(given)} for ${option.name} (${source})`,
-      `it ${why}`,
-      `correct the value. ${option.name}: ${option.about}`,
+      `invalid value ${option.type === secret ? secret.format('') : JSON.stringify(rawValue)} for ${option.name} (${source})`,
+      `it ${message}`,
+      `correct the value. ${option.name}: ${option.description}`,
     );
   }
 }
 
-function readFile(path: string): Record<string, unknown> {
+function readConfigFile(path: string): Record<string, unknown> {
   let text: string;
   try {
     text = readFileSync(path, 'utf8');
   } catch (error) {
     throw new UsageError(
       `cannot read the configuration file ${path}`,
-      reason(error),
+      firstLineOfError(error),
       'specify a readable file with --config',
     );
   }
@@ -81,7 +81,7 @@ function readFile(path: string): Record<string, unknown> {
     throw new UsageError(
       `the configuration file ${path} is not valid ${format}${error instanceof TomlError ? ` in line ${error.line}` : ''}`,
       // Strip the excerpt that JSON.parse quotes from the file, because it may contain a token.
-      reason(error).replace(/, (\.{3})?".*/, ''),
+      firstLineOfError(error).replace(/, (\.{3})?".*/, ''),
       'correct the file and save it as UTF-8; a file that ends in .json is parsed as JSON, any other as TOML',
     );
   }
@@ -98,20 +98,20 @@ function readFile(path: string): Record<string, unknown> {
     throw new UsageError(
       `unknown option ${JSON.stringify(key)} in ${path}`,
       'eraft has no such option',
-      insteadOf(key, (content as Record<string, unknown>)[key], names),
+      unknownOptionAdvice(key, (content as Record<string, unknown>)[key], names),
     );
   }
   for (const section of SECTIONS) checkSection(path, section, content as Record<string, unknown>, names);
   return content as Record<string, unknown>;
 }
 
-function insteadOf(key: string, value: unknown, names: readonly string[]): string {
-  const inside = typeof value === 'object' && value !== null ? Object.keys(value) : [];
-  if (inside.some((name) => names.includes(name))) {
-    return `move ${inside.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
+function unknownOptionAdvice(key: string, value: unknown, names: readonly string[]): string {
+  const nestedKeys = typeof value === 'object' && value !== null ? Object.keys(value) : [];
+  if (nestedKeys.some((name) => names.includes(name))) {
+    return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
   }
-  const close = nearest(key, names);
-  return close === undefined ? 'see docs/configuration.md for all options' : `did you mean ${close}?`;
+  const suggestion = nearest(key, names);
+  return suggestion === undefined ? 'see docs/configuration.md for all options' : `did you mean ${suggestion}?`;
 }
 
 /** The options whose values are tables. */
@@ -124,21 +124,21 @@ const SECTIONS = ['peers', 'label'];
 function checkSection(path: string, section: string, content: Record<string, unknown>, names: readonly string[]): void {
   const table = content[section];
   if (typeof table !== 'object' || table === null) return;
-  const lost = Object.keys(table).filter((name) => names.includes(name));
-  if (lost.length === 0) return;
+  const misplaced = Object.keys(table).filter((name) => names.includes(name));
+  if (misplaced.length === 0) return;
   throw new UsageError(
-    `${lost.join(', ')} in ${path} is part of [${section}]`,
+    `${misplaced.join(', ')} in ${path} is part of [${section}]`,
     'a TOML section extends to the next section header or to the end of the file',
-    `move ${lost.join(', ')} above the line [${section}]`,
+    `move ${misplaced.join(', ')} above the line [${section}]`,
   );
 }
 
-function reason(error: unknown): string {
+function firstLineOfError(error: unknown): string {
   return (error instanceof Error ? error.message : String(error)).split('\n')[0] ?? '';
 }
 
 /** Valid `ERAFT_*` variables that are not options of `eraft serve`. */
-const OTHER_VARIABLES = [
+const NON_SERVE_VARIABLES = [
   'ERAFT_ENDPOINTS',
   'ERAFT_TIMEOUT_MS',
   'ERAFT_CONFIG',
@@ -153,37 +153,37 @@ const OTHER_VARIABLES = [
  * Returns a warning for each `ERAFT_*` variable that looks like a misspelled option. These are not errors, because
  * other software may use the prefix too: Kubernetes sets ERAFT_PORT and ERAFT_SERVICE_HOST for a service named eraft.
  */
-export function suspiciousVariables(environment: Readonly<Record<string, string | undefined>>): string[] {
-  const known = [...OPTIONS.map((option) => variableOf(option.name)), ...OTHER_VARIABLES];
+export function misspelledVariableWarnings(environment: Readonly<Record<string, string | undefined>>): string[] {
+  const known = [...OPTIONS.map((option) => environmentVariableName(option.name)), ...NON_SERVE_VARIABLES];
   const warnings: string[] = [];
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('ERAFT_') || known.includes(name)) continue;
-    const close = nearest(
+    const suggestion = nearest(
       name.slice('ERAFT_'.length),
-      known.map((each) => each.slice('ERAFT_'.length)),
+      known.map((variable) => variable.slice('ERAFT_'.length)),
     );
-    if (close !== undefined)
-      warnings.push(`the environment variable ${name} is not an eraft option. Did you mean ERAFT_${close}?`);
+    if (suggestion !== undefined)
+      warnings.push(`the environment variable ${name} is not an eraft option. Did you mean ERAFT_${suggestion}?`);
   }
   return warnings;
 }
 
 /** Formats the effective settings as a table of name, value and source. */
-export function printSettings(settings: Settings): string {
+export function formatSettings(settings: Settings): string {
   const rows = [...settings.values()].map(({ option, value, source }) => {
-    const shown = value === undefined ? '-' : option.kind.show(value);
-    return [option.name, shown, source] as const;
+    const formatted = value === undefined ? '-' : option.type.format(value);
+    return [option.name, formatted, source] as const;
   });
   const width = (column: 0 | 1): number => Math.max(...rows.map((row) => row[column].length));
-  const [first, second] = [width(0), width(1)];
-  return rows.map(([name, value, source]) => `${name.padEnd(first)}  ${value.padEnd(second)}  ${source}\n`).join('');
+  const [nameWidth, valueWidth] = [width(0), width(1)];
+  return rows.map(([name, value, source]) => `${name.padEnd(nameWidth)}  ${value.padEnd(valueWidth)}  ${source}\n`).join('');
 }
 
 /** Formats the effective settings as JSON, with secrets hidden. */
 export function settingsAsJson(settings: Settings): string {
   const entries = [...settings].map(
     ([name, { option, value = null, source }]) =>
-      [name, { value: option.kind === secret && value !== null ? secret.show(value) : value, source }] as const,
+      [name, { value: option.type === secret && value !== null ? secret.format(value) : value, source }] as const,
   );
   return `${JSON.stringify(Object.fromEntries(entries), null, 2)}\n`;
 }

@@ -11,44 +11,44 @@ import {
   choice,
   flag,
   integer,
-  type Kind,
+  type OptionType,
   labels,
   milliseconds,
   path,
   peers,
   secret,
   text,
-  type Value,
+  type OptionValue,
 } from './kinds.js';
 
-export type Group = 'replica' | 'logging' | 'storage' | 'replication' | 'server';
+export type OptionGroup = 'replica' | 'logging' | 'storage' | 'replication' | 'server';
 
-export interface Option {
+export interface ServeOption {
   readonly name: string;
-  readonly group: Group;
-  readonly kind: Kind;
+  readonly group: OptionGroup;
+  readonly type: OptionType;
   /** Undefined if there is no default, or if it depends on other options. The description then explains it. */
-  readonly default: Value | undefined;
-  readonly about: string;
+  readonly default: OptionValue | undefined;
+  readonly description: string;
 }
 
-function general(group: Group, name: string, kind: Kind, byDefault: Value | undefined, about: string): Option {
-  return { name, group, kind, default: byDefault, about };
+function defineOption(group: OptionGroup, name: string, type: OptionType, defaultValue: OptionValue | undefined, description: string): ServeOption {
+  return { name, group, type, default: defaultValue, description };
 }
 
-const limit = integer(1);
-const size = bytes(1);
+const positiveInteger = integer(1);
+const byteSize = bytes(1);
 
-function replica(name: keyof ReplicaLimits, kind: Kind, about: string): Option {
-  return { name, group: 'replication', kind, default: REPLICA_LIMITS[name], about };
+function replicationOption(name: keyof ReplicaLimits, type: OptionType, description: string): ServeOption {
+  return { name, group: 'replication', type, default: REPLICA_LIMITS[name], description };
 }
 
-function server(name: keyof ServerLimits, kind: Kind, about: string): Option {
-  return { name, group: 'server', kind, default: SERVER_LIMITS[name], about };
+function serverOption(name: keyof ServerLimits, type: OptionType, description: string): ServeOption {
+  return { name, group: 'server', type, default: SERVER_LIMITS[name], description };
 }
 
-function storage(name: keyof StorageTuning, kind: Kind, about: string): Option {
-  return { name, group: 'storage', kind, default: STORAGE_DEFAULTS[name], about };
+function storageOption(name: keyof StorageTuning, type: OptionType, description: string): ServeOption {
+  return { name, group: 'storage', type, default: STORAGE_DEFAULTS[name], description };
 }
 
 /**
@@ -57,122 +57,122 @@ function storage(name: keyof StorageTuning, kind: Kind, about: string): Option {
  */
 export const SERVE_POLL_MICROS = 1_000;
 
-export const OPTIONS: readonly Option[] = [
-  general('replica', 'id', integer(1, '<id>'), 1, 'The id of this node in `peers`.'),
-  general(
+export const OPTIONS: readonly ServeOption[] = [
+  defineOption('replica', 'id', integer(1, '<id>'), 1, 'The id of this node in `peers`.'),
+  defineOption(
     'replica',
     'dataDir',
     path,
     './eraft-data',
     'The data directory of this node. Only one process can use it at a time.',
   ),
-  general(
+  defineOption(
     'replica',
     'mustExist',
     flag,
     false,
     'Refuse to start if `dataDir` contains no store, instead of creating a new one.',
   ),
-  general(
+  defineOption(
     'replica',
     'peers',
     peers,
     undefined,
     'The peer addresses of all nodes of the cluster, including this one. If not set, the node is a standalone store.',
   ),
-  general(
+  defineOption(
     'replica',
     'join',
     text,
     undefined,
     'Client addresses of a running cluster to join, as host:port,… Used only while `dataDir` is empty. Requires `peerListen`.',
   ),
-  general(
+  defineOption(
     'replica',
     'clusterName',
     text,
     'eraft',
     'Nodes with different cluster names do not form a cluster. The name cannot be changed later.',
   ),
-  general('replica', 'auth', flag, false, 'Enable access control: clients must authenticate with a token or a certificate.'),
-  general(
+  defineOption('replica', 'auth', flag, false, 'Enable access control: clients must authenticate with a token or a certificate.'),
+  defineOption(
     'replica',
     'rootTokenFile',
     path,
     undefined,
     'With `auth`, a file that contains the root token: at least 32 random characters. This token grants all permissions on this node.',
   ),
-  general('replica', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
-  general(
+  defineOption('replica', 'rootToken', secret, undefined, 'The root token itself, as an alternative to `rootTokenFile`.'),
+  defineOption(
     'replica',
     'joinTokenFile',
     path,
     undefined,
     'A file that contains an administrator token, used for `join`. Default: the root token.',
   ),
-  general('replica', 'joinToken', secret, undefined, 'The join token itself, as an alternative to `joinTokenFile`.'),
-  general('replica', 'listen', address, '127.0.0.1:2460', 'The address to listen on for clients. With port 0, the system chooses a port.'),
-  general(
+  defineOption('replica', 'joinToken', secret, undefined, 'The join token itself, as an alternative to `joinTokenFile`.'),
+  defineOption('replica', 'listen', address, '127.0.0.1:2460', 'The address to listen on for clients. With port 0, the system chooses a port.'),
+  defineOption(
     'replica',
     'peerListen',
     address,
     undefined,
     'The address to listen on for other nodes. Default: the address of this node in `peers`. Set it on a standalone store to let other nodes join.',
   ),
-  general(
+  defineOption(
     'replica',
     'advertise',
     address,
     undefined,
     'The address of this node that is advertised to clients. Default: `listen`.',
   ),
-  general(
+  defineOption(
     'replica',
     'redisListen',
     address,
     undefined,
     'The address to listen on for Redis clients, such as 127.0.0.1:6379. If not set, the Redis protocol is disabled.',
   ),
-  general(
+  defineOption(
     'replica',
     'redisAdvertise',
     address,
     undefined,
     'The address that SENTINEL commands report to Redis clients. Default: `redisListen`, with the host of `advertise` in place of a wildcard host.',
   ),
-  general(
+  defineOption(
     'replica',
     'label',
     labels,
     undefined,
     'The location of this node: `machine=m1`, `zone=a`. The replicas of a shard are placed on different machines and in different zones where possible. Repeat the flag for each label.',
   ),
-  general('replica', 'insecure', flag, false, 'Allow listening on non-loopback addresses without TLS and access control.'),
-  general('replica', 'tlsCa', path, undefined, 'A PEM file with the certificate authorities that are trusted for nodes and clients.'),
-  general(
+  defineOption('replica', 'insecure', flag, false, 'Allow listening on non-loopback addresses without TLS and access control.'),
+  defineOption('replica', 'tlsCa', path, undefined, 'A PEM file with the certificate authorities that are trusted for nodes and clients.'),
+  defineOption(
     'replica',
     'tlsCert',
     path,
     undefined,
     'A PEM file with the certificate of this node. Enables TLS on every port. The TLS files are reloaded when they change.',
   ),
-  general('replica', 'tlsKey', path, undefined, 'A PEM file with the private key of `tlsCert`.'),
-  general(
+  defineOption('replica', 'tlsKey', path, undefined, 'A PEM file with the private key of `tlsCert`.'),
+  defineOption(
     'replica',
     'tlsOptional',
     flag,
     false,
     'Also accept connections without TLS. Use this while enabling TLS on a running cluster.',
   ),
-  general('replica', 'tlsRequireClientCert', flag, false, 'Reject clients that have no certificate signed by `tlsCa`.'),
-  general(
+  defineOption('replica', 'tlsRequireClientCert', flag, false, 'Reject clients that have no certificate signed by `tlsCa`.'),
+  defineOption(
     'replica',
     'electionTimeoutMs',
     milliseconds,
     HOST_TIMES.electionTimeoutMs,
     'A follower starts an election after it has received nothing from the leader for a random time between this value and twice this value.',
   ),
-  general(
+  defineOption(
     'replica',
     'heartbeatIntervalMs',
     milliseconds,
@@ -180,21 +180,21 @@ export const OPTIONS: readonly Option[] = [
     'The interval between heartbeats from the leader. At most a fifth of `electionTimeoutMs`.',
   ),
 
-  general(
+  defineOption(
     'logging',
     'logLevel',
     choice('debug', 'info', 'warn', 'error', 'silent'),
     'info',
     'The minimum level of the messages to log.',
   ),
-  general(
+  defineOption(
     'logging',
     'logFormat',
     choice('auto', 'text', 'json'),
     'auto',
     'The format of the log on standard error. `auto` uses text on a terminal, and JSON otherwise.',
   ),
-  general(
+  defineOption(
     'logging',
     'logRepeatsMax',
     integer(1),
@@ -202,168 +202,168 @@ export const OPTIONS: readonly Option[] = [
     'Maximum log lines with the same message per ten seconds. Further lines are only counted. Audit and debug lines are not limited.',
   ),
 
-  storage('cacheBytes', size, 'Memory for caching frequently read data.'),
-  storage(
+  storageOption('cacheBytes', byteSize, 'Memory for caching frequently read data.'),
+  storageOption(
     'memtableBytes',
-    size,
+    byteSize,
     'Memory for RocksDB memtables, which buffer new writes. They are flushed to disk when between half and all of it is used.',
   ),
-  storage('compression', choice('lz4', 'zstd', 'none'), "Compression of the store's files."),
-  storage('segmentBytes', size, 'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.'),
-  storage('tailBytes', size, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
-  storage('readThreads', limit, 'Number of threads for reads that go to disk.'),
-  storage('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
-  general(
+  storageOption('compression', choice('lz4', 'zstd', 'none'), "Compression of the store's files."),
+  storageOption('segmentBytes', byteSize, 'Maximum size of one WAL segment file; at least 8.125 MiB. The first segments are smaller.'),
+  storageOption('tailBytes', byteSize, 'Bytes of the most recent log entries to keep in memory for lagging followers.'),
+  storageOption('readThreads', positiveInteger, 'Number of threads for reads that go to disk.'),
+  storageOption('directIo', flag, 'Write the WAL with direct I/O, bypassing the page cache.'),
+  defineOption(
     'storage',
     'pollMicros',
     integer(0, '<µs>'),
     undefined,
     `How long threads busy-poll before they sleep, provided that recent waits were shorter than this. Trades idle CPU time for lower latency. From 0 (disabled) to 10000. Default: ${SERVE_POLL_MICROS}, but 0 with one processor, under a CPU limit, and in an embedded store.`,
   ),
-  storage('frameBytesMax', size, 'Maximum size of one WAL frame, the batch of log records that is written together.'),
-  storage(
+  storageOption('frameBytesMax', byteSize, 'Maximum size of one WAL frame, the batch of log records that is written together.'),
+  storageOption(
     'inlineBytesMax',
     bytes(0),
     'Apply batches below this size may be written to the store on the JavaScript thread. 0 disables this.',
   ),
-  storage('queueBytesMax', size, 'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.'),
-  storage('resultsBytesMax', size, 'Maximum bytes of write results waiting to be sent.'),
-  storage('answersBytesMax', size, 'Maximum bytes of read results waiting to be sent. Further reads fail with ERAFT_OVERLOADED.'),
-  storage(
+  storageOption('queueBytesMax', byteSize, 'Maximum log bytes waiting to be written to disk. Further writes fail with ERAFT_OVERLOADED.'),
+  storageOption('resultsBytesMax', byteSize, 'Maximum bytes of write results waiting to be sent.'),
+  storageOption('answersBytesMax', byteSize, 'Maximum bytes of read results waiting to be sent. Further reads fail with ERAFT_OVERLOADED.'),
+  storageOption(
     'flushLogBytes',
-    size,
+    byteSize,
     'The store is flushed to disk at least once per this many log bytes, so that the log can be compacted.',
   ),
-  storage(
+  storageOption(
     'viewsMax',
-    limit,
+    positiveInteger,
     'Maximum concurrent scans with `snapshot` within one shard. Cross-shard scans have a separate limit of the same size. One client may use half.',
   ),
-  storage('viewIdleMs', milliseconds, 'A scan with `snapshot` expires if its next page is not requested within this time.'),
+  storageOption('viewIdleMs', milliseconds, 'A scan with `snapshot` expires if its next page is not requested within this time.'),
 
-  replica(
+  replicationOption(
     'proposalBytesMax',
-    size,
+    byteSize,
     'Maximum bytes of pending writes on this node. Further writes fail with ERAFT_OVERLOADED.',
   ),
-  replica('proposalFramesMax', limit, 'Maximum pending writes on this node, counted in client batches.'),
-  replica(
+  replicationOption('proposalFramesMax', positiveInteger, 'Maximum pending writes on this node, counted in client batches.'),
+  replicationOption(
     'readFramesMax',
-    limit,
+    positiveInteger,
     'Maximum pending reads and scans, counted in client batches. The same number again may wait for a revision, or for a client to read its responses.',
   ),
-  replica('readBytesMax', size, 'Maximum bytes of pending reads and scans.'),
-  replica(
+  replicationOption('readBytesMax', byteSize, 'Maximum bytes of pending reads and scans.'),
+  replicationOption(
     'watchersMax',
-    limit,
+    positiveInteger,
     'Maximum watches and lock waiters on this node. A watch counts once for each shard that it covers.',
   ),
-  replica('waitingFramesMax', limit, 'Maximum requests waiting for a leader to be elected.'),
-  replica('waitingBytesMax', size, 'Maximum bytes of requests waiting for a leader to be elected.'),
-  replica('forwardFramesMax', limit, 'Maximum pending requests that were forwarded to the leader.'),
-  replica('peerQueueBytesMax', size, 'Maximum bytes queued for sending to one peer.'),
-  replica('inflightMessagesMax', limit, 'Maximum unacknowledged append messages to one follower.'),
-  replica('inflightBytesMax', size, 'Maximum bytes of unacknowledged append messages to one follower.'),
-  replica('appendBytesMax', size, 'Maximum log bytes in one append message.'),
-  replica('uncommittedBytesMax', size, 'Maximum bytes of uncommitted log entries.'),
-  replica(
+  replicationOption('waitingFramesMax', positiveInteger, 'Maximum requests waiting for a leader to be elected.'),
+  replicationOption('waitingBytesMax', byteSize, 'Maximum bytes of requests waiting for a leader to be elected.'),
+  replicationOption('forwardFramesMax', positiveInteger, 'Maximum pending requests that were forwarded to the leader.'),
+  replicationOption('peerQueueBytesMax', byteSize, 'Maximum bytes queued for sending to one peer.'),
+  replicationOption('inflightMessagesMax', positiveInteger, 'Maximum unacknowledged append messages to one follower.'),
+  replicationOption('inflightBytesMax', byteSize, 'Maximum bytes of unacknowledged append messages to one follower.'),
+  replicationOption('appendBytesMax', byteSize, 'Maximum log bytes in one append message.'),
+  replicationOption('uncommittedBytesMax', byteSize, 'Maximum bytes of uncommitted log entries.'),
+  replicationOption(
     'maxLogBytes',
     bytes(-1),
     'The log is compacted when it exceeds this size. A follower that still needs the discarded entries receives a snapshot. At least four WAL segments, or -1 for no limit.',
   ),
-  replica('maxLogEntries', integer(-1), 'The log is compacted when it exceeds this number of entries. -1 for no limit.'),
-  replica(
+  replicationOption('maxLogEntries', integer(-1), 'The log is compacted when it exceeds this number of entries. -1 for no limit.'),
+  replicationOption(
     'trailingLogBytes',
-    size,
+    byteSize,
     'Bytes of the most recent log entries that compaction keeps for lagging followers. At most half of `maxLogBytes`.',
   ),
-  replica(
+  replicationOption(
     'catchUpBytesPerSecondMax',
-    size,
+    byteSize,
     'Rate limit for catching up a lagging follower, in log bytes per second. Not applied while the follower is needed for a quorum.',
   ),
-  replica('snapshotBytesPerSecondMax', size, 'Rate limit for all outgoing snapshots combined, in bytes per second.'),
-  replica('snapshotStreamsMax', limit, 'Maximum snapshots that are sent concurrently.'),
-  replica('applyLagBytesMax', size, 'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.'),
-  replica('applyIdleMs', milliseconds, 'Maximum time that committed changes wait in memory before they are written to the store.'),
-  replica(
+  replicationOption('snapshotBytesPerSecondMax', byteSize, 'Rate limit for all outgoing snapshots combined, in bytes per second.'),
+  replicationOption('snapshotStreamsMax', positiveInteger, 'Maximum snapshots that are sent concurrently.'),
+  replicationOption('applyLagBytesMax', byteSize, 'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.'),
+  replicationOption('applyIdleMs', milliseconds, 'Maximum time that committed changes wait in memory before they are written to the store.'),
+  replicationOption(
     'spareMs',
     integer(0, '<ms>'),
     'Followers that are not needed for a quorum receive entries in batches, delayed by this time, and at the latest with the next heartbeat. 0 disables the delay.',
   ),
-  replica(
+  replicationOption(
     'replaceAfterMs',
     milliseconds,
     'The shards of a node that has been unreachable for this long are moved to other nodes. Use the same value on all nodes.',
   ),
-  replica('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
+  replicationOption('splitAfterMs', milliseconds, 'A shard splits when its load has exceeded the limit for this long.'),
 
-  general(
+  defineOption(
     'server',
     'server',
     choice('auto', 'uws', 'ws'),
     'auto',
     'The HTTP backend: uWebSockets.js, or `ws` on node:http. `auto` uses uWebSockets.js if it is installed.',
   ),
-  server('connectionsMax', limit, 'Maximum open WebSocket connections. Further connections receive HTTP 503.'),
-  server(
+  serverOption('connectionsMax', positiveInteger, 'Maximum open WebSocket connections. Further connections receive HTTP 503.'),
+  serverOption(
     'socketsMax',
-    limit,
+    positiveInteger,
     'Maximum open connections of all kinds. Further connections are closed immediately. eraft reserves a quarter of the file descriptor limit for its own use.',
   ),
-  server('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
-  server('framesInFlightMax', limit, 'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.'),
-  server('bytesInFlightMax', size, 'Maximum bytes of pending requests per connection.'),
-  server(
+  serverOption('handshakeMs', milliseconds, 'A new connection must complete its handshake within this time.'),
+  serverOption('framesInFlightMax', positiveInteger, 'Maximum pending requests per connection. Further requests fail with ERAFT_OVERLOADED.'),
+  serverOption('bytesInFlightMax', byteSize, 'Maximum bytes of pending requests per connection.'),
+  serverOption(
     'bytesInFlightTotalMax',
-    size,
+    byteSize,
     'Maximum bytes of pending requests across all connections. One connection may use only as much as remains free.',
   ),
-  server(
+  serverOption(
     'unreadBytesTotalMax',
-    size,
+    byteSize,
     'Maximum bytes of unread responses across all connections. Above it, only small reads proceed, and connections that are not reading are closed.',
   ),
-  server('pauseBytes', size, 'A connection is paused when its unread responses exceed this size.'),
-  server('bufferedBytesMax', size, 'A connection is closed when its unread responses exceed this size.'),
-  server('pausedBytesMax', size, 'Maximum bytes of requests that are queued for a paused connection.'),
-  server('slowReaderMs', milliseconds, 'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.'),
-  server('slowReaderBytes', size, 'See `slowReaderMs`.'),
-  server('httpRequestsMax', limit, 'Maximum concurrent HTTP requests. Further requests receive HTTP 429.'),
-  server('watchesMax', limit, 'Maximum watches and lock waiters per connection. Further ones are queued.'),
-  server(
+  serverOption('pauseBytes', byteSize, 'A connection is paused when its unread responses exceed this size.'),
+  serverOption('bufferedBytesMax', byteSize, 'A connection is closed when its unread responses exceed this size.'),
+  serverOption('pausedBytesMax', byteSize, 'Maximum bytes of requests that are queued for a paused connection.'),
+  serverOption('slowReaderMs', milliseconds, 'A paused connection is closed unless it reads at least `slowReaderBytes` in each period of this length.'),
+  serverOption('slowReaderBytes', byteSize, 'See `slowReaderMs`.'),
+  serverOption('httpRequestsMax', positiveInteger, 'Maximum concurrent HTTP requests. Further requests receive HTTP 429.'),
+  serverOption('watchesMax', positiveInteger, 'Maximum watches and lock waiters per connection. Further ones are queued.'),
+  serverOption(
     'httpDownloadsMax',
-    limit,
+    positiveInteger,
     'Maximum concurrent scans and snapshot downloads over HTTP. Further requests receive HTTP 429.',
   ),
-  server('httpBodyBytesMax', size, 'Maximum body size of an HTTP transaction.'),
-  server('httpWatchesMax', limit, 'Maximum watches over HTTP. Further requests receive HTTP 429.'),
-  server(
+  serverOption('httpBodyBytesMax', byteSize, 'Maximum body size of an HTTP transaction.'),
+  serverOption('httpWatchesMax', positiveInteger, 'Maximum watches over HTTP. Further requests receive HTTP 429.'),
+  serverOption(
     'idleSeconds',
     integer(8, '<seconds>'),
     'A WebSocket connection that is idle for this long is closed. A multiple of 4, up to 960.',
   ),
-  server(
+  serverOption(
     'httpIdleMs',
     milliseconds,
     'An HTTP connection is closed if the client does not read its response for this long. With the `ws` backend, it is also closed if it sends no request for this long.',
   ),
-  server('httpRequestMs', milliseconds, 'A complete HTTP request must arrive within this time, or it receives HTTP 408.'),
-  server('redisConnectionsMax', limit, 'Maximum Redis connections. Further connections are rejected.'),
-  server(
+  serverOption('httpRequestMs', milliseconds, 'A complete HTTP request must arrive within this time, or it receives HTTP 408.'),
+  serverOption('redisConnectionsMax', positiveInteger, 'Maximum Redis connections. Further connections are rejected.'),
+  serverOption(
     'redisBytesTotalMax',
-    size,
+    byteSize,
     'Maximum memory for the requests, unread replies and subscriptions of all Redis clients. Above it, the connection that uses the most is closed.',
   ),
-  server('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
+  serverOption('drainMs', milliseconds, 'How long shutdown waits for requests that are in progress.'),
 ];
 
 /** Converts an option name such as `dataDir` to its flag, `--data-dir`. */
-export function flagOf(name: string): string {
+export function flagName(name: string): string {
   return `--${name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
 }
 
 /** Converts an option name such as `dataDir` to its environment variable, `ERAFT_DATA_DIR`. */
-export function variableOf(name: string): string {
+export function environmentVariableName(name: string): string {
   return `ERAFT_${name.replaceAll(/[A-Z]/g, (letter) => `_${letter}`).toUpperCase()}`;
 }

@@ -10,10 +10,10 @@ import { checkTls, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { checkExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
-import { secretOf } from '../secrets.js';
-import type { Peers, Value } from './kinds.js';
+import { resolveSecret } from '../secrets.js';
+import type { Peers, OptionValue } from './kinds.js';
 import type { Settings } from './load.js';
-import { flagOf } from './options.js';
+import { flagName } from './options.js';
 
 export interface ServeConfig {
   readonly id: number;
@@ -45,53 +45,53 @@ export interface ServeConfig {
 }
 
 /** @throws UsageError or EraftError ERAFT_CONFIG if settings contradict each other. */
-export function serveConfig(settings: Settings): ServeConfig {
-  const value = (name: string): Value | undefined => settings.get(name)?.value;
-  const id = Number(value('id'));
-  const peers = (value('peers') ?? {}) as Peers;
-  const [redisListen, redisAdvertise] = ['redisListen', 'redisAdvertise'].map((name) => value(name)?.toString());
-  const secret = (name: string, lengthMin?: number): string | undefined =>
-    secretOf(flagOf(name), value(name)?.toString(), value(`${name}File`)?.toString(), lengthMin);
-  const rootToken = secret('rootToken', ROOT_TOKEN_LENGTH_MIN);
+export function buildServeConfig(settings: Settings): ServeConfig {
+  const settingValue = (name: string): OptionValue | undefined => settings.get(name)?.value;
+  const id = Number(settingValue('id'));
+  const peers = (settingValue('peers') ?? {}) as Peers;
+  const [redisListen, redisAdvertise] = ['redisListen', 'redisAdvertise'].map((name) => settingValue(name)?.toString());
+  const readSecret = (name: string, lengthMin?: number): string | undefined =>
+    resolveSecret(flagName(name), settingValue(name)?.toString(), settingValue(`${name}File`)?.toString(), lengthMin);
+  const rootToken = readSecret('rootToken', ROOT_TOKEN_LENGTH_MIN);
   const config: ServeConfig = {
     id,
-    dataDir: String(value('dataDir')),
-    mustExist: value('mustExist') === true,
+    dataDir: String(settingValue('dataDir')),
+    mustExist: settingValue('mustExist') === true,
     peers,
-    join: value('join') as string | undefined,
-    auth: value('auth') === true,
+    join: settingValue('join') as string | undefined,
+    auth: settingValue('auth') === true,
     rootToken,
-    joinToken: secret('joinToken') ?? rootToken,
-    clusterName: String(value('clusterName')),
-    listen: parseHostPort(String(value('listen'))),
-    peerListen: (value('peerListen') as string | undefined) ?? peers[id],
-    tls: tlsOf(settings),
-    advertise: value('advertise') as string | undefined,
+    joinToken: readSecret('joinToken') ?? rootToken,
+    clusterName: String(settingValue('clusterName')),
+    listen: parseHostPort(String(settingValue('listen'))),
+    peerListen: (settingValue('peerListen') as string | undefined) ?? peers[id],
+    tls: tlsOptionsFrom(settings),
+    advertise: settingValue('advertise') as string | undefined,
     redis: redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise },
-    labels: value('label') as Labels | undefined,
-    electionTimeoutMs: Number(value('electionTimeoutMs') ?? HOST_TIMES.electionTimeoutMs),
-    heartbeatIntervalMs: Number(value('heartbeatIntervalMs') ?? HOST_TIMES.heartbeatIntervalMs),
-    logLevel: String(value('logLevel')),
-    logFormat: String(value('logFormat')),
-    logRepeatsMax: Number(value('logRepeatsMax')),
-    storage: chosen(settings, STORAGE_DEFAULTS),
-    pollMicros: value('pollMicros') as number | undefined,
-    limits: chosen(settings, REPLICA_LIMITS),
-    server: value('server') as FrontChoice,
-    serverLimits: chosen(settings, SERVER_LIMITS),
+    labels: settingValue('label') as Labels | undefined,
+    electionTimeoutMs: Number(settingValue('electionTimeoutMs') ?? HOST_TIMES.electionTimeoutMs),
+    heartbeatIntervalMs: Number(settingValue('heartbeatIntervalMs') ?? HOST_TIMES.heartbeatIntervalMs),
+    logLevel: String(settingValue('logLevel')),
+    logFormat: String(settingValue('logFormat')),
+    logRepeatsMax: Number(settingValue('logRepeatsMax')),
+    storage: overrideDefaults(settings, STORAGE_DEFAULTS),
+    pollMicros: settingValue('pollMicros') as number | undefined,
+    limits: overrideDefaults(settings, REPLICA_LIMITS),
+    server: settingValue('server') as FrontChoice,
+    serverLimits: overrideDefaults(settings, SERVER_LIMITS),
   };
   checkHostOptions(config.limits, config);
   checkTuning(config.storage);
   checkLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
   checkServerLimits(config.serverLimits);
   checkMembership(config);
-  checkPorts(config, value);
+  checkListeners(config, settingValue);
   return config;
 }
 
 /** Returns a copy of `defaults` in which each field is overridden by the setting of the same name. */
-function chosen<T extends object>(settings: Settings, defaults: T): T {
-  const entries = Object.entries(defaults).map(([name, byDefault]) => [name, settings.get(name)?.value ?? byDefault]);
+function overrideDefaults<T extends object>(settings: Settings, defaults: T): T {
+  const entries = Object.entries(defaults).map(([name, defaultValue]) => [name, settings.get(name)?.value ?? defaultValue]);
   return Object.fromEntries(entries) as T;
 }
 
@@ -104,7 +104,7 @@ function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
     throw new UsageError(
       'join requires peerListen',
       'the other nodes must be able to connect to this node',
-      `specify the address to listen on for peers: ${flagOf('peerListen')} HOST:PORT`,
+      `specify the address to listen on for peers: ${flagName('peerListen')} HOST:PORT`,
     );
   }
   if (ids.length > 0 && !(id in peers)) {
@@ -116,7 +116,7 @@ function checkMembership({ id, peers, join, peerListen }: ServeConfig): void {
   }
 }
 
-function tlsOf(settings: Settings): TlsOptions | undefined {
+function tlsOptionsFrom(settings: Settings): TlsOptions | undefined {
   const names = ['tlsCa', 'tlsCert', 'tlsKey', 'tlsOptional', 'tlsRequireClientCert'];
   const values = names.map((name) => settings.get(name)?.value);
   const [ca, cert, key, optional, requireClientCert] = values;
@@ -130,13 +130,13 @@ function tlsOf(settings: Settings): TlsOptions | undefined {
   return values.some(Boolean) ? ({ ca, cert, key, optional, requireClientCert } as TlsOptions) : undefined;
 }
 
-function checkPorts(
+function checkListeners(
   { listen, peerListen, advertise, tls }: ServeConfig,
-  value: (name: string) => Value | undefined,
+  settingValue: (name: string) => OptionValue | undefined,
 ): void {
   if (tls !== undefined) checkTls('eraft serve', tls, peerListen !== undefined);
-  const protection = { tls, auth: value('auth') === true, insecure: value('insecure') === true };
-  for (const address of [value('listen'), value('redisListen')]) {
+  const protection = { tls, auth: settingValue('auth') === true, insecure: settingValue('insecure') === true };
+  for (const address of [settingValue('listen'), settingValue('redisListen')]) {
     if (address !== undefined) checkExposure(String(address), 'clients', protection);
   }
   if (peerListen !== undefined) checkExposure(peerListen, 'nodes', protection);
@@ -144,7 +144,7 @@ function checkPorts(
     throw new UsageError(
       `cannot advertise the wildcard address ${listen.host}:${listen.port} to clients`,
       'nodes send clients the address of the leader, so it must be one that clients can connect to',
-      `specify the address that clients use: ${flagOf('advertise')} HOST:PORT`,
+      `specify the address that clients use: ${flagName('advertise')} HOST:PORT`,
     );
   }
 }

@@ -8,15 +8,15 @@ import { networkReason } from '../../base/network-reason.js';
 const RETRY_MS = 1_000;
 
 /** Waits until `host` resolves to an address. Returns false if `stop` resolves first. */
-export async function waitForName(host: string, logger: Logger, stop: Promise<unknown>): Promise<boolean> {
+export async function waitUntilHostResolves(host: string, logger: Logger, stop: Promise<unknown>): Promise<boolean> {
   if (isIP(host) !== 0) return true;
-  for (let told = false; ; told = true) {
+  for (let warned = false; ; warned = true) {
     try {
       await lookup(host);
       return true;
     } catch (error) {
-      const why = networkReason(error as Error);
-      if (!told) logger.warn(`cannot listen on ${host} yet: ${why}. Retrying every second`);
+      const reason = networkReason(error as Error);
+      if (!warned) logger.warn(`cannot listen on ${host} yet: ${reason}. Retrying every second`);
     }
     if (await Promise.race([stop.then(() => true), delay(RETRY_MS, false)])) return false;
   }

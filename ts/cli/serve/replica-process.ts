@@ -13,13 +13,13 @@ import { Server } from '../../server/server.js';
 import { loadScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
 import type { Tls } from '../../tls/tls.js';
-import { SERVING } from '../cluster/replica.js';
+import { SERVING_MARKER } from '../cluster/replica.js';
 import { SERVE_POLL_MICROS } from '../config/options.js';
 import type { ServeConfig } from '../config/replica.js';
 import { EXIT, type ExitCode, renderError } from '../exit.js';
 import { stopSignals } from '../hang-up.js';
 import { type LogContext, openLogger } from '../logging.js';
-import { waitForName } from './own-name.js';
+import { waitUntilHostResolves } from './own-name.js';
 
 /**
  * The shutdown deadline. It allows for draining the server and flushing the store. After it the process exits abruptly,
@@ -34,25 +34,25 @@ const STOP_TIMEOUT_MS = 30_000;
  * @returns The exit code.
  * @throws EraftError if the node cannot start.
  */
-export async function runReplica(
+export async function runNode(
   config: ServeConfig,
   warnings: readonly string[],
-  input: Readable | undefined,
+  supervisorPipe: Readable | undefined,
 ): Promise<ExitCode> {
   const context: LogContext = {};
   const logger = openLogger(config.logLevel, config.logFormat, context, config.logRepeatsMax);
   for (const warning of warnings) logger.warn(warning);
-  const stop = stopRequested(input);
+  const stop = stopRequested(supervisorPipe);
   const dataDir = resolve(config.dataDir);
   // A new data directory is logged explicitly, because it may indicate a wrong path or an unmounted disk.
   const isNew = !existsSync(join(dataDir, 'identity'));
-  if (!(await waitForName(config.listen.host, logger, stop))) return EXIT.ok;
-  const pollMicros = pollMicrosOf(config);
-  const { server, replica } = await open({ ...config, storage: { ...config.storage, pollMicros } }, logger);
-  context.replica = replica.id;
-  const failed = new Promise<EraftError>((done) => replica.events.once('failed', done));
-  const found = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
-  logger.info(`${found}; serving clients on ${server.address}`, {
+  if (!(await waitUntilHostResolves(config.listen.host, logger, stop))) return EXIT.ok;
+  const pollMicros = resolvePollMicros(config);
+  const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
+  context.replica = node.id;
+  const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
+  const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
+  logger.info(`${dataState}; serving clients on ${server.address}`, {
     event: 'serving',
     address: server.address,
     peers: config.peerListen ?? 'none',
@@ -61,36 +61,36 @@ export async function runReplica(
     dataDir,
     isNew,
     pollMicros,
-    cluster: replica.clusterId || 'new',
+    cluster: node.clusterId || 'new',
     version: VERSION,
     pid: process.pid,
   });
-  if (input !== undefined) process.stdout.write(`${SERVING}\n`);
-  const end = await Promise.race([stop, failed]).then((first) =>
-    typeof first !== 'string' && staysWith(first, logger) ? stop : first,
+  if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
+  const stopCause = await Promise.race([stop, failed]).then((cause) =>
+    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stop : cause,
   );
-  if (typeof end !== 'string') {
-    logger.error('the node has failed and is stopping', { error: end });
-    process.stderr.write(renderError(end));
+  if (typeof stopCause !== 'string') {
+    logger.error('the node has failed and is stopping', { error: stopCause });
+    process.stderr.write(renderError(stopCause));
   } else {
-    logger.info(`stopping: ${end}`);
+    logger.info(`stopping: ${stopCause}`);
   }
-  const late = setTimeout(() => {
+  const forceExitTimer = setTimeout(() => {
     logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
     process.exit(EXIT.failure);
   }, STOP_TIMEOUT_MS);
-  await server.leave(replica);
-  await replica.close();
-  clearTimeout(late);
+  await server.leave(node);
+  await node.close();
+  clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });
-  return typeof end === 'string' ? EXIT.ok : EXIT.failure;
+  return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
 }
 
 /**
  * Returns true, and logs the reason, if the node failed because it cannot apply a committed entry. A restart would fail
  * on the same entry, so the process stays up to report the error until it is stopped.
  */
-function staysWith({ cause, message }: EraftError, logger: Logger): boolean {
+function keepRunningAfter({ cause, message }: EraftError, logger: Logger): boolean {
   if (!EraftError.is(cause) || cause.code !== 'ERAFT_CANNOT_APPLY') return false;
   logger.error('cannot apply a committed entry; serving status only (a restart would fail on the same entry)', {
     code: cause.code,
@@ -99,16 +99,16 @@ function staysWith({ cause, message }: EraftError, logger: Logger): boolean {
   return true;
 }
 
-interface Opened {
+interface RunningNode {
   readonly server: Server;
-  readonly replica: ReplicaNode;
+  readonly node: ReplicaNode;
 }
 
 /**
  * Binds the client port before opening the store, so that a port conflict is detected early and /health responds during
  * recovery.
  */
-async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
+async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNode> {
   const { host, port } = config.listen;
   const tls = config.tls && (await loadTls(config.tls, { hasPeers: config.peerListen !== undefined, logger }));
   const server = await Server.listen({
@@ -121,12 +121,12 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
     limits: config.serverLimits,
   });
   try {
-    const replica = await ReplicaNode.open({
+    const node = await ReplicaNode.open({
       dir: config.dataDir,
       mustExist: config.mustExist,
       ...(config.join === undefined
         ? { id: config.id, peers: config.peers }
-        : { join: joining(config.join, config.joinToken, logger) }),
+        : { join: createJoinCallback(config.join, config.joinToken, logger) }),
       clusterName: config.clusterName,
       ...(config.peerListen === undefined ? {} : { peerListen: config.peerListen }),
       tls,
@@ -140,8 +140,8 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
       electionTimeoutMs: config.electionTimeoutMs,
       heartbeatIntervalMs: config.heartbeatIntervalMs,
     });
-    server.serve(replica);
-    return { server, replica };
+    server.serve(node);
+    return { server, node };
   } catch (error) {
     await server.close();
     throw error;
@@ -149,19 +149,19 @@ async function open(config: ServeConfig, logger: Logger): Promise<Opened> {
 }
 
 /** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
-function pollMicrosOf({ pollMicros }: ServeConfig): number {
+function resolvePollMicros({ pollMicros }: ServeConfig): number {
   return pollMicros ?? (loadScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
 }
 
-function joining(
+function createJoinCallback(
   endpoints: string,
   token: string | undefined,
   logger: Logger,
-): (newcomer: Newcomer, tls?: Tls) => Promise<Joined> {
-  return async (newcomer, tls) => {
+): (joinRequest: Newcomer, tls?: Tls) => Promise<Joined> {
+  return async (joinRequest, tls) => {
     logger.info(`requesting to join the cluster at ${endpoints}`);
     try {
-      return await askToJoin(endpoints, newcomer, tls, token);
+      return await askToJoin(endpoints, joinRequest, tls, token);
     } catch (cause) {
       if (cause instanceof LoopbackRefusal) throw cause;
       if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
@@ -180,14 +180,14 @@ function joining(
  * Resolves with the reason for the first stop request. Later signals are ignored, because shutdown has its own
  * deadline.
  */
-function stopRequested(input: Readable | undefined): Promise<string> {
-  return new Promise((done) => {
-    for (const signal of stopSignals()) process.on(signal, () => done(signal));
-    if (input === undefined) return;
-    input.on('end', () => done('the supervisor has exited'));
-    input.on('error', () => done('the supervisor has exited'));
-    input.resume();
+function stopRequested(supervisorPipe: Readable | undefined): Promise<string> {
+  return new Promise((settle) => {
+    for (const signal of stopSignals()) process.on(signal, () => settle(signal));
+    if (supervisorPipe === undefined) return;
+    supervisorPipe.on('end', () => settle('the supervisor has exited'));
+    supervisorPipe.on('error', () => settle('the supervisor has exited'));
+    supervisorPipe.resume();
     // The pipe must not keep the process alive, or a node that failed to start would never exit.
-    if (input instanceof Socket) input.unref();
+    if (supervisorPipe instanceof Socket) supervisorPipe.unref();
   });
 }

@@ -18,7 +18,7 @@ const HEAP_GROWING_PERCENT = 400;
  * elected leader would therefore compile the leader code during the failover, which lengthened the write outage from 24
  * ms to 44 ms. Compiling eagerly costs 0.1 s at startup instead.
  */
-export function prepareV8(): void {
+export function setV8Flags(): void {
   const flags = ['--no-lazy', '--no-flush-bytecode', `--heap-growing-percent=${HEAP_GROWING_PERCENT}`];
   // If V8 does not recognize a flag, it prints a warning to stderr and ignores the flag.
   for (const flag of flags) setFlagsFromString(flag);
