@@ -2,7 +2,7 @@
 
 import {
   openStorage,
-  PART_HEADER_BYTES,
+  BATCH_HEADER_BYTES,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   type Storage,
@@ -35,7 +35,7 @@ export class Feeder {
   static async open(dir: string): Promise<Feeder> {
     let feeder: Feeder | undefined;
     const onProgress = (): void => feeder?.progress();
-    feeder = new Feeder(await openStorage({ dir, replica: 1, founders: '', onProgress }));
+    feeder = new Feeder(await openStorage({ dir, nodeId: 1, bootstrapId: '', onProgress }));
     return feeder;
   }
 
@@ -47,21 +47,21 @@ export class Feeder {
   /** Builds the next record from `batches`, including its header and checksum. */
   record(batches: readonly Uint8Array[]): Uint8Array {
     const { log } = this.storage;
-    const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
+    const payload = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
     const view = new DataView(slab.buffer);
     let at = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
       view.setUint32(at, batch.length, true);
-      slab.set(batch, at + PART_HEADER_BYTES);
+      slab.set(batch, at + BATCH_HEADER_BYTES);
       const commands = log.verifyBatch(batch, 0, batch.length);
       if (commands <= 0) throw new BenchError(`the command batch failed verification with code ${commands}`);
       count += commands;
-      at += PART_HEADER_BYTES + padded(batch.length);
+      at += BATCH_HEADER_BYTES + padded(batch.length);
     }
     this.index += 1;
-    log.seal(slab, 0, at, RECORD_KINDS.commands, GROUP, this.index, TERM, 0, this.#revision, count);
+    log.sealRecord(slab, 0, at, RECORD_KINDS.commands, GROUP, this.index, TERM, 0, this.#revision, count);
     this.#revision += count;
     return slab;
   }
@@ -73,18 +73,18 @@ export class Feeder {
   }
 
   durable(ticket: number): Promise<void> {
-    return this.#until(() => this.storage.poll().durable >= ticket);
+    return this.#until(() => this.storage.poll().durableSeq >= ticket);
   }
 
   /** Resolves when all entries up to `index` are applied to RocksDB. */
   async apply(index: number): Promise<void> {
-    const { machine } = this.storage;
-    if (!machine.apply(GROUP, index, true, true)) await this.#until(() => machine.applied(GROUP) >= index);
+    const { stateMachine } = this.storage;
+    if (!stateMachine.apply(GROUP, index, true, true)) await this.#until(() => stateMachine.appliedIndex(GROUP) >= index);
   }
 
   /** Returns the pending command results. The buffer is reused, so it is valid only until the next call. */
   takeResults(): Uint8Array {
-    const bytes = this.storage.machine.results(this.#results, 0);
+    const bytes = this.storage.stateMachine.takeResults(this.#results, 0);
     if (bytes < 0) throw new BenchError(`the results (${-bytes} bytes) do not fit into the result buffer`);
     return this.#results.subarray(0, bytes);
   }
@@ -97,7 +97,7 @@ export class Feeder {
 
   /** Compacts the log up to the index that the store has flushed. */
   cut(): void {
-    this.storage.log.truncate(GROUP, this.storage.machine.flushed(GROUP));
+    this.storage.log.compact(GROUP, this.storage.stateMachine.flushedIndex(GROUP));
   }
 
   close(): Promise<void> {

@@ -6,7 +6,7 @@ import { decodeRaftFrame, encodeRaftFrame, numberPeerFrame, type OutgoingMessage
 import { CONSISTENCY, decodeReadHead, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
-import { PART_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { FrameReader } from '../../ts/transport/frame-reader.js';
 import { BenchError } from '../lib/errors.js';
 import { batchOf, encodeIncrements, encodePuts, putBatches, someKeys, VALUE } from './batches.js';
@@ -97,7 +97,7 @@ async function answerWorks(feeder: Feeder): Promise<Work[]> {
 /** Returns a copy of the ResultBatch for a record that contained a single batch. */
 function onlyBatch(results: Uint8Array): Uint8Array {
   const length = new DataView(results.buffer, results.byteOffset).getUint32(RESULT_RECORD_HEADER_BYTES, true);
-  const at = RESULT_RECORD_HEADER_BYTES + PART_HEADER_BYTES;
+  const at = RESULT_RECORD_HEADER_BYTES + BATCH_HEADER_BYTES;
   return results.slice(at, at + length);
 }
 
@@ -105,13 +105,13 @@ function readAll(feeder: Feeder): Uint8Array {
   const keys = new ReadScratch();
   for (const key of someKeys(COUNT)) keys.add(key);
   const body = frameBody(keys.frame(CONSISTENCY.stale, 0, 0));
-  const slab = new Uint8Array(PART_HEADER_BYTES + Math.ceil(body.length / 8) * 8);
+  const slab = new Uint8Array(BATCH_HEADER_BYTES + Math.ceil(body.length / 8) * 8);
   new DataView(slab.buffer).setUint32(0, body.length, true);
-  slab.set(body, PART_HEADER_BYTES);
+  slab.set(body, BATCH_HEADER_BYTES);
   const out = new Uint8Array(ANSWER_BYTES);
-  const bytes = feeder.storage.machine.read(GROUP, slab, 0, slab.length, out, 0);
+  const bytes = feeder.storage.stateMachine.read(GROUP, slab, 0, slab.length, out, 0);
   if (bytes <= 0) throw new BenchError(`the cached read missed (returned ${bytes})`);
-  return out.slice(PART_HEADER_BYTES, PART_HEADER_BYTES + new DataView(out.buffer).getUint32(0, true));
+  return out.slice(BATCH_HEADER_BYTES, BATCH_HEADER_BYTES + new DataView(out.buffer).getUint32(0, true));
 }
 
 function readResults(body: Uint8Array): number {

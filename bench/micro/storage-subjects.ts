@@ -2,7 +2,7 @@
 // checks and apply.
 
 import { CommandScratch } from '../../ts/proto/command-batch.js';
-import { INSPECTED_NUMBERS, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
+import { RECORD_INFO_LENGTH, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { batchOf, encodePuts, putBatches, someKeys, VALUE } from './batches.js';
 import { Feeder, GROUP } from './feeder.js';
 import { pureSubject, type Subject, type Work } from './work.js';
@@ -35,7 +35,7 @@ export const border: Subject = {
     const feeder = await fedOnce(folder);
     const { storage } = feeder;
     const works: Work[] = [
-      { name: 'applied(), the cheapest call', unit: 'call', perCall: 1, call: () => storage.machine.applied(GROUP) },
+      { name: 'applied(), the cheapest call', unit: 'call', perCall: 1, call: () => storage.stateMachine.appliedIndex(GROUP) },
       { name: 'poll(), idle', unit: 'call', perCall: 1, call: () => storage.poll() },
     ];
     return { works, close: () => feeder.close() };
@@ -63,17 +63,17 @@ export const verification: Subject = {
 function recordWorks(feeder: Feeder): Work[] {
   const { log } = feeder.storage;
   const record = feeder.record(putBatches(128));
-  const numbers = new Float64Array(INSPECTED_NUMBERS);
+  const numbers = new Float64Array(RECORD_INFO_LENGTH);
   const end = record.length;
   const seal = (): number =>
-    log.seal(record, 0, end, RECORD_KINDS.commands, GROUP, feeder.index, 1, 0, 1, 128) - RECORD_HEADER_BYTES;
+    log.sealRecord(record, 0, end, RECORD_KINDS.commands, GROUP, feeder.index, 1, 0, 1, 128) - RECORD_HEADER_BYTES;
   return [
     { name: 'seal a record of 128 puts', unit: 'record', perCall: 1, call: seal },
     {
       name: 'inspect a record of 128 puts',
       unit: 'record',
       perCall: 1,
-      call: () => log.inspect(record, 0, end, numbers),
+      call: () => log.inspectRecords(record, 0, end, numbers),
     },
   ];
 }

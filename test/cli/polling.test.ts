@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { loadScheduler } from '../../ts/storage/index.js';
+import { loadOsScheduler } from '../../ts/storage/index.js';
 import { eraft } from '../support/cli.js';
 import { withFolder } from '../support/directories.js';
 import { assertMentions } from '../support/messages.js';
@@ -22,7 +22,7 @@ test('serve enables busy polling if there are spare CPUs, unless --poll-micros i
     const serve = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json', '--until-input-ends'];
     const pollMicrosOf = async (...flags: string[]): Promise<number> =>
       Number(/"pollMicros":(\d+)/.exec((await eraft([...serve, ...flags])).stderr)?.[1]);
-    assert.equal(await pollMicrosOf(), loadScheduler().hasProcessorsToSpare() ? 1_000 : 0);
+    assert.equal(await pollMicrosOf(), loadOsScheduler().hasProcessorsToSpare() ? 1_000 : 0);
     assert.equal(await pollMicrosOf('--poll-micros', '0'), 0);
   }));
 

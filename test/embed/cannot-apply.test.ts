@@ -24,14 +24,14 @@ async function withForeignEntry(dir: string): Promise<number> {
   await store.close();
   const held = await Held.open({ dir });
   const { storage } = held;
-  const group = storage.groups()[0];
+  const group = storage.recoveredGroups()[0];
   assert.ok(group);
   const slab = new Uint8Array(recordBytes(0));
   const index = group.lastIndex + 1;
-  storage.log.seal(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, held.revision, 0);
+  storage.log.sealRecord(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, held.revision, 0);
   const states = new Float64Array([GROUP, group.term, group.vote, index]);
   const ticket = storage.log.submit(slab, 0, slab.length, states, 1);
-  await held.until(() => storage.poll().durable >= ticket);
+  await held.until(() => storage.poll().durableSeq >= ticket);
   await held.close();
   return index;
 }

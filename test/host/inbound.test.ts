@@ -7,8 +7,8 @@ import { Buffers, Stage } from '../../ts/host/log/stage.js';
 import { encodeGroupConf, foundedBy } from '../../ts/proto/group-conf.js';
 import type { Append } from '../../ts/raft/messages.js';
 import {
-  INSPECTED,
-  INSPECTED_NUMBERS,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
   type LogStore,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
@@ -31,10 +31,10 @@ const END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
 function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   const { payload, ...record } = { ...SOUND, ...changes };
   const bytes = RECORD_HEADER_BYTES + payload.length;
-  const inspect: LogStore['inspect'] = (_slab, _start, _end, out) => {
-    assert.equal(out.length, INSPECTED_NUMBERS);
+  const inspectRecords: LogStore['inspectRecords'] = (_slab, _start, _end, out) => {
+    assert.equal(out.length, RECORD_INFO_LENGTH);
     for (const [name, value] of Object.entries({ ...record, bytes }))
-      out[INSPECTED[name as keyof typeof INSPECTED]] = value;
+      out[RECORD_INFO[name as keyof typeof RECORD_INFO]] = value;
     return 1;
   };
   const tail = new Uint8Array(bytes);
@@ -42,7 +42,7 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, truncatable: 0, round: 0 };
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
-  new Inbound({ inspect } as LogStore, new Stage(), { version: '1.0.0', levelMin: 1, levelMax: 2 }, new Buffers()).take(
+  new Inbound({ inspectRecords } as LogStore, new Stage(), { version: '1.0.0', levelMin: 1, levelMax: 2 }, new Buffers()).take(
     { group: 1, message, entries, start: 0, end: bytes },
     tail,
     end,

@@ -31,7 +31,7 @@ const RECOVERY = {
 function timeOfFirstRecord(recovery: GroupRecovery): number {
   const times: number[] = [];
   const log = {
-    seal: (...args: number[]) => {
+    sealRecord: (...args: number[]) => {
       times.push(args[7] as number);
       return args[2];
     },
@@ -40,7 +40,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
   const options = {
     id: 1,
     log,
-    machine: { applied: () => 20 },
+    machine: { appliedIndex: () => 20 },
     membership: new Membership({
       ...{ drawn: '', id: 1, uid: '0'.repeat(16), blank: false, saved: undefined, index: 0 },
       ...{ founders: [1], addresses: new Map(), build: BUILD },

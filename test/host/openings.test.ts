@@ -36,11 +36,11 @@ class Folder {
     return this.openings.includes(opening);
   }
 
-  notes(): Uint8Array {
+  membershipRecord(): Uint8Array {
     return this.#notes;
   }
 
-  setNotes(notes: Uint8Array): void {
+  setMembershipRecord(notes: Uint8Array): void {
     this.#notes = notes;
   }
 }

@@ -26,12 +26,12 @@ test('a leader sends entries to its peers before it wakes the WAL writer thread'
     const log = sim.process(id).storage?.log;
     assert.ok(log);
     const submit = log.submit.bind(log);
-    const write = log.write.bind(log);
+    const write = log.startWrite.bind(log);
     log.submit = (...records) => {
       order.push(`${id} submit`);
       return submit(...records);
     };
-    log.write = () => {
+    log.startWrite = () => {
       order.push(`${id} write`);
       write();
     };

@@ -27,7 +27,7 @@ class Fixture {
     this.files = new MemorySnapshots(disk);
     const machine = {
       apply: (_: number, to: number) => this.runs.push(to) === 0,
-      applied: () => this.applied,
+      appliedIndex: () => this.applied,
     } as unknown as StateMachine;
     this.applier = new Applier(machine, 1, 10, REPLICA_LIMITS, () => undefined, new Tide(this.clock));
     const node = {

@@ -78,14 +78,14 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
   let done = 0;
   let inline = true;
   const machine = {
-    evaluate: (_: number, to: number) => evaluated.push(to) > 0,
+    execute: (_: number, to: number) => evaluated.push(to) > 0,
     apply: (_: number, to: number, results: boolean) => {
       runs.push([to, results]);
       if (inline) done = to;
       return inline;
     },
-    applied: () => done,
-    evaluated: () => done,
+    appliedIndex: () => done,
+    executedIndex: () => done,
   } as unknown as StateMachine;
   let woken = 0;
   const limits = { ...REPLICA_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
@@ -141,9 +141,9 @@ test('a leader executes each committed entry once and immediately, and applies e
   const time = new VirtualTime();
   const calls: [string, number, boolean?][] = [];
   const machine = {
-    evaluate: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
+    execute: (_: number, to: number) => calls.push(['evaluate', to]) > 0,
     apply: (_: number, to: number, results: boolean) => calls.push(['apply', to, results]) > 0,
-    applied: () => 0,
+    appliedIndex: () => 0,
   } as unknown as StateMachine;
   let woken = 0;
   const limits = { ...REPLICA_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
@@ -212,7 +212,7 @@ test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
 
 test('the applier reports backpressure while more than four executions are pending', () => {
   let evaluated = 0;
-  const machine = { evaluate: () => false, evaluated: () => evaluated } as unknown as StateMachine;
+  const machine = { execute: () => false, executedIndex: () => evaluated } as unknown as StateMachine;
   const applier = new Applier(
     machine,
     1,

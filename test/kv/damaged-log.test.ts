@@ -17,7 +17,7 @@ const problem = (sim: Simulation, id: number): string => sim.node(id).service.st
 
 /** Returns the storage engine's description of the corruption that it found in the log. */
 function damageOf(sim: Simulation, id: number): string {
-  const damage = sim.process(id).storage?.groups()[0]?.damaged;
+  const damage = sim.process(id).storage?.recoveredGroups()[0]?.damaged;
   assert.ok(damage);
   return damage.description;
 }

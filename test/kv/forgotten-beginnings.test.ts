@@ -103,7 +103,7 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   const trio = { leader, away, old };
   await place(sim, first, { what: 'split', key: '' });
   await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, before] });
-  await until(sim, () => sim.process(old).storage?.removed().length === 1, 'the replica to be removed');
+  await until(sim, () => sim.process(old).storage?.tombstones().length === 1, 'the replica to be removed');
   await copyFolder(sim, old);
   await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, old] });
   await putBack(sim, trio);

@@ -82,12 +82,12 @@ test('a leader with a full disk transfers leadership, and reads and writes conti
 test('when a leader that is slow to apply transfers leadership, no write fails', async () => {
   const { sim, asker, leader } = await patient(6);
   await using _ = sim;
-  const machine = sim.process(leader).storage?.machine;
+  const machine = sim.process(leader).storage?.stateMachine;
   if (machine === undefined) throw new Error('the leader is down');
-  const { results, evaluate, evaluated } = machine;
-  machine.results = () => 0; // Simulates a busy apply thread.
-  machine.evaluated = () => 0;
-  machine.evaluate = (group, to) => evaluate.call(machine, group, to) && false;
+  const { takeResults, execute, executedIndex } = machine;
+  machine.takeResults = () => 0; // Simulates a busy apply thread.
+  machine.executedIndex = () => 0;
+  machine.execute = (group, to) => execute.call(machine, group, to) && false;
   const write = (): number => asker.send(leader, putFrame([{ key: 'k', value: 'v' }]));
   const requests: number[] = [];
   for (let n = 0; n < 10; n += 1) {
@@ -99,7 +99,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   sim.process(leader).host?.wake();
   sim.run(100);
   assert.notEqual(sim.leader(), leader);
-  Object.assign(machine, { results, evaluate, evaluated });
+  Object.assign(machine, { takeResults, execute, executedIndex });
   sim.run(100);
   assert.deepEqual(codes(asker, requests), new Set(['written']));
 });

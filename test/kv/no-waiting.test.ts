@@ -83,11 +83,11 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   const asker = new Asker(sim);
   const old = sim.untilLeader();
   sim.run(1_000);
-  const machine = sim.process(old).storage?.machine ?? assert.fail('the node is down');
-  const { results, evaluate, evaluated } = machine;
-  machine.results = () => 0; // Simulates an apply thread that is blocked on the disk.
-  machine.evaluated = () => 0;
-  machine.evaluate = (group, to) => evaluate.call(machine, group, to) && false;
+  const machine = sim.process(old).storage?.stateMachine ?? assert.fail('the node is down');
+  const { takeResults, execute, executedIndex } = machine;
+  machine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
+  machine.executedIndex = () => 0;
+  machine.execute = (group, to) => execute.call(machine, group, to) && false;
   const write = asker.send(old, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
   sim.run(100);
   assert.equal(codeAt(asker, write), 'none');
@@ -95,5 +95,5 @@ test('a committed but unapplied write fails with an unknown outcome when the lea
   sim.run(1_000);
   assert.notEqual(sim.leader(), old);
   assert.equal(codeAt(asker, write), 'ERAFT_OUTCOME_UNKNOWN');
-  Object.assign(machine, { results, evaluate, evaluated });
+  Object.assign(machine, { takeResults, execute, executedIndex });
 });

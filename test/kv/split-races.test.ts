@@ -17,8 +17,8 @@ function holdBirths(sim: Simulation, at: number): () => void {
   const { storage } = sim.process(at);
   assert.ok(storage !== null);
   const poll = storage.poll.bind(storage);
-  const { births } = poll();
-  storage.poll = () => Object.assign(poll(), { births });
+  const { splitCount } = poll();
+  storage.poll = () => Object.assign(poll(), { splitCount });
   return () => {
     storage.poll = poll;
   };
@@ -100,9 +100,9 @@ test('a node that is still removing a parent shard does not create a replica of 
   const [leader, other, late] = await sharded(sim);
   const { storage } = sim.process(late);
   assert.ok(storage !== null);
-  const remove = storage.remove.bind(storage);
+  const remove = storage.removeReplica.bind(storage);
   const removals: Parameters<typeof remove>[] = [];
-  storage.remove = (...removal) => removals.push(removal); // Stall removals, as a full disk would.
+  storage.removeReplica = (...removal) => removals.push(removal); // Stall removals, as a full disk would.
   const release = holdApply(sim, late, 2);
   await place(sim, leader, { what: 'split', key: base64('g') });
   await place(sim, leader, { what: 'move', shard: 4, nodes: [leader, other] });
@@ -111,7 +111,7 @@ test('a node that is still removing a parent shard does not create a replica of 
   const moved = place(sim, leader, { what: 'move', shard: 4, nodes: [leader, other, late] });
   await pass(sim, 2_000);
   assert.equal(groupAt(sim, late, 4), undefined);
-  storage.remove = remove;
+  storage.removeReplica = remove;
   for (const removal of removals) remove(...removal);
   release();
   await moved;
@@ -185,7 +185,7 @@ test('a removed leader that loses power before it deletes its replica tombstones
   await until(sim, () => groupAt(sim, mover, 2)?.node.role === 'leader', 'the leadership transfer');
   const storage = sim.process(mover).storage;
   assert.ok(storage !== null);
-  storage.remove = () => undefined; // The removal does not finish before the crash.
+  storage.removeReplica = () => undefined; // The removal does not finish before the crash.
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
   await until(sim, () => groupAt(sim, mover, 2) === undefined, 'the replica to be removed');
   await pass(sim, 100);
@@ -194,7 +194,7 @@ test('a removed leader that loses power before it deletes its replica tombstones
   const removed = (): number =>
     sim
       .process(mover)
-      .storage?.removed()
+      .storage?.tombstones()
       .find(({ group }) => group === 2)?.replica ?? 0;
   await until(sim, () => removed() >= id, `a tombstone for replica ${id} and all earlier ones`);
 });
@@ -249,12 +249,12 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   assert.ok(storage !== null);
   const hasLeft = (): boolean => groupAt(sim, before, 3)?.node.conf.electors.includes(before) === false;
   const poll = storage.poll.bind(storage);
-  let { durable } = poll();
+  let { durableSeq } = poll();
   storage.poll = () => {
     const progress = poll();
     // The entry that removes the leader is durable on every disk except the leader's.
-    if (!hasLeft()) durable = progress.durable;
-    return Object.assign(progress, { durable });
+    if (!hasLeft()) durableSeq = progress.durableSeq;
+    return Object.assign(progress, { durableSeq });
   };
   const nodes = sim.ids.filter((id) => id !== before).slice(0, 3);
   const moved = place(sim, first, { what: 'move', shard: 3, nodes });
@@ -286,7 +286,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const { id: replica } = group.node;
   const { confIndex: index } = group;
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
-  await until(sim, () => sim.process(former).storage?.removed().length === 1, 'the replica to be removed');
+  await until(sim, () => sim.process(former).storage?.tombstones().length === 1, 'the replica to be removed');
   await pass(sim, 100);
   for (const votes of [true, false]) {
     const [frame] = encodeGroupWords([{ what: 'summons', group: 2, replica, votes, index, conf, start: '' }]);

@@ -51,7 +51,7 @@ function setUp(): {
     new Meter(seededRandom(SEED)),
   );
   const machine = {
-    results: (out: Uint8Array) => {
+    takeResults: (out: Uint8Array) => {
       const next = queue.shift();
       if (next === undefined) return 0;
       out.set(next);

@@ -163,7 +163,7 @@ test('a watch keeps delivering changes while the disk of any one node is stalled
 test('a storage error in the expiry timer fails the node and does not crash the process', async (t) => {
   await using store = await ShardedStore.open({ seed: 11, nodes: 1, splits: '' });
   await store.wait(store.text.put('k', '', { ttlMs: 100 }));
-  t.mock.method(NativeStateMachine.prototype, 'expired', () => assert.fail('injected failure'));
+  t.mock.method(NativeStateMachine.prototype, 'findExpired', () => assert.fail('injected failure'));
   await store.pass(1_000);
   const { failed } = store.sim.process(1);
   assert.equal(failed?.code, 'ERAFT_FAILED');

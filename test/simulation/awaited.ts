@@ -1,4 +1,4 @@
-import { ANSWER_HEADER_BYTES } from '../../ts/storage/index.js';
+import { RESPONSE_HEADER_BYTES } from '../../ts/storage/index.js';
 
 /** One-shot callbacks for the storage engine's asynchronous responses, keyed by request tag. */
 export class Awaited {
@@ -14,7 +14,7 @@ export class Awaited {
       const heard = this.#byTag.get(tag);
       this.#byTag.delete(tag);
       heard?.(answers.getUint32(at + 8, true));
-      at += ANSWER_HEADER_BYTES + Math.ceil(answers.getUint32(at, true) / 8) * 8;
+      at += RESPONSE_HEADER_BYTES + Math.ceil(answers.getUint32(at, true) / 8) * 8;
     }
   }
 }

@@ -1,12 +1,12 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
 import { Openings } from '../../ts/host/members/openings.js';
 import {
-  copyMemory,
-  failMemoryStore,
-  forgetMemory,
-  limitMemory,
-  memoryNotes,
-  rotMemory,
+  copyMemoryDisk,
+  injectStoreFailures,
+  deleteMemoryDisk,
+  setMemoryDiskCapacity,
+  readMemoryDiskMembership,
+  corruptMemoryDisk,
   type Storage,
 } from '../../ts/storage/index.js';
 import type { Holdings } from './holdings.js';
@@ -57,8 +57,8 @@ export abstract class Disk {
 
   /** Called when a process has opened the storage. */
   protected opened(storage: Storage): void {
-    const { identity, openings } = storage;
-    const groups = storage.groups();
+    const { identity, incarnations } = storage;
+    const groups = storage.recoveredGroups();
     const isDamaged = groups.some(({ damaged }) => damaged !== undefined);
     const isRotten = isDamaged && this.rotten !== '';
     if (isRotten) {
@@ -66,8 +66,8 @@ export abstract class Disk {
       this.repairing = true;
     }
     this.#uid = identity.uid;
-    this.#openings.push(openings.current);
-    const notes = new TextDecoder().decode(openings.notes());
+    this.#openings.push(incarnations.current);
+    const notes = new TextDecoder().decode(incarnations.membershipRecord());
     const accounted = this.#forgotten.length === 0 || this.#forgotten.some((opening) => notes.includes(opening));
     this.unaware = !accounted && !isDamaged;
     this.holdings.opened(groups, isRotten);
@@ -76,12 +76,12 @@ export abstract class Disk {
   /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
   limit(bytes: number): void {
     this.limited = bytes >= 0;
-    limitMemory(this.memory, bytes);
+    setMemoryDiskCapacity(this.memory, bytes);
   }
 
   /** Makes the given numbers of upcoming store writes and flushes fail. */
   failStore(writes: number, flushes: number): void {
-    failMemoryStore(this.memory, writes, flushes);
+    injectStoreFailures(this.memory, writes, flushes);
   }
 
   /** Called when log repair has restored all entries that the node had acknowledged. */
@@ -98,7 +98,7 @@ export abstract class Disk {
   /** Saves a copy of the data directory. The node must be down. */
   copyFolder(): void {
     const disk = this.#disks++;
-    copyMemory(this.memory, this.#memoryOf(disk));
+    copyMemoryDisk(this.memory, this.#memoryOf(disk));
     this.#copy = { disk, held: this.holdings.copy(), openings: this.#openings.length };
   }
 
@@ -110,8 +110,8 @@ export abstract class Disk {
 
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
   #remembers(id: number, uid: string): string {
-    const notes = (): Uint8Array => memoryNotes(this.memory);
-    const openings = new Openings({ current: '', has: () => true, notes, setNotes: () => undefined }, '');
+    const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memory);
+    const openings = new Openings({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
     return openings.knownOf(id, uid).at(-1) ?? '';
   }
 
@@ -131,7 +131,7 @@ export abstract class Disk {
    * Flips bits in the log while the node is down. Returns their location, or '' if the log has no acknowledged data.
    */
   rot(seed: number): string {
-    this.rotten = rotMemory(this.memory, seed);
+    this.rotten = corruptMemoryDisk(this.memory, seed);
     return this.rotten;
   }
 
@@ -145,7 +145,7 @@ export abstract class Disk {
 
   /** Frees the memory of the disk and its copies. */
   forget(): void {
-    for (let disk = 0; disk < this.#disks; disk++) forgetMemory(this.#memoryOf(disk));
+    for (let disk = 0; disk < this.#disks; disk++) deleteMemoryDisk(this.#memoryOf(disk));
   }
 }
 

@@ -2,13 +2,13 @@ import { replicaAt } from '../../ts/host/shards/shard-members.js';
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
-import type { GroupBirth, GroupRecovery } from '../../ts/storage/index.js';
+import type { SplitChild, GroupRecovery } from '../../ts/storage/index.js';
 import { DiskImage, type Head, type Recovered, type Submission } from './disk-image.js';
 import { Holding } from './holding.js';
 import type { Replica } from './replica.js';
 
 /** The split that created a group: entry `index` of the parent's log. */
-export type Origin = Pick<GroupBirth, 'parent' | 'index' | 'term'>;
+export type Origin = Pick<SplitChild, 'parent' | 'index' | 'term'>;
 
 /** Receives events about a node's replicas. All methods are optional. */
 export interface HoldingsWatch {
@@ -19,7 +19,7 @@ export interface HoldingsWatch {
    */
   came?(holding: Holding, origin: Origin | null): void;
   /** Called when the node has applied the split that creates this replica. */
-  born?(holding: Holding, birth: GroupBirth): void;
+  born?(holding: Holding, birth: SplitChild): void;
   started?(holding: Holding, recovered: Recovered | null): void;
   onSubmit?(holding: Holding, submission: Submission): void;
   /** Returns the group's entries up to the given one, from any disk that has had them. */
@@ -93,7 +93,7 @@ export class Holdings {
 
   // ---- Storage events
 
-  born(birth: GroupBirth): void {
+  born(birth: SplitChild): void {
     const { group, parent, index, conf } = birth;
     const id = replicaAt(decodeGroupConf(conf), this.#node.id);
     if (id === 0) return; // this node joined the parent later and is not a member of the child

@@ -6,7 +6,7 @@ import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { Weather } from '../../ts/simulation/weather.js';
-import type { OpenLoan } from '../../ts/storage/index.js';
+import type { TransactionLockInfo } from '../../ts/storage/index.js';
 import type { Atlas } from './atlas.js';
 import type { Callers } from './callers.js';
 import type { ClientNetwork } from './client-network.js';
@@ -144,15 +144,15 @@ export class Recovery {
   }
 
   /** The open transaction locks of all live groups, according to their leaders. */
-  get #loans(): readonly OpenLoan[] {
+  get #loans(): readonly TransactionLockInfo[] {
     return this.#o
       .watch()
       .groups.flatMap(({ group, holdings }) => (this.#o.atlas().isDead(group) ? [] : holdings))
-      .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.machine.loans(group) ?? []) : []));
+      .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.stateMachine.transactionLocks(group) ?? []) : []));
   }
 
   /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
-  #isStuck({ home, first, last }: OpenLoan): boolean {
+  #isStuck({ home, first, last }: TransactionLockInfo): boolean {
     const [from, to] = [toLatin1(first), toLatin1(last)];
     const keys = [from, to, ...this.#o.keys.filter((key) => key > from && key < to)];
     return this.#o.atlas().isDead(home) || keys.some((key) => this.#isLost(key));

@@ -12,7 +12,7 @@ import type { Configuration, RaftNode } from '../../ts/raft/index.js';
 import { Drive } from '../../ts/simulation/drive.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
-  limitMemorySessions,
+  setMemoryDiskSessionLimit,
   openStorage,
   STORAGE_DEFAULTS,
   type Storage,
@@ -182,9 +182,9 @@ export class Replica extends Disk {
 
   async #open(o: StorageOptions): Promise<Storage> {
     const { random, watch, sessionsMax } = this.#in;
-    if (sessionsMax !== undefined) limitMemorySessions(this.memory, sessionsMax);
+    if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memory, sessionsMax);
     const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
-    const inner = await openStorage({ ...o, mode: 'stepped', memory: this.memory, entropy });
+    const inner = await openStorage({ ...o, mode: 'stepped', memoryDisk: this.memory, entropy });
     this.opened(inner);
     const storage = new WatchedStorage(inner, this.holdings, {
       records: (slab, start, end) => watch.records?.(slab, start, end),
@@ -246,7 +246,7 @@ export class Replica extends Disk {
    */
   get overlooksRot(): boolean {
     const last = parseRot(this.rotten)?.lastIndex ?? 0;
-    return last > (this.storage?.log.compacted(DEFAULT_GROUP) ?? last);
+    return last > (this.storage?.log.compactedIndex(DEFAULT_GROUP) ?? last);
   }
 
   /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */

@@ -1,7 +1,7 @@
 // Dispatches the events of a run to the invariants, and records the first violation.
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
-import type { GroupBirth } from '../../ts/storage/index.js';
+import type { SplitChild } from '../../ts/storage/index.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { Head, Recovered, Submission } from './disk-image.js';
 import type { Holding } from './holding.js';
@@ -82,7 +82,7 @@ export class Watch implements HoldingsWatch {
     world.came(holding);
   }
 
-  born(holding: Holding, birth: GroupBirth): void {
+  born(holding: Holding, birth: SplitChild): void {
     for (const invariant of this.#invariants) invariant.born?.(holding, birth);
     this.#worlds.get(birth.parent)?.deepCheck(holding.node.holdings.find(birth.parent) ?? holding);
     this.#worlds.get(birth.group)?.deepCheck(holding);
@@ -177,7 +177,7 @@ export class Watch implements HoldingsWatch {
    * Polls the storage first, because it may have failed or completed writes that the disk image does not reflect yet.
    */
   #look(replica: Replica): void {
-    if (replica.failed !== null || replica.storage === null || replica.storage.poll().failed !== 0) return;
+    if (replica.failed !== null || replica.storage === null || replica.storage.poll().failureCode !== 0) return;
     for (const holding of replica.holdings.all) {
       if (holding.isGone) continue;
       this.#worlds.get(holding.group)?.deepCheck(holding);

@@ -22,12 +22,12 @@ export class WatchedLog implements LogStore {
     return this.#inner.verifyBatch(bytes, start, end);
   }
 
-  seal(...args: Parameters<LogStore['seal']>): number {
-    return this.#inner.seal(...args);
+  sealRecord(...args: Parameters<LogStore['sealRecord']>): number {
+    return this.#inner.sealRecord(...args);
   }
 
-  inspect(slab: Uint8Array, start: number, end: number, out: Float64Array): number {
-    return this.#inner.inspect(slab, start, end, out);
+  inspectRecords(slab: Uint8Array, start: number, end: number, out: Float64Array): number {
+    return this.#inner.inspectRecords(slab, start, end, out);
   }
 
   submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
@@ -45,8 +45,8 @@ export class WatchedLog implements LogStore {
     return ticket;
   }
 
-  write(): void {
-    this.#inner.write();
+  startWrite(): void {
+    this.#inner.startWrite();
     this.#watch.busy();
   }
 
@@ -66,12 +66,12 @@ export class WatchedLog implements LogStore {
     this.#watch.busy();
   }
 
-  truncate(group: number, index: number): void {
-    this.#inner.truncate(group, index);
+  compact(group: number, index: number): void {
+    this.#inner.compact(group, index);
     this.#watch.busy();
   }
 
-  compacted(group: number): number {
-    return this.#inner.compacted(group);
+  compactedIndex(group: number): number {
+    return this.#inner.compactedIndex(group);
   }
 }

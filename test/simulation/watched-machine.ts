@@ -1,4 +1,4 @@
-import type { GroupPlace, OpenLoan, StateMachine } from '../../ts/storage/index.js';
+import type { GroupRange, TransactionLockInfo, StateMachine } from '../../ts/storage/index.js';
 import type { StorageWatch } from './storage-watch.js';
 
 /** Wraps the state machine to wake the simulated disk whenever a call queues background work. */
@@ -11,22 +11,22 @@ export class WatchedMachine implements StateMachine {
     this.#watch = watch;
   }
 
-  cluster(group: number): string {
-    return this.#inner.cluster(group);
+  clusterId(group: number): string {
+    return this.#inner.clusterId(group);
   }
 
-  place(group: number): GroupPlace | null {
-    return this.#inner.place(group);
+  keyRange(group: number): GroupRange | null {
+    return this.#inner.keyRange(group);
   }
 
-  evaluate(group: number, to: number): boolean {
-    const done = this.#inner.evaluate(group, to);
+  execute(group: number, to: number): boolean {
+    const done = this.#inner.execute(group, to);
     if (!done) this.#watch.busy();
     return done;
   }
 
-  write(): void {
-    this.#inner.write();
+  startDeferredApply(): void {
+    this.#inner.startDeferredApply();
   }
 
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
@@ -35,8 +35,8 @@ export class WatchedMachine implements StateMachine {
     return done;
   }
 
-  results(out: Uint8Array, outStart: number): number {
-    return this.#inner.results(out, outStart);
+  takeResults(out: Uint8Array, outStart: number): number {
+    return this.#inner.takeResults(out, outStart);
   }
 
   read(...args: Parameters<StateMachine['read']>): number {
@@ -50,59 +50,59 @@ export class WatchedMachine implements StateMachine {
     this.#watch.busy();
   }
 
-  changes(group: number, tag: number, request: Uint8Array): void {
-    this.#inner.changes(group, tag, request);
+  readChanges(group: number, tag: number, request: Uint8Array): void {
+    this.#inner.readChanges(group, tag, request);
     this.#watch.busy();
   }
 
-  expired(group: number, tag: number): void {
-    this.#inner.expired(group, tag);
+  findExpired(group: number, tag: number): void {
+    this.#inner.findExpired(group, tag);
     this.#watch.busy();
   }
 
-  loans(group: number): OpenLoan[] {
-    return this.#inner.loans(group);
+  transactionLocks(group: number): TransactionLockInfo[] {
+    return this.#inner.transactionLocks(group);
   }
 
-  weigh(group: number, tag: number, first: Uint8Array, bytes: number): void {
-    this.#inner.weigh(group, tag, first, bytes);
+  measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void {
+    this.#inner.measureSize(group, tag, first, bytes);
     this.#watch.busy();
   }
 
-  dueAt(group: number): number {
-    return this.#inner.dueAt(group);
+  nextExpiry(group: number): number {
+    return this.#inner.nextExpiry(group);
   }
 
-  pinCut(cut: number, group: number): void {
-    this.#inner.pinCut(cut, group);
+  pinCrossShardSnapshot(cut: number, group: number): void {
+    this.#inner.pinCrossShardSnapshot(cut, group);
   }
 
-  closeCut(cut: number): void {
-    this.#inner.closeCut(cut);
+  closeCrossShardSnapshot(cut: number): void {
+    this.#inner.closeCrossShardSnapshot(cut);
   }
 
-  closeView(view: number): void {
-    this.#inner.closeView(view);
+  closeReadSnapshot(view: number): void {
+    this.#inner.closeReadSnapshot(view);
   }
 
-  peek(group: number, key: Uint8Array, out: Uint8Array): number {
-    return this.#inner.peek(group, key, out);
+  getCached(group: number, key: Uint8Array, out: Uint8Array): number {
+    return this.#inner.getCached(group, key, out);
   }
 
-  evaluated(group: number): number {
-    return this.#inner.evaluated(group);
+  executedIndex(group: number): number {
+    return this.#inner.executedIndex(group);
   }
 
-  applied(group: number): number {
-    return this.#inner.applied(group);
+  appliedIndex(group: number): number {
+    return this.#inner.appliedIndex(group);
   }
 
   revision(group: number): number {
     return this.#inner.revision(group);
   }
 
-  flushed(group: number): number {
-    return this.#inner.flushed(group);
+  flushedIndex(group: number): number {
+    return this.#inner.flushedIndex(group);
   }
 
   flush(): void {

@@ -29,7 +29,7 @@ export class WatchedSnapshots implements SnapshotStore {
   look(machine: StateMachine): void {
     if (this.#installing.size === 0) return;
     for (const [group, index] of this.#installing) {
-      if (machine.applied(group) < index) continue;
+      if (machine.appliedIndex(group) < index) continue;
       this.#installing.delete(group);
       this.#holdings.installed(group);
     }
@@ -58,8 +58,8 @@ export class WatchedSnapshots implements SnapshotStore {
     return this.#inner.latest(group);
   }
 
-  hold(id: string): boolean {
-    return this.#inner.hold(id);
+  retain(id: string): boolean {
+    return this.#inner.retain(id);
   }
 
   release(id: string): void {
@@ -71,8 +71,8 @@ export class WatchedSnapshots implements SnapshotStore {
     this.#watch.busy();
   }
 
-  receive(...args: Parameters<SnapshotStore['receive']>): void {
-    this.#inner.receive(...args);
+  beginReceive(...args: Parameters<SnapshotStore['beginReceive']>): void {
+    this.#inner.beginReceive(...args);
     this.#watch.busy();
   }
 

@@ -5,12 +5,12 @@ import type { EraftError } from '../../ts/base/errors.js';
 import type {
   DiskFault,
   DurableLog,
-  GroupBirth,
+  SplitChild,
   GroupRecovery,
   LogStore,
-  OpeningStore,
-  Progress,
-  RemovedReplica,
+  IncarnationStore,
+  StorageProgress,
+  ReplicaTombstone,
   StateMachine,
   Storage,
   StorageDigest,
@@ -26,7 +26,7 @@ import { WatchedSnapshots } from './watched-snapshots.js';
 
 export class WatchedStorage implements Storage {
   readonly log: LogStore;
-  readonly machine: StateMachine;
+  readonly stateMachine: StateMachine;
   readonly snapshots: WatchedSnapshots;
   readonly #inner: Storage;
   readonly #holdings: Holdings;
@@ -38,7 +38,7 @@ export class WatchedStorage implements Storage {
     this.#holdings = holdings;
     this.#watch = watch;
     this.log = new WatchedLog(inner.log, holdings, watch);
-    this.machine = new WatchedMachine(inner.machine, watch);
+    this.stateMachine = new WatchedMachine(inner.stateMachine, watch);
     this.snapshots = new WatchedSnapshots(inner.snapshots, holdings, this.#awaited, watch);
   }
 
@@ -50,37 +50,37 @@ export class WatchedStorage implements Storage {
     return this.#inner.token;
   }
 
-  groups(): readonly GroupRecovery[] {
-    return this.#inner.groups();
+  recoveredGroups(): readonly GroupRecovery[] {
+    return this.#inner.recoveredGroups();
   }
 
-  births(): readonly GroupBirth[] {
-    const births = this.#inner.births();
+  takeSplitChildren(): readonly SplitChild[] {
+    const births = this.#inner.takeSplitChildren();
     for (const birth of births) this.#holdings.born(birth);
     return births;
   }
 
-  isBirthDue(): boolean {
-    return this.#inner.isBirthDue();
+  hasUnreportedSplitChild(): boolean {
+    return this.#inner.hasUnreportedSplitChild();
   }
 
-  remove(group: number, replica: number, tag: number): void {
+  removeReplica(group: number, replica: number, tag: number): void {
     this.#holdings.leaving(group);
     this.#awaited.set(tag, (status) => {
       if (status === 0) this.#holdings.left(group);
     });
-    this.#inner.remove(group, replica, tag);
+    this.#inner.removeReplica(group, replica, tag);
     this.#watch.busy();
   }
 
-  removed(): readonly RemovedReplica[] {
-    return this.#inner.removed();
+  tombstones(): readonly ReplicaTombstone[] {
+    return this.#inner.tombstones();
   }
 
-  poll(): Progress {
+  poll(): StorageProgress {
     const progress = this.#inner.poll();
-    this.#holdings.durable(progress.durable, progress.durableVotes);
-    this.snapshots.look(this.#inner.machine);
+    this.#holdings.durable(progress.durableSeq, progress.durableHardStateSeq);
+    this.snapshots.look(this.#inner.stateMachine);
     return progress;
   }
 
@@ -88,18 +88,18 @@ export class WatchedStorage implements Storage {
     return this.#inner.failure();
   }
 
-  answers(out: Uint8Array, outStart: number): number {
-    const bytes = this.#inner.answers(out, outStart);
+  takeResponses(out: Uint8Array, outStart: number): number {
+    const bytes = this.#inner.takeResponses(out, outStart);
     if (bytes > 0) this.#awaited.hear(new DataView(out.buffer, out.byteOffset + outStart, bytes));
     return bytes;
   }
 
-  get openings(): OpeningStore {
-    return this.#inner.openings;
+  get incarnations(): IncarnationStore {
+    return this.#inner.incarnations;
   }
 
-  setMemberKnown(): void {
-    this.#inner.setMemberKnown();
+  markInitialized(): void {
+    this.#inner.markInitialized();
   }
 
   setRepaired(group: number): void {
@@ -114,8 +114,8 @@ export class WatchedStorage implements Storage {
     return this.#inner.digest(group);
   }
 
-  durable(group: number): DurableLog {
-    return this.#inner.durable(group);
+  durableLog(group: number): DurableLog {
+    return this.#inner.durableLog(group);
   }
 
   close(): Promise<void> {

@@ -1,6 +1,6 @@
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
-import type { GroupBirth } from '../../ts/storage/index.js';
+import type { SplitChild } from '../../ts/storage/index.js';
 import type { Head, Recovered, Submission } from './disk-image.js';
 import type { Holding } from './holding.js';
 import type { Origin } from './holdings.js';
@@ -36,7 +36,7 @@ export interface Invariant {
   /** Called when a replica first appears on a node. */
   came?(holding: Holding): void;
   /** Called when a node has applied the split that creates this replica. */
-  born?(holding: Holding, birth: GroupBirth): void;
+  born?(holding: Holding, birth: SplitChild): void;
   /** Called when a node has opened its disk. `recovered` is null if the disk has no state for the group. */
   started?(holding: Holding, recovered: Recovered | null): void;
   onSubmit?(holding: Holding, submission: Submission): void;

@@ -15,10 +15,10 @@ function say(line: string): void {
 async function busy(): Promise<Held> {
   const held = await Held.open({ dir, inlineBytesMax: 0 });
   for (let n = 0; n < 200; n++) held.submit(puts({ [`key-${n}`]: 'x'.repeat(1000) }));
-  await held.until(() => held.storage.poll().durable > 0);
-  held.storage.machine.apply(GROUP, 1, true, true);
+  await held.until(() => held.storage.poll().durableSeq > 0);
+  held.storage.stateMachine.apply(GROUP, 1, true, true);
   held.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
-  held.storage.machine.flush();
+  held.storage.stateMachine.flush();
   return held;
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { forgetMemory, limitMemory, rotMemory, type Storage, type StorageOptions } from '../../ts/storage/index.js';
+import { deleteMemoryDisk, setMemoryDiskCapacity, corruptMemoryDisk, type Storage, type StorageOptions } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { folder, GROUP, Held, puts } from '../support/storage.js';
@@ -14,12 +14,12 @@ const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
 const simulated = (
-  memory: string,
+  memoryDisk: string,
   seed: number,
-): Pick<StorageOptions, 'dir' | 'mode' | 'memory' | 'entropy' | 'segmentBytes'> => ({
+): Pick<StorageOptions, 'dir' | 'mode' | 'memoryDisk' | 'entropy' | 'segmentBytes'> => ({
   dir: '/data',
   mode: 'stepped',
-  memory,
+  memoryDisk,
   entropy: (seed + 1).toString(16).padStart(16, '0').repeat(4),
   segmentBytes: 64 * 1024,
 });
@@ -30,7 +30,7 @@ function settle(storage: Storage): void {
 
 async function filled(dir: string): Promise<void> {
   const held = await Held.open({ dir });
-  held.storage.setMemberKnown();
+  held.storage.markInitialized();
   for (let n = 0; n < 20; n++) await held.write(puts({ [`key-${n}`]: `value-${n}` }));
   await held.close();
 }
@@ -83,17 +83,17 @@ test('after a power loss, every entry that was reported as durable is recovered'
       held.submit(puts({ [`key-${n}`]: `value-${n}` }));
       if (n % 3 === 0) held.storage.step();
       // Each entry is one submission, so the WAL sequence number equals the index.
-      durable = held.storage.poll().durable;
+      durable = held.storage.poll().durableSeq;
     }
     held.storage.crash(seed);
-    assert.equal(held.storage.poll().failed, 12);
+    assert.equal(held.storage.poll().failureCode, 12);
     const again = await Held.open(simulated(name, seed + 100));
     assert.ok(again.index >= durable && again.index <= seed, `${durable} <= ${again.index} <= ${seed}, seed ${seed}`);
-    again.storage.machine.apply(GROUP, again.index, false, true);
+    again.storage.stateMachine.apply(GROUP, again.index, false, true);
     settle(again.storage);
     for (let n = 0; n < again.index; n++) assert.equal(again.peek(`key-${n}`), `value-${n}`, `seed ${seed}`);
     await again.close();
-    forgetMemory(name);
+    deleteMemoryDisk(name);
   }
 });
 
@@ -107,12 +107,12 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
     held.submit(puts({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
     held.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
     settle(held.storage);
-    assert.equal(held.storage.poll().durable, 1);
+    assert.equal(held.storage.poll().durableSeq, 1);
     held.storage.crash(seed);
     const again = await Held.open(simulated(name, seed + 100));
     lastIndexes.add(again.index);
     await again.close();
-    forgetMemory(name);
+    deleteMemoryDisk(name);
   }
   assert.equal(Math.min(...lastIndexes), 1);
 });
@@ -124,16 +124,16 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
   held.submit(puts({ a: '2' }));
   held.storage.failOperation(1, 'error');
   settle(held.storage);
-  assert.equal(held.storage.poll().failed, 48);
-  assert.equal(held.storage.poll().durable, 1);
+  assert.equal(held.storage.poll().failureCode, 48);
+  assert.equal(held.storage.poll().durableSeq, 1);
   goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(held.storage.failure());
   assert.throws(() => held.submit(puts({ a: '3' })), refused('ERAFT_FAILED'));
-  assert.throws(() => held.storage.machine.apply(GROUP, 1, true, true), refused('ERAFT_FAILED'));
+  assert.throws(() => held.storage.stateMachine.apply(GROUP, 1, true, true), refused('ERAFT_FAILED'));
   held.storage.crash(1);
   const again = await Held.open(simulated('failing', 2));
   assert.ok(again.index >= 1);
   await again.close();
-  forgetMemory('failing');
+  deleteMemoryDisk('failing');
 });
 
 /** Runs a simulated workload with three crashes, and returns the observable state after each step. */
@@ -142,19 +142,19 @@ async function trace(seed: number): Promise<string> {
   const lines: string[] = [];
   for (let life = 0; life < 3; life++) {
     const held = await Held.open(simulated(name, seed));
-    lines.push(JSON.stringify([held.storage.identity, held.storage.groups()]));
+    lines.push(JSON.stringify([held.storage.identity, held.storage.recoveredGroups()]));
     for (let n = 0; n < 30; n++) {
       held.submit(puts({ [`key-${(n * seed) % 7}`]: `${life}-${n}` }));
       if ((n * seed) % 3 === 0) lines.push(`step ${held.storage.step()}`);
-      if (n % 5 === 0) held.storage.machine.apply(GROUP, held.storage.poll().durable, true, true);
-      if (n % 11 === 0) held.storage.machine.flush();
-      lines.push(JSON.stringify([held.storage.poll(), held.storage.machine.applied(GROUP), held.results().length]));
-      if (held.storage.poll().failed !== 0) break;
+      if (n % 5 === 0) held.storage.stateMachine.apply(GROUP, held.storage.poll().durableSeq, true, true);
+      if (n % 11 === 0) held.storage.stateMachine.flush();
+      lines.push(JSON.stringify([held.storage.poll(), held.storage.stateMachine.appliedIndex(GROUP), held.results().length]));
+      if (held.storage.poll().failureCode !== 0) break;
       if (n === 20 && life === 1) held.storage.failOperation(2, 'power-loss');
     }
     held.storage.crash(seed + life);
   }
-  forgetMemory(name);
+  deleteMemoryDisk(name);
   return lines.join('\n');
 }
 
@@ -167,34 +167,34 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
   const held = await Held.open(simulated('controls', 1));
   const { storage } = held;
   for (let n = 0; n < 5; n++) held.submit(puts({ [`key-${n}`]: 'value' }));
-  assert.deepEqual(storage.durable(GROUP), { term: 0, vote: 0, commit: 0, first: 1, last: 0, lastTerm: 0 });
+  assert.deepEqual(storage.durableLog(GROUP), { term: 0, vote: 0, commit: 0, first: 1, last: 0, lastTerm: 0 });
   settle(storage);
-  assert.equal(storage.durable(GROUP).last, 5);
-  storage.machine.apply(GROUP, 4, false, true);
+  assert.equal(storage.durableLog(GROUP).last, 5);
+  storage.stateMachine.apply(GROUP, 4, false, true);
   const before = storage.digest(GROUP);
   assert.equal(before.applied, 4);
   assert.match(before.digest, /^[0-9a-f]{24}$/);
-  storage.machine.apply(GROUP, 5, false, true);
+  storage.stateMachine.apply(GROUP, 5, false, true);
   assert.notEqual(storage.digest(GROUP).digest, before.digest);
 
   storage.setCapacity(0);
-  storage.machine.flush();
+  storage.stateMachine.flush();
   settle(storage);
   assert.equal(storage.poll().diskFull, true);
-  limitMemory('controls', -1);
-  storage.machine.flush();
+  setMemoryDiskCapacity('controls', -1);
+  storage.stateMachine.flush();
   settle(storage);
-  assert.equal(storage.machine.flushed(GROUP), 5);
+  assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
 
-  assert.throws(() => rotMemory('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
+  assert.throws(() => corruptMemoryDisk('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
   await held.close();
-  assert.match(rotMemory('controls', 1), /\/data\/log\/0000000000000001\.log/);
+  assert.match(corruptMemoryDisk('controls', 1), /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
     Held.open(simulated('controls', 2)),
     goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
   );
-  forgetMemory('controls');
-  assert.equal(rotMemory('controls', 1), '');
+  deleteMemoryDisk('controls');
+  assert.equal(corruptMemoryDisk('controls', 1), '');
 });
 
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
@@ -211,7 +211,7 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
   writeFileSync(join(log, name), damaged);
   for (const repair of [true, false]) {
     const held = await Held.open({ dir, repair });
-    const [group] = held.storage.groups();
+    const [group] = held.storage.recoveredGroups();
     assert.ok(group?.damaged);
     const { description, ...told } = group.damaged;
     assertMentions(description, name);
@@ -224,7 +224,7 @@ test('a corrupt WAL opens with the repair option, and is reported as damaged unt
   const aside = readdirSync(log).find((each) => each.startsWith(name.slice(0, 16)) && each.endsWith('.damaged'));
   assert.deepEqual(readFileSync(join(log, aside ?? '')), damaged, 'the corrupt segment must be kept for inspection');
   const held = await Held.open({ dir });
-  assert.equal(held.storage.groups()[0]?.damaged, undefined);
+  assert.equal(held.storage.recoveredGroups()[0]?.damaged, undefined);
   await held.write(puts({ more: 'value' }));
   await held.close();
 });

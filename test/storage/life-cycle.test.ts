@@ -19,7 +19,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 const CHILD = fileURLToPath(new URL('./child.js', import.meta.url));
 
 const open = (dir: string, replica = 1, founders = ''): Promise<Storage> =>
-  openStorage({ dir, replica, founders, ...SMALL, onProgress: () => undefined });
+  openStorage({ dir, nodeId: replica, bootstrapId: founders, ...SMALL, onProgress: () => undefined });
 
 /** Runs child.js until it exits. Returns its exit code, signal and output. */
 async function run(dir: string, how: string): Promise<[number | null, string | null, string]> {
@@ -34,17 +34,17 @@ async function run(dir: string, how: string): Promise<[number | null, string | n
 
 test('storage opens with default options, close() is idempotent, and later calls fail with ERAFT_CLOSED', async (t) => {
   const dir = folder(t);
-  const storage = await openStorage({ dir, replica: 1, founders: '', onProgress: () => undefined });
-  assert.deepEqual([storage.identity.blank, storage.identity.replica, storage.groups().length], [true, 1, 0]);
+  const storage = await openStorage({ dir, nodeId: 1, bootstrapId: '', onProgress: () => undefined });
+  assert.deepEqual([storage.identity.blank, storage.identity.replica, storage.recoveredGroups().length], [true, 1, 0]);
   assert.match(storage.identity.founders, /^[0-9a-f]{32}$/);
   assert.match(storage.identity.uid, /^[0-9a-f]{16}$/);
   const { logBytes } = storage.poll();
   assert.ok(logBytes > 0 && logBytes <= 4 * MiB, `an empty WAL takes ${logBytes} bytes`);
   await Promise.all([storage.close(), storage.close()]);
   await storage.close();
-  assert.equal(storage.poll().failed, 12);
+  assert.equal(storage.poll().failureCode, 12);
   assert.equal(storage.failure()?.code, 'ERAFT_CLOSED');
-  assert.throws(() => storage.machine.applied(1), refused('ERAFT_CLOSED'));
+  assert.throws(() => storage.stateMachine.appliedIndex(1), refused('ERAFT_CLOSED'));
   assert.throws(() => storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array(0), 0), refused('ERAFT_CLOSED'));
   assert.throws(() => storage.stats(), refused('ERAFT_CLOSED'));
 });
@@ -107,8 +107,8 @@ test('opening fails for the directory of another node or cluster, and for a regu
 
 test('invalid options are rejected with the reason', async (t) => {
   const dir = folder(t);
-  const wrong = { dir, replica: 1, founders: '', ...SMALL, onProgress: () => undefined };
-  await assert.rejects(openStorage({ ...wrong, founders: 'abc' }), refused('ERAFT_CONFIG', /\b32\b/));
+  const wrong = { dir, nodeId: 1, bootstrapId: '', ...SMALL, onProgress: () => undefined };
+  await assert.rejects(openStorage({ ...wrong, bootstrapId: 'abc' }), refused('ERAFT_CONFIG', /\b32\b/));
   await assert.rejects(openStorage({ ...wrong, segmentBytes: 5000 }), refused('ERAFT_CONFIG', /4096/));
   await assert.rejects(openStorage({ ...wrong, entropy: 'x' }), refused('ERAFT_CONFIG', /entropy/));
   await assert.rejects(openStorage({ ...wrong, tailBytes: -1 }), refused('ERAFT_BAD_REQUEST', /tailBytes/));

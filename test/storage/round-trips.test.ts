@@ -9,7 +9,7 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { INSPECTED, INSPECTED_NUMBERS, PEEK, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
+import { RECORD_INFO, RECORD_INFO_LENGTH, CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { folder, framed, GROUP, Held, puts, scanRequest } from '../support/storage.js';
 import { refused } from './refused.js';
 
@@ -23,23 +23,23 @@ function readBatch(...keys: string[]): Uint8Array {
 
 test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {
   const held = await Held.open({ dir: folder(t) });
-  const { log, machine } = held.storage;
+  const { log, stateMachine } = held.storage;
   const record = held.record(puts({ a: '1', b: '2' }), puts({ c: '3' }));
-  const out = new Float64Array(4 * INSPECTED_NUMBERS);
-  assert.equal(log.inspect(record, 0, record.length, out), 1);
+  const out = new Float64Array(4 * RECORD_INFO_LENGTH);
+  assert.equal(log.inspectRecords(record, 0, record.length, out), 1);
   assert.deepEqual(
-    [out[INSPECTED.index], out[INSPECTED.term], out[INSPECTED.firstRevision], out[INSPECTED.count]],
+    [out[RECORD_INFO.index], out[RECORD_INFO.term], out[RECORD_INFO.firstRevision], out[RECORD_INFO.count]],
     [1, 1, 1, 3],
   );
   assert.deepEqual(
-    [out[INSPECTED.bytes], out[INSPECTED.kind], out[INSPECTED.group]],
+    [out[RECORD_INFO.bytes], out[RECORD_INFO.kind], out[RECORD_INFO.group]],
     [record.length, RECORD_KINDS.commands, GROUP],
   );
   const ticket = log.submit(record, 0, record.length, new Float64Array([GROUP, 1, 1, 0]), 1);
-  await held.until(() => held.storage.poll().durable >= ticket);
-  assert.ok(held.storage.poll().durableVotes >= ticket);
-  assert.equal(machine.apply(GROUP, 1, true, true), true);
-  assert.deepEqual([machine.applied(GROUP), machine.revision(GROUP)], [1, 3]);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
+  assert.ok(held.storage.poll().durableHardStateSeq >= ticket);
+  assert.equal(stateMachine.apply(GROUP, 1, true, true), true);
+  assert.deepEqual([stateMachine.appliedIndex(GROUP), stateMachine.revision(GROUP)], [1, 3]);
   const [result] = held.results();
   assert.ok(result);
   assert.deepEqual([result.index, result.term, result.group, result.batches.length], [1, 1, GROUP, 2]);
@@ -58,16 +58,16 @@ test('inspect reports the offset of the first invalid record, and rejects an out
   const held = await Held.open({ dir: folder(t) });
   const records = Buffer.concat([held.record(puts({ a: '1' })), held.record(), held.record(puts({ b: '2' }))]);
   const first = records.length - held.record(puts({ b: '2' })).length;
-  const out = new Float64Array(3 * INSPECTED_NUMBERS);
-  assert.equal(held.storage.log.inspect(records, 0, records.length, out), 3);
+  const out = new Float64Array(3 * RECORD_INFO_LENGTH);
+  assert.equal(held.storage.log.inspectRecords(records, 0, records.length, out), 3);
   for (const at of [first, first + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
     damaged[at] = (damaged[at] ?? 0) ^ 4;
-    assert.equal(held.storage.log.inspect(damaged, 0, damaged.length, out), -1 - first, `byte ${at}`);
+    assert.equal(held.storage.log.inspectRecords(damaged, 0, damaged.length, out), -1 - first, `byte ${at}`);
   }
-  assert.equal(held.storage.log.inspect(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
-  const little = new Float64Array(2 * INSPECTED_NUMBERS);
-  assert.throws(() => held.storage.log.inspect(records, 0, records.length, little), refused('ERAFT_BAD_REQUEST'));
+  assert.equal(held.storage.log.inspectRecords(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
+  const little = new Float64Array(2 * RECORD_INFO_LENGTH);
+  assert.throws(() => held.storage.log.inspectRecords(records, 0, records.length, little), refused('ERAFT_BAD_REQUEST'));
   await held.close();
 });
 
@@ -86,7 +86,7 @@ test('verifyBatch returns the command count of a valid batch, and an error code 
 
 test('invalid arguments are rejected without side effects', async (t) => {
   const held = await Held.open({ dir: folder(t) });
-  const { log, machine } = held.storage;
+  const { log, stateMachine } = held.storage;
   const record = held.record(puts({ a: '1' }));
   const none = new Float64Array(0);
   const bad = refused('ERAFT_BAD_REQUEST');
@@ -95,25 +95,25 @@ test('invalid arguments are rejected without side effects', async (t) => {
   assert.throws(() => log.submit(record, 0, record.length, none, 1), bad);
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 2 ** 53, 0, 0]), 1), bad);
   assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), bad);
-  assert.throws(() => log.truncate(GROUP, Number.NaN), bad);
-  assert.throws(() => machine.apply(GROUP, -1, true, true), bad);
-  assert.throws(() => machine.read(GROUP, record, 0, 8, record, 8), bad, 'overlapping input and output must be rejected');
+  assert.throws(() => log.compact(GROUP, Number.NaN), bad);
+  assert.throws(() => stateMachine.apply(GROUP, -1, true, true), bad);
+  assert.throws(() => stateMachine.read(GROUP, record, 0, 8, record, 8), bad, 'overlapping input and output must be rejected');
   assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), bad);
   assert.equal(held.storage.poll().queuedBytes, 0);
-  assert.equal(held.storage.poll().failed, 0);
+  assert.equal(held.storage.poll().failureCode, 0);
   await held.close();
 });
 
 test('reads from memory return synchronously, and scans and log fetches return asynchronous responses', async (t) => {
   const held = await Held.open({ dir: folder(t) });
-  const { log, machine } = held.storage;
+  const { log, stateMachine } = held.storage;
   await held.write(puts({ a: '1', b: '2', c: '3' }));
   const frames = Buffer.concat([framed(7, readBatch('b', 'x')), framed(8, readBatch('a'))]);
   const out = new Uint8Array(4096);
-  const needed = -machine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
+  const needed = -stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
-  assert.equal(machine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0), needed, 'only the first response fits');
-  assert.ok(machine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
+  assert.equal(stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, needed), 0), needed, 'only the first response fits');
+  assert.ok(stateMachine.read(GROUP, frames, 0, frames.length, out, 16) > needed);
   const view = new DataView(out.buffer);
   assert.deepEqual([view.getUint32(20, true)], [7]);
   const read = decodeReadResult(out.subarray(24, 24 + view.getUint32(16, true)));
@@ -123,15 +123,15 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.ok(read.entries.next() && !read.entries.present);
 
   const first = scanRequest(2, SNAPSHOT.open);
-  machine.scan(GROUP, 21, first, 0, first.length);
+  stateMachine.scan(GROUP, 21, first, 0, first.length);
   const [answer] = await held.nextAnswers();
   assert.ok(answer);
   assert.deepEqual([answer.tag, answer.status], [21, 0]);
   const page = decodeScanPage(answer.bytes);
   assert.deepEqual([page.entries.count, page.more], [2, true]);
-  machine.closeView(page.snapshot);
+  stateMachine.closeReadSnapshot(page.snapshot);
   const second = scanRequest(2, page.snapshot);
-  machine.scan(GROUP, 22, second, 0, second.length);
+  stateMachine.scan(GROUP, 22, second, 0, second.length);
   const [lost] = await held.nextAnswers();
   assert.equal(errorCodeOf(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
@@ -149,10 +149,10 @@ test('reads from memory return synchronously, and scans and log fetches return a
 test('a cached read synchronously returns the value, reports a missing key, or reports the required buffer size', async (t) => {
   const held = await Held.open({ dir: folder(t) });
   await held.write(puts({ a: '12345' }));
-  const { machine } = held.storage;
+  const { stateMachine } = held.storage;
   assert.equal(held.peek('a'), '12345');
-  assert.equal(machine.peek(GROUP, Buffer.from('b'), new Uint8Array(9)), PEEK.absent);
-  assert.equal(machine.peek(GROUP, Buffer.from('a'), new Uint8Array(4)), PEEK.needsRoom - 5);
+  assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)), CACHED_READ.absent);
+  assert.equal(stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4)), CACHED_READ.bufferTooSmall - 5);
   await held.close();
 });
 
@@ -161,16 +161,16 @@ test('hard state, configuration, entries and the applied index survive a reopen'
   const held = await Held.open({ dir });
   const uid = held.storage.identity.uid;
   assert.equal(held.storage.identity.blank, true);
-  held.storage.setMemberKnown();
+  held.storage.markInitialized();
   assert.equal(held.storage.identity.blank, false);
   await held.write(puts({ a: '1' }));
   held.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
   const ticket = held.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
-  await held.until(() => held.storage.poll().durable >= ticket);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
   await held.close();
   const again = await Held.open({ dir });
   assert.deepEqual([again.storage.identity.uid, again.storage.identity.blank], [uid, false]);
-  const [group] = again.storage.groups();
+  const [group] = again.storage.recoveredGroups();
   assert.ok(group);
   assert.deepEqual([group.term, group.vote, group.commit, group.lastIndex], [5, 2, 1, 1]);
   assert.deepEqual([group.confIndex, text(group.conf ?? new Uint8Array(0))], [1, 'members']);
@@ -181,21 +181,21 @@ test('hard state, configuration, entries and the applied index survive a reopen'
 
 test('a flush advances the flushed index, up to which the log may be compacted', async (t) => {
   const held = await Held.open({ dir: folder(t) });
-  const { log, machine } = held.storage;
+  const { log, stateMachine } = held.storage;
   await held.write(puts({ a: '1' }));
-  assert.equal(machine.flushed(GROUP), 0);
-  machine.flush();
-  await held.until(() => held.storage.poll().flushRuns === 1);
-  assert.equal(machine.flushed(GROUP), 1);
-  log.truncate(GROUP, 1);
-  assert.equal(log.compacted(GROUP), 0, 'compaction deletes only whole segments');
+  assert.equal(stateMachine.flushedIndex(GROUP), 0);
+  stateMachine.flush();
+  await held.until(() => held.storage.poll().flushCount === 1);
+  assert.equal(stateMachine.flushedIndex(GROUP), 1);
+  log.compact(GROUP, 1);
+  assert.equal(log.compactedIndex(GROUP), 0, 'compaction deletes only whole segments');
   const stats = held.storage.stats();
   assert.ok(stats.syncCount > 0 && stats.syncBuckets.length === stats.syncBucketMicros.length + 1);
   await held.close();
 });
 
 test('an overloaded WAL rejects records but still accepts hard state', async (t) => {
-  const held = await Held.open({ dir: folder(t), queueBytesMax: 1, mode: 'stepped', memory: t.name });
+  const held = await Held.open({ dir: folder(t), queueBytesMax: 1, mode: 'stepped', memoryDisk: t.name });
   const record = held.record(puts({ a: '1' }));
   held.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
   const next = held.record(puts({ a: '2' }));

@@ -15,8 +15,8 @@ const AT_ONCE = 100;
 const valueFor = (key: number): string => createHash('sha512').update(`${key}`).digest('base64').repeat(11);
 
 /** Runs a fixed sequence of random reads, and returns for each one whether it was served from memory. */
-async function hits(memory: string): Promise<string> {
-  const held = await Held.open({ dir: '/data', memory, mode: 'stepped', memtableBytes: 32 << 20 });
+async function hits(memoryDisk: string): Promise<string> {
+  const held = await Held.open({ dir: '/data', memoryDisk, mode: 'stepped', memtableBytes: 32 << 20 });
   const { storage } = held;
   const work = (): void => {
     while (storage.step());
@@ -26,10 +26,10 @@ async function hits(memory: string): Promise<string> {
     const keys = Array.from({ length: AT_ONCE }, (_, i) => first + i);
     held.submit(puts(Object.fromEntries(keys.map((key) => [`k${key}`, valueFor(key)]))));
     work();
-    storage.machine.apply(1, held.index, false, true);
+    storage.stateMachine.apply(1, held.index, false, true);
     work();
   }
-  storage.machine.flush();
+  storage.stateMachine.flush();
   work();
   const random = seededRandom(1);
   const out = new Uint8Array(64 * 1024);
@@ -38,10 +38,10 @@ async function hits(memory: string): Promise<string> {
     const scratch = new ReadScratch();
     scratch.add(`k${Math.floor(random() * KEYS)}`);
     const read = framed(1, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
-    storage.machine.read(1, read, 0, read.length, out, 0);
+    storage.stateMachine.read(1, read, 0, read.length, out, 0);
     pattern += u32At(out, 0) > 0 ? 'hit ' : 'miss ';
     work();
-    storage.answers(out, 0);
+    storage.takeResponses(out, 0);
   }
   await held.close();
   return pattern;

@@ -7,12 +7,12 @@ import { type TestContext, test } from 'node:test';
 import { errorCodeOf } from '../../ts/base/errors.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import {
-  forgetMemory,
+  deleteMemoryDisk,
   inspectFiles,
   openStorage,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
-  restoreFolder,
+  restoreDataDir,
   type Snapshot,
   type Storage,
 } from '../../ts/storage/index.js';
@@ -22,12 +22,12 @@ import { refused } from './refused.js';
 const CLUSTER = '0123456789abcdef0123456789abcdef';
 const CONF = Uint8Array.from([1, 2, 3, 4]);
 
-const open = (dir: string, replica: number): Promise<Held> => Held.open({ dir, replica, founders: CLUSTER });
+const open = (dir: string, replica: number): Promise<Held> => Held.open({ dir, nodeId: replica, bootstrapId: CLUSTER });
 
 /** Scans the store and returns its entries as `key=value`. */
 async function entriesOf(held: Held): Promise<string[]> {
   const all = scanRequest(100, SNAPSHOT.none);
-  held.storage.machine.scan(GROUP, 1, all, 0, all.length);
+  held.storage.stateMachine.scan(GROUP, 1, all, 0, all.length);
   const { entries } = decodeScanPage(await answer(held, 1));
   const found: string[] = [];
   while (entries.next()) found.push(`${Buffer.from(entries.copyKey())}=${Buffer.from(entries.copyValue())}`);
@@ -63,7 +63,7 @@ async function create(held: Held): Promise<Snapshot> {
  * that the receiver needs.
  */
 async function send(from: Held, snapshot: Snapshot, to: Held, most = Number.POSITIVE_INFINITY): Promise<number> {
-  to.storage.snapshots.receive(GROUP, snapshot, 2);
+  to.storage.snapshots.beginReceive(GROUP, snapshot, 2);
   let next = wanted(await answer(to, 2));
   for (let sent = 0; sent < most && next < snapshot.chunks; sent++) {
     from.storage.snapshots.readChunk(snapshot.id, next, 3);
@@ -83,7 +83,7 @@ async function filled(dir: string, entries: number): Promise<Held> {
     await held.write(puts({ [`key-${n}`]: noise.join('') }));
   }
   const ticket = held.storage.log.saveConf(GROUP, entries, CONF);
-  await held.until(() => held.storage.poll().durable >= ticket);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
   return held;
 }
 
@@ -106,7 +106,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   assert.equal((await answer(follower, 5)).length, 0);
   assert.deepEqual(follower.storage.digest(GROUP), leader.storage.digest(GROUP));
   assert.equal(follower.peek('old'), undefined);
-  assert.deepEqual([follower.storage.machine.applied(GROUP), follower.storage.log.compacted(GROUP)], [40, 40]);
+  assert.deepEqual([follower.storage.stateMachine.appliedIndex(GROUP), follower.storage.log.compactedIndex(GROUP)], [40, 40]);
 
   follower.index = 40;
   follower.revision = snapshot.nextRevision;
@@ -114,7 +114,7 @@ test('a snapshot transfer resumes after the receiver restarts, and the installed
   assert.equal(follower.peek('next'), 'y');
   await follower.close();
   follower = await open(dir, 2);
-  const [group] = follower.storage.groups();
+  const [group] = follower.storage.recoveredGroups();
   assert.deepEqual([group?.compactedIndex, group?.lastIndex, group?.confIndex], [40, 41, 40]);
   await follower.close();
   await leader.close();
@@ -126,8 +126,8 @@ test('invalid snapshot calls and corrupt chunks are rejected, and the transfer c
   const { snapshots } = leader.storage;
   const bad = refused('ERAFT_BAD_REQUEST');
   assert.throws(() => snapshots.readChunk('no id', 0, 1), bad);
-  assert.throws(() => snapshots.hold(`${snapshot.id}0`), bad);
-  assert.throws(() => snapshots.receive(GROUP, { ...snapshot, index: -1 }, 1), bad);
+  assert.throws(() => snapshots.retain(`${snapshot.id}0`), bad);
+  assert.throws(() => snapshots.beginReceive(GROUP, { ...snapshot, index: -1 }, 1), bad);
   assert.throws(() => snapshots.receiveChunk(GROUP, 0, new Uint8Array(8), 0, 9, 1), bad);
   snapshots.readChunk('f'.repeat(32), 0, 1);
   assert.equal(await refusal(leader), 'ERAFT_SNAPSHOT_LOST');
@@ -154,7 +154,7 @@ test('a held snapshot is kept after newer ones are created, until it is released
   const dir = folder(t);
   const held = await filled(dir, 2);
   const first = await create(held);
-  assert.equal(held.storage.snapshots.hold(first.id), true);
+  assert.equal(held.storage.snapshots.retain(first.id), true);
   await held.write(puts({ a: '1' }));
   await create(held);
   const files = (): string[] => readdirSync(join(dir, 'snapshots'));
@@ -162,7 +162,7 @@ test('a held snapshot is kept after newer ones are created, until it is released
   held.storage.snapshots.release(first.id);
   await create(held); // Requests run in order, so the release has completed after this call.
   assert.deepEqual(files(), ['00000001-0000000000000003-0000000000000001.snap']);
-  assert.equal(held.storage.snapshots.hold(first.id), false);
+  assert.equal(held.storage.snapshots.retain(first.id), false);
   await held.close();
 });
 
@@ -192,13 +192,13 @@ test('the concatenated chunks are a backup that can be inspected and restored in
   );
   const dir = join(folder(t), 'restored');
   const conf = Uint8Array.from([9, 9]);
-  const options = { dir, replica: 5, founders: 'f'.repeat(32), ...SMALL };
-  await restoreFolder(file, conf, options);
-  await assert.rejects(restoreFolder(file, conf, options), refused('ERAFT_CONFIG'));
+  const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL };
+  await restoreDataDir(file, conf, options);
+  await assert.rejects(restoreDataDir(file, conf, options), refused('ERAFT_CONFIG'));
   const folderTold = await inspectFiles(dir);
   assert.ok(folderTold.kind === 'data');
   assert.deepEqual([folderTold.backup, folderTold.replica], [told.id, 5]);
-  assert.ok(![CLUSTER, options.founders].includes(folderTold.founders), 'the restored cluster must have a new bootstrap id');
+  assert.ok(![CLUSTER, options.bootstrapId].includes(folderTold.founders), 'the restored cluster must have a new bootstrap id');
   assert.deepEqual(
     [folderTold.store?.[0]?.index, folderTold.log?.groups[0]?.compactedIndex, folderTold.log?.groups[0]?.conf],
     [3, 3, '0909'],
@@ -219,10 +219,10 @@ test('restoring a truncated or missing backup fails and creates no directory', a
   const file = await backup(t, held);
   writeFileSync(`${file}.cut`, (await import('node:fs')).readFileSync(file).subarray(0, -8));
   const dir = join(folder(t), 'restored');
-  const options = { dir, replica: 5, founders: 'f'.repeat(32), ...SMALL };
-  await assert.rejects(restoreFolder(`${file}.cut`, CONF, options), refused('ERAFT_DATA_DAMAGED'));
+  const options = { dir, nodeId: 5, bootstrapId: 'f'.repeat(32), ...SMALL };
+  await assert.rejects(restoreDataDir(`${file}.cut`, CONF, options), refused('ERAFT_DATA_DAMAGED'));
   await assert.rejects(inspectFiles(`${file}.cut`), refused('ERAFT_DATA_DAMAGED'));
-  await assert.rejects(restoreFolder(`${file}.none`, CONF, options), refused('ERAFT_IO'));
+  await assert.rejects(restoreDataDir(`${file}.none`, CONF, options), refused('ERAFT_IO'));
   assert.equal(existsSync(dir), false);
   await held.close();
 });
@@ -230,15 +230,15 @@ test('restoring a truncated or missing backup fails and creates no directory', a
 /** Opens an in-memory storage engine in stepped mode, and applies `entries` no-op entries. */
 async function stepped(name: string, entries: number): Promise<Storage> {
   const entropy = '5a'.repeat(32);
-  const options = { dir: '/data', replica: 1, founders: CLUSTER, memory: name, mode: 'stepped', entropy } as const;
+  const options = { dir: '/data', nodeId: 1, bootstrapId: CLUSTER, memoryDisk: name, mode: 'stepped', entropy } as const;
   const storage = await openStorage({ ...SMALL, ...options, onProgress: () => assert.fail('onProgress must not be called in stepped mode') });
   const slab = new Uint8Array(RECORD_HEADER_BYTES);
   for (let index = 1; index <= entries; index++) {
-    storage.log.seal(slab, 0, slab.length, RECORD_KINDS.blank, GROUP, index, 1, index * 10, 1, 0);
+    storage.log.sealRecord(slab, 0, slab.length, RECORD_KINDS.noop, GROUP, index, 1, index * 10, 1, 0);
     storage.log.submit(slab, 0, slab.length, new Float64Array(0), 0);
   }
   while (storage.step());
-  storage.machine.apply(GROUP, entries, false, true);
+  storage.stateMachine.apply(GROUP, entries, false, true);
   while (storage.step());
   return storage;
 }
@@ -250,13 +250,13 @@ test('in stepped mode, the same calls give the same snapshot in the same number 
     storage.snapshots.create(GROUP, 1);
     const out = new Uint8Array(4096);
     let steps = 0;
-    while (storage.answers(out, 0) === 0) {
+    while (storage.takeResponses(out, 0) === 0) {
       assert.equal(storage.step(), true);
       steps++;
     }
     runs.push([steps, storage.snapshots.latest(GROUP)]);
     await storage.close();
-    t.after(() => forgetMemory(name));
+    t.after(() => deleteMemoryDisk(name));
   }
   assert.deepEqual(runs[0], runs[1]);
   assert.equal((runs[0] as [number, Snapshot])[1].time, 50);

@@ -9,8 +9,8 @@ if (token !== undefined) {
   // Attached mode: applies the parent's entries, reads, and reports the results and responses that this thread
   // received.
   const held = Held.of((onProgress) => attachStorage(token, onProgress));
-  held.storage.machine.apply(GROUP, 2, true, true);
-  await held.until(() => held.storage.machine.applied(GROUP) >= 2 && held.storage.poll().resultsBytes > 0);
+  held.storage.stateMachine.apply(GROUP, 2, true, true);
+  await held.until(() => held.storage.stateMachine.appliedIndex(GROUP) >= 2 && held.storage.poll().resultsBytes > 0);
   held.storage.log.fetch(GROUP, 2, 2, 1 << 20, 5);
   const answers = await held.nextAnswers();
   const report = {
@@ -23,8 +23,8 @@ if (token !== undefined) {
 } else {
   const held = await Held.open({ dir: dir ?? '', inlineBytesMax: 0 });
   for (let n = 0; n < 100; n++) held.submit(puts({ [`key-${n}`]: 'x'.repeat(1000) }));
-  await held.until(() => held.storage.poll().durable > 0);
-  held.storage.machine.apply(GROUP, 1, true, true);
+  await held.until(() => held.storage.poll().durableSeq > 0);
+  held.storage.stateMachine.apply(GROUP, 1, true, true);
   if (how === 'exit') process.exit(7);
   parentPort?.postMessage('open');
   setInterval(() => undefined, 60_000); // Keeps the thread alive until it is terminated.

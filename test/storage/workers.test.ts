@@ -15,7 +15,7 @@ test('a worker thread and the main thread each receive only their own results an
   const held = await Held.open({ dir: folder(t) });
   await held.write(puts({ a: '1' }));
   const ticket = held.submit(puts({ b: '2' }));
-  await held.until(() => held.storage.poll().durable >= ticket);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
   const [first] = await once(attach(held.storage.token), 'message');
   assert.deepEqual(first, { results: [2], tags: [5], value: '2' });
   assert.deepEqual(
@@ -33,13 +33,13 @@ test('when two handles apply overlapping entries, each result is delivered once'
   await held.write(puts({ a: '1' }));
   held.submit(puts({ b: '2' }));
   const ticket = held.submit();
-  await held.until(() => held.storage.poll().durable >= ticket);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
   // Both handles request entry 2. One of them applies it and gets its results, and the other finds it already applied.
   const one = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
   const two = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
-  one.storage.machine.apply(GROUP, 2, true, true);
-  two.storage.machine.apply(GROUP, 3, true, true);
-  await two.until(() => two.storage.machine.applied(GROUP) === 3);
+  one.storage.stateMachine.apply(GROUP, 2, true, true);
+  two.storage.stateMachine.apply(GROUP, 3, true, true);
+  await two.until(() => two.storage.stateMachine.appliedIndex(GROUP) === 3);
   assert.deepEqual(
     [...one.results(), ...two.results()].map((each) => each.index),
     [2, 3],
@@ -51,7 +51,7 @@ test('when two handles apply overlapping entries, each result is delivered once'
     [9],
   );
   await held.close();
-  assert.throws(() => two.storage.machine.applied(GROUP), refused('ERAFT_CLOSED'));
+  assert.throws(() => two.storage.stateMachine.appliedIndex(GROUP), refused('ERAFT_CLOSED'));
   assert.throws(() => attachStorage(held.storage.token, () => undefined), refused('ERAFT_CLOSED'));
   await two.close();
 });
@@ -68,7 +68,7 @@ test('a closed handle gets no onProgress calls, and the remaining handles see ER
   closed = true;
   await other.close();
   await held.close();
-  await third.until(() => third.storage.poll().failed !== 0);
+  await third.until(() => third.storage.poll().failureCode !== 0);
   assert.equal(third.storage.failure()?.code, 'ERAFT_CLOSED');
   assert.equal(late, 0);
 });
@@ -78,7 +78,7 @@ test('the storage engine stays open when an attached thread exits', async (t) =>
   const held = await Held.open({ dir });
   await held.write(puts({ a: '1' }));
   const ticket = held.submit(puts({ b: '2' }));
-  await held.until(() => held.storage.poll().durable >= ticket);
+  await held.until(() => held.storage.poll().durableSeq >= ticket);
   const worker = attach(held.storage.token);
   await once(worker, 'exit');
   assert.equal(held.peek('b'), '2');

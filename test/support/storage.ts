@@ -15,9 +15,9 @@ import {
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import {
-  ANSWER_HEADER_BYTES,
+  RESPONSE_HEADER_BYTES,
   openStorage,
-  PART_HEADER_BYTES,
+  BATCH_HEADER_BYTES,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
   RESULT_RECORD_HEADER_BYTES,
@@ -58,11 +58,11 @@ const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
 /** Encodes one part of a record: length, tag, bytes and padding to a multiple of 8. */
 export function framed(tag: number, bytes: Uint8Array): Uint8Array {
-  const out = new Uint8Array(padded(PART_HEADER_BYTES + bytes.length));
+  const out = new Uint8Array(padded(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
   view.setUint32(0, bytes.length, true);
   view.setUint32(4, tag, true);
-  out.set(bytes, PART_HEADER_BYTES);
+  out.set(bytes, BATCH_HEADER_BYTES);
   return out;
 }
 
@@ -94,12 +94,12 @@ export class Held {
   }
 
   static async open(
-    options: Omit<StorageOptions, 'onProgress' | 'replica' | 'founders'> & Partial<StorageOptions>,
+    options: Omit<StorageOptions, 'onProgress' | 'nodeId' | 'bootstrapId'> & Partial<StorageOptions>,
   ): Promise<Held> {
     let held: Held | undefined;
     const storage = await openStorage({
-      replica: 1,
-      founders: '',
+      nodeId: 1,
+      bootstrapId: '',
       ...SMALL,
       ...options,
       onProgress: () => held?.progress(),
@@ -122,7 +122,7 @@ export class Held {
   }
 
   #recover(): void {
-    const group = this.storage.groups().find((each) => each.group === GROUP);
+    const group = this.storage.recoveredGroups().find((each) => each.group === GROUP);
     if (group === undefined) return;
     this.index = group.lastIndex;
     this.revision = Math.max(group.nextRevision, 1);
@@ -130,20 +130,20 @@ export class Held {
 
   /** Builds and seals the next record from these batches. Without batches, builds a no-op entry. */
   record(...batches: readonly Uint8Array[]): Uint8Array {
-    const payload = batches.reduce((sum, batch) => sum + PART_HEADER_BYTES + padded(batch.length), 0);
+    const payload = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
     let at = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
       slab.set(framed(0, batch), at);
-      at += PART_HEADER_BYTES + padded(batch.length);
+      at += BATCH_HEADER_BYTES + padded(batch.length);
       const commands = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commands > 0, `refused: ${commands}`);
       count += commands;
     }
     this.index++;
-    const kind = batches.length === 0 ? RECORD_KINDS.blank : RECORD_KINDS.commands;
-    const end = this.storage.log.seal(slab, 0, at, kind, GROUP, this.index, 1, 0, this.revision, count);
+    const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
+    const end = this.storage.log.sealRecord(slab, 0, at, kind, GROUP, this.index, 1, 0, this.revision, count);
     assert.equal(end, slab.length);
     this.revision += count;
     return slab;
@@ -181,22 +181,22 @@ export class Held {
   async write(...batches: readonly Uint8Array[]): Promise<void> {
     const ticket = this.submit(...batches);
     const { index } = this;
-    await this.until(() => this.storage.poll().durable >= ticket);
-    this.storage.machine.apply(GROUP, index, true, true);
-    await this.until(() => this.storage.machine.applied(GROUP) >= index);
+    await this.until(() => this.storage.poll().durableSeq >= ticket);
+    this.storage.stateMachine.apply(GROUP, index, true, true);
+    await this.until(() => this.storage.stateMachine.appliedIndex(GROUP) >= index);
   }
 
   /** Reads `key` from memory only. Returns undefined if the key does not exist, and null on a cache miss. */
   peek(key: string): string | undefined | null {
     const out = new Uint8Array(1 * MiB);
-    const bytes = this.storage.machine.peek(GROUP, Buffer.from(key), out);
+    const bytes = this.storage.stateMachine.getCached(GROUP, Buffer.from(key), out);
     if (bytes === -1) return undefined;
     return bytes === -2 ? null : Buffer.from(out.subarray(0, bytes)).toString();
   }
 
   results(): Result[] {
     const out = new Uint8Array(4 * MiB);
-    const bytes = this.storage.machine.results(out, 0);
+    const bytes = this.storage.stateMachine.takeResults(out, 0);
     assert.ok(bytes >= 0);
     const view = new DataView(out.buffer);
     const found: Result[] = [];
@@ -205,8 +205,8 @@ export class Held {
       const batches: Uint8Array[] = [];
       for (let from = at + RESULT_RECORD_HEADER_BYTES; from < end; ) {
         const length = view.getUint32(from, true);
-        batches.push(out.slice(from + PART_HEADER_BYTES, from + PART_HEADER_BYTES + length));
-        from += PART_HEADER_BYTES + padded(length);
+        batches.push(out.slice(from + BATCH_HEADER_BYTES, from + BATCH_HEADER_BYTES + length));
+        from += BATCH_HEADER_BYTES + padded(length);
       }
       assert.equal(batches.length, view.getUint32(at + 16, true));
       const u64 = (offset: number): number => Number(view.getBigUint64(at + offset, true));
@@ -218,7 +218,7 @@ export class Held {
 
   answers(): Answer[] {
     const out = new Uint8Array(8 * MiB);
-    const bytes = this.storage.answers(out, 0);
+    const bytes = this.storage.takeResponses(out, 0);
     assert.ok(bytes >= 0);
     const view = new DataView(out.buffer);
     const found: Answer[] = [];
@@ -227,16 +227,16 @@ export class Held {
       found.push({
         tag: view.getUint32(at + 4, true),
         status: view.getUint32(at + 8, true),
-        bytes: out.slice(at + ANSWER_HEADER_BYTES, at + ANSWER_HEADER_BYTES + length),
+        bytes: out.slice(at + RESPONSE_HEADER_BYTES, at + RESPONSE_HEADER_BYTES + length),
       });
-      at += padded(ANSWER_HEADER_BYTES + length);
+      at += padded(RESPONSE_HEADER_BYTES + length);
     }
     return found;
   }
 
   /** Waits until the engine has responses, and returns them. */
   async nextAnswers(): Promise<Answer[]> {
-    await this.until(() => this.storage.poll().answersBytes > 0);
+    await this.until(() => this.storage.poll().responsesBytes > 0);
     return this.answers();
   }
 

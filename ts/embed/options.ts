@@ -5,7 +5,7 @@ import { demandKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
 import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
-import { checkTuning, STORAGE_DEFAULTS } from '../storage/index.js';
+import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
 import type { Tls } from '../tls/tls.js';
 import { checkExposure } from '../transport/exposure.js';
@@ -132,7 +132,7 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
     throw new TypeError('dir must be the path of the data directory');
   demandKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
   demandKnownOptions(who, options.storage, 'storage', KNOWN);
-  checkTuning(options.storage ?? {});
+  validateTuning(options.storage ?? {});
   demandKnownOptions(who, options.limits, 'limits', KNOWN);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const why =

@@ -5,7 +5,7 @@ import { infoOf, whyNotIn } from '../base/feature-level.js';
 import { demandKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
-import { openStorage, recoverFolder, type Storage } from '../storage/index.js';
+import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';
 import { shardsIn } from './surviving-shards.js';
 import { forgetLook, lastWrite, type Survivor, survey } from './survivor.js';
@@ -40,7 +40,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   const storage = await openSurvivor(dir, force && !dryRun);
   let kept: string | null = null;
   try {
-    const group = storage.groups().find((each) => each.group === GROUP);
+    const group = storage.recoveredGroups().find((each) => each.group === GROUP);
     if (group === undefined) throw nothingIn(dir);
     const holdings = holdingsOf(group, storage.snapshots.latest(GROUP), storage.identity.replica);
     const held = shardsIn(storage);
@@ -78,7 +78,7 @@ function begin(
   snapshots: readonly string[],
 ): Promise<string> {
   const uid = randomBytes(8).toString('hex');
-  return recoverFolder(token, snapshots, encodeGroupConf(alone(conf, identity.replica, uid)), { dir, uid });
+  return recoverDataDir(token, snapshots, encodeGroupConf(alone(conf, identity.replica, uid)), { dir, uid });
 }
 
 /**
@@ -98,7 +98,7 @@ function alone({ members, nextId, voters, level, splitLimits }: GroupConf, id: n
 }
 
 async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
-  const options = { dir, replica: 0, founders: '', mustExist: true, noteOpenings: true, repair };
+  const options = { dir, nodeId: 0, bootstrapId: '', mustExist: true, trackIncarnations: true, repair };
   try {
     return await openStorage({ ...options, onProgress: () => undefined });
   } catch (error) {

@@ -1,7 +1,7 @@
 import { type JsonBytes, jsonBytes } from '../base/bytes.js';
 import { shown } from '../client/shown.js';
 import { replicaAt } from '../host/shards/shard-members.js';
-import type { GroupPlace, Storage } from '../storage/index.js';
+import type { GroupRange, Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';
 
 /** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
@@ -35,13 +35,13 @@ export interface ShardsHeld {
 
 interface Held {
   readonly id: number;
-  readonly place: GroupPlace;
+  readonly place: GroupRange;
   readonly holdings: Holdings;
 }
 
 const FIRST_GROUP = 1;
 const NOTHING = new Uint8Array(0);
-const ALL_KEYS: GroupPlace = { start: NOTHING, end: NOTHING, system: false, bytes: 0 };
+const ALL_KEYS: GroupRange = { start: NOTHING, end: NOTHING, system: false, bytes: 0 };
 
 export function shardsIn(storage: Storage): ShardsHeld {
   const held = heldIn(storage).sort((a, b) => Buffer.compare(a.place.start, b.place.start) || a.id - b.id);
@@ -63,12 +63,12 @@ export function shardsIn(storage: Storage): ShardsHeld {
 
 function heldIn(storage: Storage): Held[] {
   const held: Held[] = [];
-  for (const group of storage.groups()) {
+  for (const group of storage.recoveredGroups()) {
     const id = group.group;
     const arrived = storage.snapshots.latest(id);
     const holdings = holdingsOf(group, arrived, storage.identity.replica);
     // Without an applied descriptor, the meta group's data may still be entirely in its log.
-    const installed = storage.machine.place(id) ?? (id === FIRST_GROUP ? ALL_KEYS : null);
+    const installed = storage.stateMachine.keyRange(id) ?? (id === FIRST_GROUP ? ALL_KEYS : null);
     const place = holdings.snapshot !== '' && arrived !== null ? { ...arrived, bytes: 0 } : installed;
     if (place !== null && !place.system) held.push({ id, place, holdings });
   }

@@ -58,7 +58,7 @@ export async function survey(
   { shards, problems: lacks }: ShardsHeld,
   lastWritten: Date | null,
 ): Promise<Survivor> {
-  const { identity, machine } = storage;
+  const { identity, stateMachine } = storage;
   const id = identity.replica;
   const own = conf.members.get(id);
   const isRemoved = own === undefined || (own.uid !== null && own.uid !== identity.uid);
@@ -73,13 +73,13 @@ export async function survey(
   );
   const problems: string[] = [];
   if (isRemoved) problems.push('this node was removed from the cluster, so its data may be outdated');
-  for (const doubt of new Set(storage.groups().map(({ damaged }) => damaged?.description))) {
+  for (const doubt of new Set(storage.recoveredGroups().map(({ damaged }) => damaged?.description))) {
     if (doubt !== undefined) problems.push(`its log may lack acknowledged writes: ${doubt}`);
   }
   problems.push(...lacks);
   problems.push(...livingMajority(others, role === 'voter'));
   const committedIndex = Math.max(group.commit, group.appliedIndex);
-  const cluster = machine.cluster(group.group);
+  const cluster = stateMachine.clusterId(group.group);
   return { id, cluster, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, others, problems };
 }
 

@@ -21,7 +21,7 @@ export class Answers {
   /** Dispatches all pending responses. The storage returns a negative size if the next one does not fit the buffer. */
   drain(): void {
     for (;;) {
-      const written = this.#storage.answers(this.#slab, 0);
+      const written = this.#storage.takeResponses(this.#slab, 0);
       if (written === 0) break;
       if (written < 0) this.#slab = new Uint8Array(Math.max(-written, 2 * this.#slab.length));
       else this.#route(written);

@@ -1,6 +1,6 @@
 import { Atlas } from '../cluster/atlas.js';
 import type { GroupWord } from '../proto/group-words.js';
-import type { GroupBirth, Progress } from '../storage/index.js';
+import type { SplitChild, StorageProgress } from '../storage/index.js';
 import type { Group } from './group.js';
 import type { Hosted, RecordCounts, Shared } from './hosted.js';
 import { Reach } from './peers/reach.js';
@@ -67,12 +67,12 @@ export class Groups<W> {
       first.group.id,
       (of) => this.#groups.get(of),
       (of) => this.atlas.find(of) !== undefined,
-      storage.machine,
+      storage.stateMachine,
     );
     const others = (): number[] => nodes().filter(isConnected);
     const { atlas, words } = this;
     const find = (group: number): Group<W> | undefined => this.#groups.get(group)?.group;
-    this.census = new Census({ id, atlas, machine: storage.machine, words, others, find });
+    this.census = new Census({ id, atlas, machine: storage.stateMachine, words, others, find });
     this.comparisons = new Comparisons({ first: first.group.id, atlas, words, others });
     const groups = (): Group<W>[] => [...this.all].map(({ group }) => group);
     this.reach = new Reach({ id, first: first.group, words, network, logger: options.logger, nodes, groups });
@@ -142,11 +142,11 @@ export class Groups<W> {
   }
 
   /** Schedules and notifies the replicas that the storage engine's progress since the last turn affects. */
-  onProgress(progress: Progress): void {
+  onProgress(progress: StorageProgress): void {
     for (const hosted of this.#awaiting) if (hosted.isConcerned(progress)) this.busy.add(hosted);
     for (const hosted of this.busy) hosted.onProgress(progress);
-    if (progress.births !== this.#births) this.#onBirths(this.#o.storage.births());
-    this.#births = progress.births;
+    if (progress.splitCount !== this.#births) this.#onBirths(this.#o.storage.takeSplitChildren());
+    this.#births = progress.splitCount;
   }
 
   /** Adds the replicas with delayed commands to this turn, if the group commit that they waited for has finished. */
@@ -183,7 +183,7 @@ export class Groups<W> {
    * Ticks the active replicas and runs the periodic cross-group tasks.
    * @param isAdmitted - False if this node is not admitted to the cluster. Its Raft cores then do not tick.
    */
-  tick(now: number, afterPause: boolean, progress: Progress, isAdmitted: boolean): void {
+  tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
     const { awake } = this.rest;
     this.rest.look(now, (hosted) => hosted !== this.#o.first);
     this.#o.laggards.count(awake);
@@ -223,7 +223,7 @@ export class Groups<W> {
     for (const hosted of this.#groups.values()) hosted.stop();
   }
 
-  #tidyResting(now: number, progress: Progress): void {
+  #tidyResting(now: number, progress: StorageProgress): void {
     if (this.rest.count === 0) return;
     if (this.#untidy.length === 0) this.#untidy = [...this.#groups.values()];
     for (const hosted of this.#untidy.splice(-TIDY_MAX)) {
@@ -231,7 +231,7 @@ export class Groups<W> {
     }
   }
 
-  #onBirths(births: readonly GroupBirth[]): void {
+  #onBirths(births: readonly SplitChild[]): void {
     this.residents.onBirths(births);
     const changed = new Set(births.flatMap(({ group, parent }) => [group, parent]));
     const present = [...changed].map((id) => this.#groups.get(id)?.group);

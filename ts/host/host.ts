@@ -21,7 +21,7 @@ import type { Labels } from '../base/labels.js';
 import type { Atlas } from '../cluster/atlas.js';
 import type { GroupWord } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Progress } from '../storage/index.js';
+import type { StorageProgress } from '../storage/index.js';
 import { Answers } from './answers.js';
 import { commonsOf } from './commons.js';
 import type { Group } from './group.js';
@@ -58,7 +58,7 @@ export class Host<W> {
   readonly #first: Hosted<W>;
   readonly #groups: Groups<W>;
   #service: HostService<W> | null = null;
-  #progress: Progress;
+  #progress: StorageProgress;
   #turnAsked = false;
   #sent = false;
   #stopped = false;
@@ -74,7 +74,7 @@ export class Host<W> {
     this.#outbox = new Outbox(options.network, storage.log, this.tags);
     this.#progress = storage.poll();
     this.answers = new Answers(storage, this.tags);
-    const recovery = storage.groups().find((g) => g.group === group) ?? newGroup(group);
+    const recovery = storage.recoveredGroups().find((g) => g.group === group) ?? newGroup(group);
     this.#admission = new Admission(
       {
         ...options,
@@ -245,7 +245,7 @@ export class Host<W> {
     return this.#options.times.electionTimeoutMs;
   }
 
-  get progress(): Progress {
+  get progress(): StorageProgress {
     return this.#progress;
   }
 
@@ -326,10 +326,10 @@ export class Host<W> {
   #poll(): void {
     const { storage } = this.#options;
     this.#progress = storage.poll();
-    if (this.#progress.failed !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
+    if (this.#progress.failureCode !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
     this.#groups.onProgress(this.#progress);
-    this.#admission.saved(this.#progress.durable);
-    if (this.#progress.answersBytes > 0) this.answers.drain();
+    this.#admission.saved(this.#progress.durableSeq);
+    if (this.#progress.responsesBytes > 0) this.answers.drain();
   }
 
   /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
@@ -365,8 +365,8 @@ export class Host<W> {
     const hasWords = this.#groups.words.flush();
     if (this.#outbox.flush() || hasWords || this.#sent) this.#options.network.flush();
     this.#sent = false;
-    this.#options.storage.log.write();
-    this.#options.storage.machine.write();
+    this.#options.storage.log.startWrite();
+    this.#options.storage.stateMachine.startDeferredApply();
   }
 
   #tick(now: number, afterPause: boolean): void {

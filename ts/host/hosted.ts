@@ -1,6 +1,6 @@
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { GroupRecovery, Progress } from '../storage/index.js';
+import type { GroupRecovery, StorageProgress } from '../storage/index.js';
 import type { Commons } from './commons.js';
 import { DiskHealth, isUnfit } from './disk-health.js';
 import { Group } from './group.js';
@@ -95,7 +95,7 @@ export class Hosted<W> {
         join: () => shared.join(this),
         visit: () => shared.visit(this),
         log: storage.log,
-        machine: storage.machine,
+        machine: storage.stateMachine,
         changes: this.changes,
         isConnected: (replica) => network.connected(nodeOf(replica)),
         levelMaxOf: (replica) => shared.levelMaxOf(nodeOf(replica)),
@@ -154,16 +154,16 @@ export class Hosted<W> {
   }
 
   /** Returns whether the storage engine has completed anything that this replica waits for. */
-  isConcerned({ durable, applyRuns }: Progress): boolean {
+  isConcerned({ durableSeq, applyCount }: StorageProgress): boolean {
     const { isBlocked, unconfirmed, applier } = this.group;
-    return isBlocked || unconfirmed.waitsFor(durable) || applier.hasNews(applyRuns);
+    return isBlocked || unconfirmed.waitsFor(durableSeq) || applier.hasNews(applyCount);
   }
 
   /** Processes the WAL writes and applies that have completed since the last turn. */
-  onProgress({ durable, diskFull, applyRuns }: Progress): void {
-    this.group.durable(durable);
+  onProgress({ durableSeq, diskFull, applyCount }: StorageProgress): void {
+    this.group.durable(durableSeq);
     this.#health.onProgress(diskFull);
-    if (this.group.applier.progress(applyRuns)) this.group.node.onApplied(this.group.applier.applied);
+    if (this.group.applier.progress(applyCount)) this.group.node.onApplied(this.group.applier.applied);
   }
 
   /** Advances snapshot transfers and installation. Called once per turn. */
@@ -241,7 +241,7 @@ export class Hosted<W> {
   }
 
   /** @param isAdmitted - If false, the Raft core does not tick. */
-  tick(now: number, afterPause: boolean, progress: Progress, takesPart: boolean): void {
+  tick(now: number, afterPause: boolean, progress: StorageProgress, takesPart: boolean): void {
     if (!afterPause) this.#health.judge(now, progress.diskFull);
     if (takesPart) this.group.node.tick(afterPause);
     this.changes.tick();
@@ -252,7 +252,7 @@ export class Hosted<W> {
    * Called occasionally while the replica is quiescent. The log can be compacted only after the store has flushed,
    * which may be long after the last write.
    */
-  tidy(now: number, progress: Progress): void {
+  tidy(now: number, progress: StorageProgress): void {
     this.#cutter.tidy(now, progress, true);
   }
 

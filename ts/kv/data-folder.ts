@@ -43,7 +43,7 @@ export interface Folder {
   readonly peers: number;
   readonly random: Random;
   readonly build: Build;
-  readonly open: (more: Pick<StorageOptions, 'replica' | 'founders' | 'uid' | 'mustExist'>) => Promise<Storage>;
+  readonly open: (more: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'uid' | 'mustExist'>) => Promise<Storage>;
 }
 
 interface Opened {
@@ -67,7 +67,7 @@ export async function openFolder(folder: Folder): Promise<Opened> {
 }
 
 function objectionTo(storage: Storage, { build, join, peers, address }: Folder): EraftError | null {
-  const groups = storage.groups(); // read only once, because this is slow with many groups
+  const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
   const tooOld = whyNotHere(groups, infoOf(build));
   if (tooOld !== '') return new EraftError('ERAFT_VERSION', tooOld);
   const { replica } = storage.identity;
@@ -111,7 +111,7 @@ function whyNotHere(groups: readonly GroupRecovery[], build: BuildInfo): string 
 async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
   const { id, founders, mustExist, address, random, build, open } = folder;
   if (join === undefined) {
-    const opening = open({ replica: id, founders, mustExist });
+    const opening = open({ nodeId: id, bootstrapId: founders, mustExist });
     return { storage: await opening.catch((error: unknown) => openMember(folder, error)), joined: undefined };
   }
   let storage: Storage;
@@ -121,7 +121,7 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
     const uid = drawId(random);
     const joined = await join({ uid, address, ...infoOf(build) });
-    return { storage: await open({ replica: joined.id, founders: joined.founders, uid }), joined };
+    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.founders, uid }), joined };
   }
   try {
     return { storage, joined: await joinedAgain(storage, join, { address, ...infoOf(build) }) };
@@ -143,14 +143,14 @@ async function openMember(folder: Omit<Folder, 'join'>, mismatch: unknown): Prom
   const storage = await openAsItIs(folder);
   const { replica } = storage.identity;
   const isMeant = id === replica || (id === 1 && peers === 0); // without peers, the id may be left at its default of 1
-  if (isMeant && storage.groups().some(({ conf }) => hasChanged(conf))) return storage;
+  if (isMeant && storage.recoveredGroups().some(({ conf }) => hasChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
 }
 
 /** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
 async function openAsItIs({ open, founders }: Omit<Folder, 'join'>): Promise<Storage> {
-  const storage = await open({ replica: 0, founders: '', mustExist: true });
+  const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
   const [found, wanted] = [kindOf(storage.identity.founders), kindOf(founders)];
   if (found === wanted) return storage;
   await storage.close();
@@ -172,7 +172,7 @@ async function joinedAgain(
   newcomer: Omit<Newcomer, 'uid'>,
 ): Promise<Joined | undefined> {
   const { uid, replica } = storage.identity;
-  const confs = storage.groups().flatMap(({ conf }) => conf ?? []);
+  const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
   if (confs.some(hasChanged)) return undefined;
   if (confs.length > 0) {
     const why = 'the data directory holds a store that has never joined a cluster';

@@ -63,7 +63,7 @@ export class Expiry {
     if (applied >= this.#awaited) this.#rest();
     if (!isCurrent || this.#roundAt !== null || (applied === this.#seen && applied === target)) return;
     this.#seen = applied;
-    this.#dueAt = this.#context.machine.dueAt(id);
+    this.#dueAt = this.#context.machine.nextExpiry(id);
     if (this.#dueAt !== NEVER) this.#plan();
   }
 
@@ -158,13 +158,13 @@ export class Expiry {
       else if (end === start) this.#writeTime();
       else this.#write(frameOf(FRAME.write, id, 0, 0, bytes.subarray(start, end)));
     });
-    machine.expired(id, tag);
+    machine.findExpired(id, tag);
   }
 
   #isDone(): boolean {
     const { isCurrent, isStopped, id } = this.#group;
     if (!isCurrent || isStopped) return true;
-    this.#dueAt = this.#context.machine.dueAt(id);
+    this.#dueAt = this.#context.machine.nextExpiry(id);
     return this.#dueAt > (this.#roundAt ?? 0);
   }
 

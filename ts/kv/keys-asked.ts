@@ -1,10 +1,10 @@
 import { compareBytes } from '../base/bytes.js';
 import { decodeReadKeys } from '../proto/read-batch.js';
 import { decodeScanRequest } from '../proto/scan-frames.js';
-import type { GroupPlace } from '../storage/index.js';
+import type { GroupRange } from '../storage/index.js';
 
 /** Returns whether a shard with this descriptor contains all keys of a request. */
-export type KeysAsked = (place: GroupPlace) => boolean;
+export type KeysAsked = (place: GroupRange) => boolean;
 
 /**
  * Returns the coverage check for a ReadBatch. `body` must not change while the check is in use.

@@ -12,7 +12,7 @@ import { Vigil } from '../host/vigil.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import {
-  loadScheduler,
+  loadOsScheduler,
   openStorage,
   STORAGE_DEFAULTS,
   type Storage,
@@ -123,7 +123,7 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
   const options = {
     ...o.storage,
     dir: o.dir,
-    noteOpenings: address !== '',
+    trackIncarnations: address !== '',
     repair: address !== '', // log repair needs peers
     onProgress,
   };
@@ -146,7 +146,7 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
 export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): Vigil | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
-  return new Vigil({ clock, longestMs: micros / 1_000, giveWay: loadScheduler().giveWay });
+  return new Vigil({ clock, longestMs: micros / 1_000, giveWay: loadOsScheduler().giveWay });
 }
 
 /** @throws EraftError (rejects) ERAFT_TLS */

@@ -128,7 +128,7 @@ export class ReplicaNode {
       const service = new KvService({
         host,
         log: storage.log,
-        machine: storage.machine,
+        machine: storage.stateMachine,
         network,
         clock,
         random,
@@ -223,8 +223,8 @@ export class ReplicaNode {
       commitIndex: node.commit,
       appliedIndex: applier.applied,
       lastIndex: node.lastIndex,
-      revision: down ? 0 : this.#storage.machine.revision(DEFAULT_GROUP),
-      ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.machine)),
+      revision: down ? 0 : this.#storage.stateMachine.revision(DEFAULT_GROUP),
+      ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
         (each) => each.id !== DEFAULT_GROUP && each.applier.applied > 0 && each.node.leader === 0,
       ).length,

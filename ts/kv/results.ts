@@ -33,7 +33,7 @@ export class Results {
   drain(bytes: number): void {
     if (bytes === 0 && this.#waiting.size === 0) return;
     for (;;) {
-      const written = this.#machine.results(this.#slab, 0);
+      const written = this.#machine.takeResults(this.#slab, 0);
       if (written === 0) break;
       if (written < 0) this.#slab = new Uint8Array(Math.max(-written, 2 * this.#slab.length));
       else this.#route(written);

@@ -4,7 +4,7 @@ import { KiB, MiB } from '../base/limits.js';
 import { Engine } from '../engine/engine.js';
 import { CHUNKS_SENT_MAX } from '../engine/snapshots.js';
 import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
-import { forgetMemory, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
+import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
 import { Drive } from './drive.js';
 import { COMMANDS_IN_FLIGHT_MAX, type Load } from './load.js';
@@ -96,12 +96,12 @@ export class Computer {
   /** Crashes the node and deletes its disk. */
   async scrap(): Promise<void> {
     await this.crash();
-    forgetMemory(this.#memory);
+    deleteMemoryDisk(this.#memory);
   }
 
   async #open(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
     const { chance, time } = this.#world;
-    const stepped = { ...options, mode: 'stepped', memory: this.#memory, entropy: chance.hex(64) } as const;
+    const stepped = { ...options, mode: 'stepped', memoryDisk: this.#memory, entropy: chance.hex(64) } as const;
     const storage = await this.#world.outside(() => openStorage(stepped));
     this.#storage = storage;
     const drive = new Drive(storage, time, {

@@ -1,7 +1,7 @@
 // Operations on whole files and data directories: inspection, restore from a backup, and unsafe recovery.
 import { EraftError } from '../base/errors.js';
-import { eraftError, loadAddon } from './native.js';
-import { engineOptions, type StorageOptions } from './options.js';
+import { toEraftError, loadAddon } from './native.js';
+import { toEngineOptions, type StorageOptions } from './options.js';
 
 /** The state of one group in an inspected WAL. */
 export interface InspectedLogGroup {
@@ -89,7 +89,7 @@ export interface InspectedStoreGroup {
   readonly bytes: number;
 }
 
-export interface InspectedFolder {
+export interface InspectedDataDir {
   readonly kind: 'data';
   readonly founders: string;
   readonly replica: number;
@@ -103,7 +103,7 @@ export interface InspectedFolder {
   readonly snapshots: readonly InspectedSnapshot[];
 }
 
-export type Inspected = InspectedSnapshot | InspectedBackup | InspectedLog | InspectedFolder;
+export type InspectionResult = InspectedSnapshot | InspectedBackup | InspectedLog | InspectedDataDir;
 
 /**
  * Returns the snapshots in a backup, and a description of the keys that it lacks.
@@ -111,9 +111,9 @@ export type Inspected = InspectedSnapshot | InspectedBackup | InspectedLog | Ins
  * @throws {@link EraftError} `ERAFT_CONFIG` if `path` is not a backup.
  */
 export async function inspectBackup(path: string): Promise<Omit<InspectedBackup, 'kind'>> {
-  const found = await inspectFiles(path);
-  if (found.kind === 'backup') return found;
-  if (found.kind === 'snapshot') return { snapshots: [found], missing: found.missing ?? '' };
+  const result = await inspectFiles(path);
+  if (result.kind === 'backup') return result;
+  if (result.kind === 'snapshot') return { snapshots: [result], missing: result.missing ?? '' };
   throw new EraftError('ERAFT_CONFIG', `${path} is not a backup`);
 }
 
@@ -124,11 +124,11 @@ export async function inspectBackup(path: string): Promise<Omit<InspectedBackup,
  * @throws {@link EraftError} `ERAFT_DATA_DAMAGED` with the location of the corruption, `ERAFT_DATA_VERSION`,
  *   `ERAFT_IO`, or `ERAFT_CONFIG` if the path is none of these kinds.
  */
-export async function inspectFiles(path: string): Promise<Inspected> {
+export async function inspectFiles(path: string): Promise<InspectionResult> {
   try {
-    return JSON.parse(await loadAddon().Engine.inspectFiles(path)) as Inspected;
-  } catch (thrown) {
-    throw eraftError(thrown);
+    return JSON.parse(await loadAddon().Engine.inspectFiles(path)) as InspectionResult;
+  } catch (error) {
+    throw toEraftError(error);
   }
 }
 
@@ -145,15 +145,15 @@ export async function inspectFiles(path: string): Promise<Inspected> {
  *   non-empty directory; nothing has changed in these cases. After `ERAFT_IO` or `ERAFT_DISK_FULL`, empty the directory
  *   and retry.
  */
-export async function restoreFolder(
+export async function restoreDataDir(
   file: string,
   conf: Uint8Array,
   options: Omit<StorageOptions, 'onProgress'>,
 ): Promise<void> {
   try {
-    await loadAddon().Engine.restore(file, conf, engineOptions({ ...options, onProgress: () => undefined }));
-  } catch (thrown) {
-    throw eraftError(thrown);
+    await loadAddon().Engine.restore(file, conf, toEngineOptions({ ...options, onProgress: () => undefined }));
+  } catch (error) {
+    throw toEraftError(error);
   }
 }
 
@@ -169,16 +169,16 @@ export async function restoreFolder(
  * @throws {@link EraftError} `ERAFT_CONFIG`, `ERAFT_DATA_DAMAGED`, `ERAFT_CANNOT_APPLY`, `ERAFT_IO` or
  *   `ERAFT_DISK_FULL`. Nothing has changed in these cases.
  */
-export async function recoverFolder(
-  survivor: number,
-  snapshots: readonly string[],
+export async function recoverDataDir(
+  survivorToken: number,
+  snapshotIds: readonly string[],
   conf: Uint8Array,
   options: Pick<StorageOptions, 'dir' | 'uid'>,
 ): Promise<string> {
-  const all = engineOptions({ ...options, replica: 0, founders: '', onProgress: () => undefined });
+  const nativeOptions = toEngineOptions({ ...options, nodeId: 0, bootstrapId: '', onProgress: () => undefined });
   try {
-    return await loadAddon().Engine.recover(survivor, [...snapshots], conf, all);
-  } catch (thrown) {
-    throw eraftError(thrown);
+    return await loadAddon().Engine.recover(survivorToken, [...snapshotIds], conf, nativeOptions);
+  } catch (error) {
+    throw toEraftError(error);
   }
 }

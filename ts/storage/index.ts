@@ -8,54 +8,54 @@
 // Start with storage.ts, then read log-store.ts, state-machine.ts and snapshot-store.ts.
 
 export {
-  type Inspected,
-  type InspectedFolder,
+  type InspectionResult,
+  type InspectedDataDir,
   type InspectedLog,
   type InspectedLogGroup,
   type InspectedSnapshot,
   type InspectedStoreGroup,
   inspectFiles,
-  recoverFolder,
-  restoreFolder,
+  recoverDataDir,
+  restoreDataDir,
 } from './files.js';
 export {
-  INSPECTED,
-  INSPECTED_NUMBERS,
+  RECORD_INFO,
+  RECORD_INFO_LENGTH,
   type LogStore,
   RECORD_HEADER_BYTES,
   RECORD_KINDS,
 } from './log-store.js';
 export {
-  copyMemory,
-  failMemoryStore,
-  forgetMemory,
-  limitMemory,
-  limitMemorySessions,
-  memoryNotes,
-  rotMemory,
+  copyMemoryDisk,
+  injectStoreFailures,
+  deleteMemoryDisk,
+  setMemoryDiskCapacity,
+  setMemoryDiskSessionLimit,
+  readMemoryDiskMembership,
+  corruptMemoryDisk,
 } from './memory-disks.js';
-export { loadScheduler } from './native.js';
+export { loadOsScheduler } from './native.js';
 export { attachStorage, openStorage } from './native-storage.js';
-export type { OpeningStore } from './opening-store.js';
-export { checkTuning, STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
-export type { AnnouncedSnapshot, Snapshot, SnapshotStore } from './snapshot-store.js';
+export type { IncarnationStore } from './opening-store.js';
+export { validateTuning, STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
+export type { SnapshotAnnouncement, Snapshot, SnapshotStore } from './snapshot-store.js';
 export {
-  ANSWER_HEADER_BYTES,
-  type GroupPlace,
-  type OpenLoan,
-  PART_HEADER_BYTES,
-  PEEK,
+  RESPONSE_HEADER_BYTES,
+  type GroupRange,
+  type TransactionLockInfo,
+  BATCH_HEADER_BYTES,
+  CACHED_READ,
   RESULT_RECORD_HEADER_BYTES,
   type StateMachine,
 } from './state-machine.js';
 export type {
   DiskFault,
   DurableLog,
-  GroupBirth,
+  SplitChild,
   GroupRecovery,
   LogDamage,
-  Progress,
-  RemovedReplica,
+  StorageProgress,
+  ReplicaTombstone,
   Storage,
   StorageDigest,
   StorageIdentity,

@@ -1,11 +1,11 @@
-import { type Engine, translated } from './native.js';
+import { type Engine, callNative } from './native.js';
 
 /** The size of a record's header, which precedes its payload. */
 export const RECORD_HEADER_BYTES = 56;
-export const RECORD_KINDS = { blank: 1, commands: 2, conf: 3, split: 4 } as const;
+export const RECORD_KINDS = { noop: 1, commands: 2, conf: 3, split: 4 } as const;
 /** The count of numbers that `inspectRecords` writes per record. `RECORD_INFO` gives the offset of each. */
-export const INSPECTED_NUMBERS = 8;
-export const INSPECTED = {
+export const RECORD_INFO_LENGTH = 8;
+export const RECORD_INFO = {
   index: 0,
   term: 1,
   time: 2,
@@ -31,8 +31,8 @@ export interface LogStore {
    * Finishes a record in place: writes its header and checksum to the RECORD_HEADER_BYTES at `start`, and pads the
    * payload with zeros to a multiple of 8 bytes. Returns the end offset of the record.
    */
-  seal(
-    slab: Uint8Array,
+  sealRecord(
+    buffer: Uint8Array,
     start: number,
     payloadEnd: number,
     kind: number,
@@ -50,7 +50,7 @@ export interface LogStore {
    *
    * @throws {@link EraftError} `ERAFT_BAD_REQUEST` if `out` is too small.
    */
-  inspect(slab: Uint8Array, start: number, end: number, out: Float64Array): number;
+  inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number;
   /**
    * Copies hard states and sealed records into the write queue as one unit, with the hard states first. If the first
    * record's index is already in the log, the log is truncated from that index. The write begins with `startWrite`.
@@ -60,12 +60,12 @@ export interface LogStore {
    * @throws {@link EraftError} `ERAFT_OVERLOADED` (only if there are records; nothing is queued), `ERAFT_FAILED`,
    *   `ERAFT_CLOSED` or `ERAFT_BAD_REQUEST`.
    */
-  submit(slab: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number;
+  submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number;
   /**
    * Wakes the WAL thread to write the queued submissions. This is separate from `submit` because, on a machine with few
    * cores, that thread preempts the caller, which should send its messages to peers first.
    */
-  write(): void;
+  startWrite(): void;
   /** Queues a write of the group's membership as of `index`. Returns the WAL sequence number. */
   saveConf(group: number, index: number, conf: Uint8Array): number;
   /**
@@ -85,17 +85,17 @@ export interface LogStore {
    * Allows the entries up to `index` to be discarded. Compaction never passes the state machine's flushed index (safety
    * rule 5).
    */
-  truncate(group: number, index: number): void;
+  compact(group: number, index: number): void;
   /**
    * Returns the index before the first entry in the log. It lags behind `compact`, because only whole segments are
    * deleted.
    */
-  compacted(group: number): number;
+  compactedIndex(group: number): number;
 }
 
 export class NativeLogStore implements LogStore {
   readonly #engine: Engine;
-  #queued = false;
+  #hasQueued = false;
 
   constructor(engine: Engine) {
     this.#engine = engine;
@@ -105,8 +105,8 @@ export class NativeLogStore implements LogStore {
     return this.#engine.verifyBatch(bytes, start, end);
   }
 
-  seal(
-    slab: Uint8Array,
+  sealRecord(
+    buffer: Uint8Array,
     start: number,
     payloadEnd: number,
     kind: number,
@@ -117,41 +117,41 @@ export class NativeLogStore implements LogStore {
     firstRevision: number,
     count: number,
   ): number {
-    return this.#engine.seal(slab, start, payloadEnd, kind, group, index, term, time, firstRevision, count);
+    return this.#engine.seal(buffer, start, payloadEnd, kind, group, index, term, time, firstRevision, count);
   }
 
-  inspect(slab: Uint8Array, start: number, end: number, out: Float64Array): number {
-    return translated(() => this.#engine.inspect(slab, start, end, out));
+  inspectRecords(buffer: Uint8Array, start: number, end: number, out: Float64Array): number {
+    return callNative(() => this.#engine.inspect(buffer, start, end, out));
   }
 
-  submit(slab: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
-    this.#queued = true;
-    return translated(() => this.#engine.submit(slab, start, end, hardStates, hardStateCount));
+  submit(buffer: Uint8Array, start: number, end: number, hardStates: Float64Array, hardStateCount: number): number {
+    this.#hasQueued = true;
+    return callNative(() => this.#engine.submit(buffer, start, end, hardStates, hardStateCount));
   }
 
-  write(): void {
-    if (!this.#queued) return;
-    this.#queued = false;
-    translated(() => this.#engine.write());
+  startWrite(): void {
+    if (!this.#hasQueued) return;
+    this.#hasQueued = false;
+    callNative(() => this.#engine.write());
   }
 
   saveConf(group: number, index: number, conf: Uint8Array): number {
-    return translated(() => this.#engine.saveConf(group, index, conf));
+    return callNative(() => this.#engine.saveConf(group, index, conf));
   }
 
   readTail(group: number, from: number, to: number, maxBytes: number, out: Uint8Array, outStart: number): number {
-    return translated(() => this.#engine.readTail(group, from, to, maxBytes, out, outStart));
+    return callNative(() => this.#engine.readTail(group, from, to, maxBytes, out, outStart));
   }
 
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void {
-    translated(() => this.#engine.fetch(group, from, to, maxBytes, tag));
+    callNative(() => this.#engine.fetch(group, from, to, maxBytes, tag));
   }
 
-  truncate(group: number, index: number): void {
-    translated(() => this.#engine.truncate(group, index));
+  compact(group: number, index: number): void {
+    callNative(() => this.#engine.truncate(group, index));
   }
 
-  compacted(group: number): number {
-    return translated(() => this.#engine.compacted(group));
+  compactedIndex(group: number): number {
+    return callNative(() => this.#engine.compacted(group));
   }
 }

@@ -1,9 +1,9 @@
 // Named in-memory disks with fault injection, for the simulator. A disk outlives the storage that is opened on it, so a
 // simulated node can crash and restart with its data.
-import { loadAddon, translated } from './native.js';
+import { loadAddon, callNative } from './native.js';
 
 /** Deletes an in-memory disk that is no longer in use. */
-export function forgetMemory(name: string): void {
+export function deleteMemoryDisk(name: string): void {
   loadAddon().Engine.forgetMemory(name);
 }
 
@@ -13,8 +13,8 @@ export function forgetMemory(name: string): void {
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open, or `ERAFT_DATA_MISSING` if it has no data
  *   directory.
  */
-export function copyMemory(from: string, to: string): void {
-  translated(() => loadAddon().Engine.copyMemory(from, to));
+export function copyMemoryDisk(from: string, to: string): void {
+  callNative(() => loadAddon().Engine.copyMemory(from, to));
 }
 
 /**
@@ -22,32 +22,32 @@ export function copyMemory(from: string, to: string): void {
  *
  * @throws {@link EraftError} `ERAFT_DATA_MISSING` if the disk has no data directory.
  */
-export function memoryNotes(name: string): Uint8Array {
-  return translated(() => loadAddon().Engine.memoryNotes(name));
+export function readMemoryDiskMembership(name: string): Uint8Array {
+  return callNative(() => loadAddon().Engine.memoryNotes(name));
 }
 
 /**
  * Limits the WAL files and the store's tables to `bytes` each; -1 removes the limit. Writes beyond it fail as on a full
  * disk, except for RocksDB's own background flushes. The limit persists across crashes.
  */
-export function limitMemory(name: string, bytes: number): void {
-  translated(() => loadAddon().Engine.limitMemory(name, bytes));
+export function setMemoryDiskCapacity(name: string, bytes: number): void {
+  callNative(() => loadAddon().Engine.limitMemory(name, bytes));
 }
 
 /**
  * Makes the store's next `writes` writes and `flushes` flushes fail. The node retries a write a few times before it
  * fails, but does not retry a flush. The counts persist across crashes; pass zeros to clear them.
  */
-export function failMemoryStore(name: string, writes: number, flushes: number): void {
-  translated(() => loadAddon().Engine.failMemoryStore(name, writes, flushes));
+export function injectStoreFailures(name: string, writes: number, flushes: number): void {
+  callNative(() => loadAddon().Engine.failMemoryStore(name, writes, flushes));
 }
 
 /**
  * Overrides `LIMITS.sessionsMax` for stores that are later opened on this disk. All nodes of a cluster must use the
  * same value.
  */
-export function limitMemorySessions(name: string, sessions: number): void {
-  translated(() => loadAddon().Engine.limitMemorySessions(name, sessions));
+export function setMemoryDiskSessionLimit(name: string, sessions: number): void {
+  callNative(() => loadAddon().Engine.limitMemorySessions(name, sessions));
 }
 
 /**
@@ -57,6 +57,6 @@ export function limitMemorySessions(name: string, sessions: number): void {
  *
  * @throws {@link EraftError} `ERAFT_DATA_LOCKED` if the disk is open.
  */
-export function rotMemory(name: string, seed: number): string {
-  return translated(() => loadAddon().Engine.rotMemory(name, seed));
+export function corruptMemoryDisk(name: string, seed: number): string {
+  return callNative(() => loadAddon().Engine.rotMemory(name, seed));
 }

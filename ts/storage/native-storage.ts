@@ -2,25 +2,25 @@
 
 import { EraftError, errorCodeOf } from '../base/errors.js';
 import { type LogStore, NativeLogStore } from './log-store.js';
-import { type Engine, eraftError, loadAddon, translated } from './native.js';
-import { NativeOpeningStore, type OpeningStore } from './opening-store.js';
-import { engineOptions, type StorageOptions } from './options.js';
+import { type Engine, toEraftError, loadAddon, callNative } from './native.js';
+import { NativeIncarnationStore, type IncarnationStore } from './opening-store.js';
+import { toEngineOptions, type StorageOptions } from './options.js';
 import { NativeSnapshotStore, type SnapshotStore } from './snapshot-store.js';
 import { NativeStateMachine, type StateMachine } from './state-machine.js';
 import type {
   DiskFault,
   DurableLog,
-  GroupBirth,
+  SplitChild,
   GroupRecovery,
-  Progress,
-  RemovedReplica,
+  StorageProgress,
+  ReplicaTombstone,
   Storage,
   StorageDigest,
   StorageIdentity,
   StorageStats,
 } from './storage.js';
 
-const PROGRESS_NUMBERS = 13;
+const PROGRESS_FIELD_COUNT = 13;
 
 /**
  * Opens a data directory, or initializes it if it is empty. Reads the WAL and opens RocksDB on background threads.
@@ -29,11 +29,11 @@ const PROGRESS_NUMBERS = 13;
  *   `ERAFT_IO` or `ERAFT_CONFIG`.
  */
 export async function openStorage(options: StorageOptions): Promise<Storage> {
-  const gate = new Gate(options.onProgress);
+  const callback = new ProgressCallback(options.onProgress);
   try {
-    return new NativeStorage(await loadAddon().Engine.open(engineOptions(options), gate.call), gate);
-  } catch (thrown) {
-    throw eraftError(thrown);
+    return new NativeStorage(await loadAddon().Engine.open(toEngineOptions(options), callback.invoke), callback);
+  } catch (error) {
+    throw toEraftError(error);
   }
 }
 
@@ -44,58 +44,58 @@ export async function openStorage(options: StorageOptions): Promise<Storage> {
  * @throws {@link EraftError} `ERAFT_CLOSED` if no open storage has this token.
  */
 export function attachStorage(token: number, onProgress: () => void): Storage {
-  const gate = new Gate(onProgress);
-  return translated(() => new NativeStorage(loadAddon().Engine.attach(token, gate.call), gate));
+  const callback = new ProgressCallback(onProgress);
+  return callNative(() => new NativeStorage(loadAddon().Engine.attach(token, callback.invoke), callback));
 }
 
 /** Forwards calls to `onProgress` until it is disabled, because a call from another thread may arrive after `close`. */
-class Gate {
+class ProgressCallback {
   #onProgress: (() => void) | undefined;
-  readonly call = (): void => this.#onProgress?.();
+  readonly invoke = (): void => this.#onProgress?.();
 
   constructor(onProgress: () => void) {
     this.#onProgress = onProgress;
   }
 
-  shut(): void {
+  disable(): void {
     this.#onProgress = undefined;
   }
 }
 
 class NativeStorage implements Storage {
   readonly log: LogStore;
-  readonly machine: StateMachine;
+  readonly stateMachine: StateMachine;
   readonly snapshots: SnapshotStore;
-  readonly openings: OpeningStore;
+  readonly incarnations: IncarnationStore;
   readonly token: number;
   readonly #engine: Engine;
-  readonly #gate: Gate;
-  readonly #numbers = new Float64Array(PROGRESS_NUMBERS);
-  readonly #progress: Progress = {
-    durable: 0,
-    durableVotes: 0,
-    failed: 0,
+  readonly #callback: ProgressCallback;
+  readonly #pollBuffer = new Float64Array(PROGRESS_FIELD_COUNT);
+  readonly #progress: StorageProgress = {
+    durableSeq: 0,
+    durableHardStateSeq: 0,
+    failureCode: 0,
     diskFull: false,
     syncPendingMicros: 0,
     resultsBytes: 0,
-    answersBytes: 0,
+    responsesBytes: 0,
     logBytes: 0,
     storeBytes: 0,
     queuedBytes: 0,
-    applyRuns: 0,
-    flushRuns: 0,
-    births: 0,
+    applyCount: 0,
+    flushCount: 0,
+    splitCount: 0,
   };
   #identity: StorageIdentity;
   #closing: Promise<void> | undefined;
 
-  constructor(engine: Engine, gate: Gate) {
+  constructor(engine: Engine, callback: ProgressCallback) {
     this.#engine = engine;
-    this.#gate = gate;
+    this.#callback = callback;
     this.log = new NativeLogStore(engine);
-    this.machine = new NativeStateMachine(engine);
+    this.stateMachine = new NativeStateMachine(engine);
     this.snapshots = new NativeSnapshotStore(engine);
-    this.openings = new NativeOpeningStore(engine);
+    this.incarnations = new NativeIncarnationStore(engine);
     this.token = engine.token;
     this.#identity = engine.identity();
   }
@@ -104,90 +104,90 @@ class NativeStorage implements Storage {
     return this.#identity;
   }
 
-  groups(): readonly GroupRecovery[] {
+  recoveredGroups(): readonly GroupRecovery[] {
     return this.#engine.groups();
   }
 
-  births(): readonly GroupBirth[] {
-    return translated(() => this.#engine.births());
+  takeSplitChildren(): readonly SplitChild[] {
+    return callNative(() => this.#engine.births());
   }
 
-  isBirthDue(): boolean {
-    return translated(() => this.#engine.isBirthDue());
+  hasUnreportedSplitChild(): boolean {
+    return callNative(() => this.#engine.isBirthDue());
   }
 
-  remove(group: number, replica: number, tag: number): void {
-    translated(() => this.#engine.removeGroup(group, replica, tag));
+  removeReplica(group: number, replica: number, tag: number): void {
+    callNative(() => this.#engine.removeGroup(group, replica, tag));
   }
 
-  removed(): readonly RemovedReplica[] {
-    return translated(() => this.#engine.removedGroups());
+  tombstones(): readonly ReplicaTombstone[] {
+    return callNative(() => this.#engine.removedGroups());
   }
 
-  poll(): Progress {
-    const n = this.#numbers;
-    this.#engine.poll(n);
-    const p = this.#progress;
-    p.durable = n[0] as number;
-    p.failed = n[1] as number;
-    p.diskFull = n[2] !== 0;
-    p.syncPendingMicros = n[3] as number;
-    p.resultsBytes = n[4] as number;
-    p.answersBytes = n[5] as number;
-    p.logBytes = n[6] as number;
-    p.storeBytes = n[7] as number;
-    p.queuedBytes = n[8] as number;
-    p.applyRuns = n[9] as number;
-    p.flushRuns = n[10] as number;
-    p.durableVotes = n[11] as number;
-    p.births = n[12] as number;
-    return p;
+  poll(): StorageProgress {
+    const values = this.#pollBuffer;
+    this.#engine.poll(values);
+    const progress = this.#progress;
+    progress.durableSeq = values[0] as number;
+    progress.failureCode = values[1] as number;
+    progress.diskFull = values[2] !== 0;
+    progress.syncPendingMicros = values[3] as number;
+    progress.resultsBytes = values[4] as number;
+    progress.responsesBytes = values[5] as number;
+    progress.logBytes = values[6] as number;
+    progress.storeBytes = values[7] as number;
+    progress.queuedBytes = values[8] as number;
+    progress.applyCount = values[9] as number;
+    progress.flushCount = values[10] as number;
+    progress.durableHardStateSeq = values[11] as number;
+    progress.splitCount = values[12] as number;
+    return progress;
   }
 
   failure(): EraftError | undefined {
     const message = this.#engine.failure();
     if (message === null) return undefined;
-    const code = errorCodeOf(this.poll().failed) ?? 'ERAFT_FAILED';
+    const code = errorCodeOf(this.poll().failureCode) ?? 'ERAFT_FAILED';
     return new EraftError(code, message, { outcome: 'unknown' });
   }
 
-  answers(out: Uint8Array, outStart: number): number {
+  takeResponses(out: Uint8Array, outStart: number): number {
     return this.#engine.answers(out, outStart);
   }
 
-  setMemberKnown(): void {
+  markInitialized(): void {
     try {
       this.#engine.setMemberKnown();
       this.#identity = this.#engine.identity();
-    } catch (thrown) {
-      throw eraftError(thrown);
+    } catch (error) {
+      throw toEraftError(error);
     }
   }
 
   setRepaired(group: number): void {
-    translated(() => this.#engine.setRepaired(group));
+    callNative(() => this.#engine.setRepaired(group));
   }
 
   stats(): StorageStats {
-    return translated(() => this.#engine.stats());
+    return callNative(() => this.#engine.stats());
   }
 
   digest(group: number): StorageDigest {
-    return translated(() => this.#engine.digest(group));
+    return callNative(() => this.#engine.digest(group));
   }
 
-  durable(group: number): DurableLog {
-    return translated(() => this.#engine.durable(group));
+  durableLog(group: number): DurableLog {
+    return callNative(() => this.#engine.durable(group));
   }
 
   close(): Promise<void> {
-    this.#gate.shut();
+    this.#callback.disable();
     this.#closing ??= this.#engine.close();
     return this.#closing;
   }
 
   step(): boolean {
-    return translated(() => this.#engine.step());
+    return callNative(() => this.#engine.step());
   }
 
   setNow(ms: number): void {
@@ -195,14 +195,14 @@ class NativeStorage implements Storage {
   }
 
   crash(seed: number): void {
-    translated(() => this.#engine.crash(seed));
+    callNative(() => this.#engine.crash(seed));
   }
 
   failOperation(n: number, fault: DiskFault): void {
-    translated(() => this.#engine.failOperation(n, fault));
+    callNative(() => this.#engine.failOperation(n, fault));
   }
 
   setCapacity(bytes: number): void {
-    translated(() => this.#engine.setCapacity(bytes));
+    callNative(() => this.#engine.setCapacity(bytes));
   }
 }

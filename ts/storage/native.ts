@@ -25,7 +25,7 @@ export type {
 const require = createRequire(import.meta.url ?? __filename);
 
 /** Tried in order. The second one lets a bundled copy of eraft use the package that is installed next to the bundle. */
-const PLACES = ['#native', 'eraft/native'];
+const ADDON_SPECIFIERS = ['#native', 'eraft/native'];
 
 /**
  * Returns the native addon, and loads it on the first call.
@@ -34,18 +34,18 @@ const PLACES = ['#native', 'eraft/native'];
  */
 export function loadAddon(): Addon {
   const causes: unknown[] = [];
-  for (const place of PLACES) {
+  for (const specifier of ADDON_SPECIFIERS) {
     try {
-      return require(place) as Addon;
+      return require(specifier) as Addon;
     } catch (cause) {
       causes.push(cause);
     }
   }
-  throw new EraftError('ERAFT_CONFIG', describeMissing(causes), { cause: causes[0] });
+  throw new EraftError('ERAFT_CONFIG', describeLoadFailure(causes), { cause: causes[0] });
 }
 
 /** Returns the native functions that access the operating system's scheduler. */
-export function loadScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'> {
+export function loadOsScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'> {
   return loadAddon();
 }
 
@@ -53,10 +53,10 @@ export function loadScheduler(): Pick<Addon, 'giveWay' | 'hasProcessorsToSpare'>
  * Explains why the addon failed to load. If no specifier resolves at all, this code has been bundled, and the advice
  * about platform packages would not help.
  */
-function describeMissing(causes: readonly unknown[]): string {
+function describeLoadFailure(causes: readonly unknown[]): string {
   const platform = `${process.platform}-${process.arch}`;
-  const bundled = causes.every((cause) => LOST.has((cause as NodeJS.ErrnoException).code ?? ''));
-  const [why, advice] = bundled
+  const bundled = causes.every((cause) => NOT_FOUND_CODES.has((cause as NodeJS.ErrnoException).code ?? ''));
+  const [reason, advice] = bundled
     ? [
         'eraft was bundled, and a bundle cannot contain native code',
         'install eraft where the bundle runs, or leave it out of the bundle (esbuild: --external:eraft)',
@@ -65,10 +65,10 @@ function describeMissing(causes: readonly unknown[]): string {
         firstLine(causes[0]),
         `npm install eraft-${platform}${process.platform === 'linux' ? '-gnu' : ''} (npm skips it with --omit=optional, and sometimes because of an npm bug), or build it from source: npm run build`,
       ];
-  return `eraft: the native addon cannot be loaded on ${platform}\n  why:  ${why}\n  do:   ${advice}\n  code: ERAFT_CONFIG; nothing was changed`;
+  return `eraft: the native addon cannot be loaded on ${platform}\n  why:  ${reason}\n  do:   ${advice}\n  code: ERAFT_CONFIG; nothing was changed`;
 }
 
-const LOST = new Set(['MODULE_NOT_FOUND', 'ERR_PACKAGE_IMPORT_NOT_DEFINED', 'ERR_PACKAGE_PATH_NOT_EXPORTED']);
+const NOT_FOUND_CODES = new Set(['MODULE_NOT_FOUND', 'ERR_PACKAGE_IMPORT_NOT_DEFINED', 'ERR_PACKAGE_PATH_NOT_EXPORTED']);
 
 function firstLine(cause: unknown): string {
   return (cause instanceof Error ? cause.message : String(cause)).split('\n', 1)[0] ?? '';
@@ -78,18 +78,18 @@ function firstLine(cause: unknown): string {
  * Converts an error from the addon to an `EraftError` if it has an eraft code, and returns any other value unchanged. A
  * native call that throws has had no effect, so the outcome is `not-applied`.
  */
-export function eraftError(thrown: unknown): unknown {
-  if (!(thrown instanceof Error) || EraftError.is(thrown)) return thrown;
-  const { code } = thrown as { code?: unknown };
-  if (typeof code !== 'string' || !Object.hasOwn(ERRORS, code)) return thrown;
-  return new EraftError(code as ErrorCode, thrown.message, { cause: thrown, outcome: 'not-applied' });
+export function toEraftError(error: unknown): unknown {
+  if (!(error instanceof Error) || EraftError.is(error)) return error;
+  const { code } = error as { code?: unknown };
+  if (typeof code !== 'string' || !Object.hasOwn(ERRORS, code)) return error;
+  return new EraftError(code as ErrorCode, error.message, { cause: error, outcome: 'not-applied' });
 }
 
 /** Runs a native call, and rethrows its errors as `EraftError`. */
-export function translated<T>(call: () => T): T {
+export function callNative<T>(call: () => T): T {
   try {
     return call();
-  } catch (thrown) {
-    throw eraftError(thrown);
+  } catch (error) {
+    throw toEraftError(error);
   }
 }

@@ -1,28 +1,28 @@
-import { type Engine, translated } from './native.js';
+import { type Engine, callNative } from './native.js';
 
 /**
  * The persistent state for rollback detection: this data directory's incarnations, and the node's record of its peers'
  * incarnations. No method blocks on disk I/O.
  */
-export interface OpeningStore {
+export interface IncarnationStore {
   /** The unique id of the current incarnation, as 16 hex digits. All zeros if incarnations are not tracked. */
   readonly current: string;
   /** Returns whether `incarnation` is one of this data directory's. */
-  has(opening: string): boolean;
+  has(incarnation: string): boolean;
   /**
    * Returns the last value passed to `setMembershipRecord`, in this or an earlier incarnation. Empty if there is none.
    */
-  notes(): Uint8Array;
+  membershipRecord(): Uint8Array;
   /** Saves the node's record of its peers. The write is asynchronous and best-effort: a failure is not reported. */
-  setNotes(notes: Uint8Array): void;
+  setMembershipRecord(record: Uint8Array): void;
   /**
    * Marks the directory as possibly rolled back, so that it may lack votes or entries that it acknowledged. Later
    * starts report it as damaged until `Storage.setRepaired`. The write is asynchronous and best-effort.
    */
-  setDoubt(why: string): void;
+  setRollbackSuspected(reason: string): void;
 }
 
-export class NativeOpeningStore implements OpeningStore {
+export class NativeIncarnationStore implements IncarnationStore {
   readonly current: string;
   readonly #engine: Engine;
 
@@ -31,19 +31,19 @@ export class NativeOpeningStore implements OpeningStore {
     this.current = engine.opening();
   }
 
-  has(opening: string): boolean {
-    return this.#engine.hasOpening(opening);
+  has(incarnation: string): boolean {
+    return this.#engine.hasOpening(incarnation);
   }
 
-  notes(): Uint8Array {
+  membershipRecord(): Uint8Array {
     return this.#engine.notes();
   }
 
-  setNotes(notes: Uint8Array): void {
-    translated(() => this.#engine.setNotes(notes));
+  setMembershipRecord(record: Uint8Array): void {
+    callNative(() => this.#engine.setNotes(record));
   }
 
-  setDoubt(why: string): void {
-    translated(() => this.#engine.setDoubt(why));
+  setRollbackSuspected(reason: string): void {
+    callNative(() => this.#engine.setDoubt(reason));
   }
 }

@@ -91,18 +91,18 @@ const POLL_MICROS_MAX = 10_000;
  *
  * @throws {@link EraftError} `ERAFT_CONFIG` for an invalid setting.
  */
-export function checkTuning(given: Optional<StorageTuning>): void {
-  for (const [name, byDefault] of Object.entries(STORAGE_DEFAULTS)) {
-    const value: unknown = Reflect.get(given, name) ?? byDefault;
-    const refuse = (wanted: string): never => {
-      throw new EraftError('ERAFT_CONFIG', `${name} is ${inspect(value)}: it must be ${wanted}`);
+export function validateTuning(tuning: Optional<StorageTuning>): void {
+  for (const [name, defaultValue] of Object.entries(STORAGE_DEFAULTS)) {
+    const value: unknown = Reflect.get(tuning, name) ?? defaultValue;
+    const fail = (expected: string): never => {
+      throw new EraftError('ERAFT_CONFIG', `${name} is ${inspect(value)}: it must be ${expected}`);
     };
-    const isWhole = (most: number): boolean =>
-      Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= most;
-    if (name === 'pollMicros' && !isWhole(POLL_MICROS_MAX)) refuse(`an integer from 0 to ${POLL_MICROS_MAX}`);
-    if (typeof byDefault === 'number' && !isWhole(Number.MAX_SAFE_INTEGER)) refuse('a non-negative integer');
-    if (name === 'cacheBytes' && !isWhole(totalmem())) refuse(`at most this machine's memory (${totalmem()} bytes)`);
-    if (typeof value !== typeof byDefault) refuse(`a ${typeof byDefault}`);
+    const isIntegerUpTo = (max: number): boolean =>
+      Number.isSafeInteger(value) && Number(value) >= 0 && Number(value) <= max;
+    if (name === 'pollMicros' && !isIntegerUpTo(POLL_MICROS_MAX)) fail(`an integer from 0 to ${POLL_MICROS_MAX}`);
+    if (typeof defaultValue === 'number' && !isIntegerUpTo(Number.MAX_SAFE_INTEGER)) fail('a non-negative integer');
+    if (name === 'cacheBytes' && !isIntegerUpTo(totalmem())) fail(`at most this machine's memory (${totalmem()} bytes)`);
+    if (typeof value !== typeof defaultValue) fail(`a ${typeof defaultValue}`);
   }
 }
 
@@ -115,14 +115,14 @@ export interface StorageOptions extends Optional<StorageTuning> {
    * The node id, from 1 to 2^32 - 1. Zero accepts the id stored in the directory, and an empty directory then fails
    * with `ERAFT_DATA_MISSING`.
    */
-  readonly replica: number;
+  readonly nodeId: number;
   /** The directory id to use if the directory is new, as 16 hex digits. Default: random. */
   readonly uid?: string | undefined;
   /**
    * The bootstrap id, as 32 hex digits. It is the same on all nodes of the initial cluster. '' accepts the stored id,
    * or generates a random one for a new standalone store.
    */
-  readonly founders: string;
+  readonly bootstrapId: string;
   /**
    * Called when there is progress to collect, at most once until the next `poll`. It does not keep the process alive,
    * and is never called in stepped mode.
@@ -131,14 +131,14 @@ export interface StorageOptions extends Optional<StorageTuning> {
   /** In 'stepped' mode, for the simulator, there are no threads and all work happens in `step`. Default: 'threads'. */
   readonly mode?: 'threads' | 'stepped' | undefined;
   /** The name of an in-memory disk to use instead of the file system, for the simulator. */
-  readonly memory?: string | undefined;
+  readonly memoryDisk?: string | undefined;
   /** Whether to fail with `ERAFT_DATA_MISSING` instead of creating a new store. Default: false. */
   readonly mustExist?: boolean | undefined;
   /**
    * Whether to record each incarnation (see `IncarnationStore`). Needed if the node has or may get peers. Default: the
    * value of `repair`.
    */
-  readonly noteOpenings?: boolean | undefined;
+  readonly trackIncarnations?: boolean | undefined;
   /**
    * Whether to open a directory with a corrupt WAL, instead of failing with `ERAFT_DATA_DAMAGED`. Default: false.
    *
@@ -158,41 +158,41 @@ export interface StorageOptions extends Optional<StorageTuning> {
 /**
  * Fills in the defaults, because the addon requires every option. Invalid values are passed on for the addon to reject.
  */
-export function engineOptions(o: StorageOptions): EngineOptions {
-  const memory = o.memory ?? '';
+export function toEngineOptions(options: StorageOptions): EngineOptions {
+  const memoryDisk = options.memoryDisk ?? '';
   return {
-    dir: memory === '' ? resolve(o.dir) : o.dir,
-    replica: o.replica,
-    uid: o.uid ?? '',
-    founders: o.founders,
-    entropy: o.entropy ?? randomBytes(32).toString('hex'),
-    mode: o.mode ?? 'threads',
-    memory,
-    mustExist: o.mustExist ?? false,
-    noteOpenings: o.noteOpenings ?? o.repair ?? false,
-    repair: o.repair ?? false,
-    ...tuning(o),
+    dir: memoryDisk === '' ? resolve(options.dir) : options.dir,
+    replica: options.nodeId,
+    uid: options.uid ?? '',
+    founders: options.bootstrapId,
+    entropy: options.entropy ?? randomBytes(32).toString('hex'),
+    mode: options.mode ?? 'threads',
+    memory: memoryDisk,
+    mustExist: options.mustExist ?? false,
+    noteOpenings: options.trackIncarnations ?? options.repair ?? false,
+    repair: options.repair ?? false,
+    ...withDefaultTuning(options),
   };
 }
 
-function tuning(o: Optional<StorageTuning>): StorageTuning {
-  const d = STORAGE_DEFAULTS;
+function withDefaultTuning(options: Optional<StorageTuning>): StorageTuning {
+  const defaults = STORAGE_DEFAULTS;
   return {
-    segmentBytes: o.segmentBytes ?? d.segmentBytes,
-    tailBytes: o.tailBytes ?? d.tailBytes,
-    frameBytesMax: o.frameBytesMax ?? d.frameBytesMax,
-    directIo: o.directIo ?? d.directIo,
-    pollMicros: o.pollMicros ?? d.pollMicros,
-    cacheBytes: o.cacheBytes ?? d.cacheBytes,
-    memtableBytes: o.memtableBytes ?? d.memtableBytes,
-    compression: o.compression ?? d.compression,
-    readThreads: o.readThreads ?? d.readThreads,
-    inlineBytesMax: o.inlineBytesMax ?? d.inlineBytesMax,
-    queueBytesMax: o.queueBytesMax ?? d.queueBytesMax,
-    resultsBytesMax: o.resultsBytesMax ?? d.resultsBytesMax,
-    answersBytesMax: o.answersBytesMax ?? d.answersBytesMax,
-    flushLogBytes: o.flushLogBytes ?? d.flushLogBytes,
-    viewsMax: o.viewsMax ?? d.viewsMax,
-    viewIdleMs: o.viewIdleMs ?? d.viewIdleMs,
+    segmentBytes: options.segmentBytes ?? defaults.segmentBytes,
+    tailBytes: options.tailBytes ?? defaults.tailBytes,
+    frameBytesMax: options.frameBytesMax ?? defaults.frameBytesMax,
+    directIo: options.directIo ?? defaults.directIo,
+    pollMicros: options.pollMicros ?? defaults.pollMicros,
+    cacheBytes: options.cacheBytes ?? defaults.cacheBytes,
+    memtableBytes: options.memtableBytes ?? defaults.memtableBytes,
+    compression: options.compression ?? defaults.compression,
+    readThreads: options.readThreads ?? defaults.readThreads,
+    inlineBytesMax: options.inlineBytesMax ?? defaults.inlineBytesMax,
+    queueBytesMax: options.queueBytesMax ?? defaults.queueBytesMax,
+    resultsBytesMax: options.resultsBytesMax ?? defaults.resultsBytesMax,
+    answersBytesMax: options.answersBytesMax ?? defaults.answersBytesMax,
+    flushLogBytes: options.flushLogBytes ?? defaults.flushLogBytes,
+    viewsMax: options.viewsMax ?? defaults.viewsMax,
+    viewIdleMs: options.viewIdleMs ?? defaults.viewIdleMs,
   };
 }

@@ -1,10 +1,10 @@
-import { type Engine, type EngineSnapshot, translated } from './native.js';
+import { type Engine, type EngineSnapshot, callNative } from './native.js';
 
 /** A complete snapshot file, which holds a group's state after the entry at `index`. */
 export type Snapshot = Readonly<EngineSnapshot>;
 
 /** The description of a `Snapshot` that the sender transmits before its chunks. */
-export interface AnnouncedSnapshot {
+export interface SnapshotAnnouncement {
   /** The unique id of the snapshot, as 32 hex digits. */
   readonly id: string;
   readonly index: number;
@@ -43,7 +43,7 @@ export interface SnapshotStore {
    *
    * Fails with `ERAFT_OVERLOADED` if too many streams are open, and with `ERAFT_BAD_REQUEST` if nothing is applied.
    */
-  openStream(group: number, cut: number, tag: number): void;
+  openStream(group: number, crossShardId: number, tag: number): void;
   /**
    * Responds with the next bytes of the stream, or with none at its end. Fails with `ERAFT_SNAPSHOT_LOST` after
    * `closeStream`.
@@ -61,7 +61,7 @@ export interface SnapshotStore {
    * Prevents the snapshot's deletion until a matching `release`, or until the storage closes. Returns false if it is
    * already deleted.
    */
-  hold(id: string): boolean;
+  retain(id: string): boolean;
   release(id: string): void;
   /**
    * Responds with one chunk of a snapshot, after verifying its checksum.
@@ -77,7 +77,7 @@ export interface SnapshotStore {
    *
    * Fails with `ERAFT_BAD_REQUEST` if the announcement is invalid or the snapshot is not ahead of the applied index.
    */
-  receive(group: number, announced: AnnouncedSnapshot, tag: number): void;
+  beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void;
   /**
    * Copies a received chunk from buffer[start..end), then verifies and writes it. The response is the number of the
    * next chunk, as for `beginReceive`. If that equals `chunks`, the snapshot is complete, verified and durable, and can
@@ -86,7 +86,7 @@ export interface SnapshotStore {
    * `ERAFT_BAD_REQUEST` (an unexpected chunk) and `ERAFT_DATA_DAMAGED` change nothing. After `ERAFT_DISK_FULL` or
    * `ERAFT_IO`, call `beginReceive` again.
    */
-  receiveChunk(group: number, chunk: number, slab: Uint8Array, start: number, end: number, tag: number): void;
+  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void;
   /**
    * Replaces the group's state with the complete snapshot (index, term). The log then starts after that entry, and
    * keeps later entries if it contained that entry. The term and vote are unchanged. A crash leaves either the old
@@ -112,47 +112,47 @@ export class NativeSnapshotStore implements SnapshotStore {
   }
 
   create(group: number, tag: number): void {
-    translated(() => this.#engine.createSnapshot(group, tag));
+    callNative(() => this.#engine.createSnapshot(group, tag));
   }
 
-  openStream(group: number, cut: number, tag: number): void {
-    translated(() => this.#engine.openStream(group, cut, tag));
+  openStream(group: number, crossShardId: number, tag: number): void {
+    callNative(() => this.#engine.openStream(group, crossShardId, tag));
   }
 
   readStream(stream: number, tag: number): void {
-    translated(() => this.#engine.readStream(stream, tag));
+    callNative(() => this.#engine.readStream(stream, tag));
   }
 
   closeStream(stream: number): void {
-    translated(() => this.#engine.closeStream(stream));
+    callNative(() => this.#engine.closeStream(stream));
   }
 
   latest(group: number): Snapshot | null {
-    return translated(() => this.#engine.latestSnapshot(group));
+    return callNative(() => this.#engine.latestSnapshot(group));
   }
 
-  hold(id: string): boolean {
-    return translated(() => this.#engine.holdSnapshot(id));
+  retain(id: string): boolean {
+    return callNative(() => this.#engine.holdSnapshot(id));
   }
 
   release(id: string): void {
-    translated(() => this.#engine.releaseSnapshot(id));
+    callNative(() => this.#engine.releaseSnapshot(id));
   }
 
   readChunk(id: string, chunk: number, tag: number): void {
-    translated(() => this.#engine.readSnapshot(id, chunk, tag));
+    callNative(() => this.#engine.readSnapshot(id, chunk, tag));
   }
 
-  receive(group: number, announced: AnnouncedSnapshot, tag: number): void {
-    const { id, index, term, chunks, bytes } = announced;
-    translated(() => this.#engine.receiveSnapshot(group, index, term, id, chunks, bytes, tag));
+  beginReceive(group: number, announcement: SnapshotAnnouncement, tag: number): void {
+    const { id, index, term, chunks, bytes } = announcement;
+    callNative(() => this.#engine.receiveSnapshot(group, index, term, id, chunks, bytes, tag));
   }
 
-  receiveChunk(group: number, chunk: number, slab: Uint8Array, start: number, end: number, tag: number): void {
-    translated(() => this.#engine.receiveChunk(group, chunk, slab, start, end, tag));
+  receiveChunk(group: number, chunk: number, buffer: Uint8Array, start: number, end: number, tag: number): void {
+    callNative(() => this.#engine.receiveChunk(group, chunk, buffer, start, end, tag));
   }
 
   install(group: number, index: number, term: number, tag: number, conf?: { index: number; bytes: Uint8Array }): void {
-    translated(() => this.#engine.installSnapshot(group, index, term, conf?.index ?? 0, conf?.bytes ?? NO_CONF, tag));
+    callNative(() => this.#engine.installSnapshot(group, index, term, conf?.index ?? 0, conf?.bytes ?? NO_CONF, tag));
   }
 }

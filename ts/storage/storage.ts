@@ -11,7 +11,7 @@ import type {
   EngineRemoved,
   EngineStats,
 } from './native.js';
-import type { OpeningStore } from './opening-store.js';
+import type { IncarnationStore } from './opening-store.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 
@@ -36,35 +36,35 @@ export type DurableLog = Readonly<EngineDurable>;
  * A group that a split has created on this node. The index, term and log time are those of the split entry, and the
  * child's log starts after it. Its revisions continue from `revision`, and `conf` is its ConfState.
  */
-export type GroupBirth = Readonly<EngineBirth>;
+export type SplitChild = Readonly<EngineBirth>;
 /** Marks a replica, and all replicas of its group with lower ids, as permanently removed from this node. */
-export type RemovedReplica = Readonly<EngineRemoved>;
+export type ReplicaTombstone = Readonly<EngineRemoved>;
 
 /** The storage engine's progress counters. Every `poll` reuses the same object, so do not retain it. */
-export interface Progress {
+export interface StorageProgress {
   /** All submissions up to this WAL sequence number are durable. */
-  durable: number;
+  durableSeq: number;
   /** The terms and votes up to this WAL sequence number are durable. They are written ahead of queued records. */
-  durableVotes: number;
+  durableHardStateSeq: number;
   /** The wire number of the error with which the storage failed, or zero if it has not failed. */
-  failed: number;
+  failureCode: number;
   /** While this is true, the caller must not accept new writes. */
   diskFull: boolean;
   /** The duration so far of the fsync in progress, or zero if there is none. */
   syncPendingMicros: number;
   /** The bytes that are queued for `StateMachine.takeResults` and for `Storage.takeResponses`, respectively. */
   resultsBytes: number;
-  answersBytes: number;
+  responsesBytes: number;
   /** The sizes on disk. The store's size is refreshed only periodically. */
   logBytes: number;
   storeBytes: number;
   /** The bytes that are submitted but not yet durable. */
   queuedBytes: number;
   /** When these counters change, a group's `appliedIndex` or `flushedIndex`, respectively, may have advanced. */
-  applyRuns: number;
-  flushRuns: number;
+  applyCount: number;
+  flushCount: number;
   /** The number of groups that splits have created since startup. When it changes, call `takeSplitChildren`. */
-  births: number;
+  splitCount: number;
 }
 
 /** A fault that can be injected into an in-memory disk. */
@@ -73,31 +73,31 @@ export type DiskFault = 'error' | 'full' | 'short' | 'power-loss';
 /** One thread's handle on an open data directory. */
 export interface Storage {
   readonly log: LogStore;
-  readonly machine: StateMachine;
+  readonly stateMachine: StateMachine;
   readonly snapshots: SnapshotStore;
-  readonly openings: OpeningStore;
+  readonly incarnations: IncarnationStore;
   readonly identity: StorageIdentity;
   /** Identifies this storage within the process, so that another thread can pass it to `attachStorage`. */
   readonly token: number;
   /** Returns the groups as they were recovered at startup. Empty for a new directory. */
-  groups(): readonly GroupRecovery[];
+  recoveredGroups(): readonly GroupRecovery[];
   /**
    * Returns the groups that splits have created since the last call. The initial write of a child's log may not be
    * durable yet, but later submissions for it are ordered after that write.
    */
-  births(): readonly GroupBirth[];
+  takeSplitChildren(): readonly SplitChild[];
   /** Returns whether `takeSplitChildren` has yet to return the child of a split that `keyRange` may already reflect. */
-  isBirthDue(): boolean;
+  hasUnreportedSplitChild(): boolean;
   /**
    * Deletes the group's state, log and snapshots, and writes a tombstone for `replicaId` and all lower ids. An empty
    * response arrives under `tag` once that is durable; the group must not be used until then. The group can later
    * return to this node through a snapshot, with a higher replica id.
    */
-  remove(group: number, replica: number, tag: number): void;
+  removeReplica(group: number, replicaId: number, tag: number): void;
   /** Returns the tombstones of all removed replicas. */
-  removed(): readonly RemovedReplica[];
+  tombstones(): readonly ReplicaTombstone[];
   /** Reads the progress counters and re-arms `onProgress`. Call it once per turn. */
-  poll(): Progress;
+  poll(): StorageProgress;
   /** Returns the error with which the storage failed, or undefined if it has not failed. */
   failure(): EraftError | undefined;
   /**
@@ -107,12 +107,12 @@ export interface Storage {
    *
    * @returns The number of bytes written, in whole responses. Zero if there are none, or -n if `out` needs n bytes.
    */
-  answers(out: Uint8Array, outStart: number): number;
+  takeResponses(out: Uint8Array, outStart: number): number;
   /**
    * Marks the directory as initialized, and blocks until that is durable. Called once in a node's life, before its
    * first vote or acknowledgement.
    */
-  setMemberKnown(): void;
+  markInitialized(): void;
   /**
    * Clears the group's `damaged` mark, after it has recovered everything that it may have acknowledged. Blocks until
    * that is durable.
@@ -129,7 +129,7 @@ export interface Storage {
    */
   digest(group: number): StorageDigest;
   /** Returns the part of the group's log that is guaranteed to survive a crash. More may survive. Allocates. */
-  durable(group: number): DurableLog;
+  durableLog(group: number): DurableLog;
   /**
    * On a handle from `openStorage`, closes the storage for all threads. On one from `attachStorage`, only detaches.
    * `onProgress` is not called afterwards. Idempotent.

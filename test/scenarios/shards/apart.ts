@@ -58,7 +58,7 @@ export async function noLoans(store: ShardedStore): Promise<void> {
   await store.pass(200);
   const loans = () =>
     store.sim.replicas.flatMap((replica) =>
-      replica.running ? shards.flatMap(({ id: group }) => replica.storage?.machine.loans(group) ?? []) : [],
+      replica.running ? shards.flatMap(({ id: group }) => replica.storage?.stateMachine.transactionLocks(group) ?? []) : [],
     );
   await store.until(() => loans().length === 0, 'all transactions to be resolved', 10_000);
 }

@@ -16,7 +16,7 @@ export class DurableAsTold implements Invariant {
 
   deepCheck({ id, group, node: { storage }, image }: Holding): void {
     if (storage === null) return;
-    const { term, vote, last, lastTerm } = storage.durable(group);
+    const { term, vote, last, lastTerm } = storage.durableLog(group);
     const wrong = image.differs(term, vote, last, lastTerm);
     if (wrong !== '') this.#world.fail('DurableAsTold', `if replica ${id} crashed now: ${wrong}`);
   }

@@ -16,9 +16,9 @@ export class EachKeyOnce implements Invariant {
   }
 
   deepCheck({ id, group, raft, node: { storage } }: Holding): void {
-    const place = storage?.machine.place(group) ?? null;
+    const place = storage?.stateMachine.keyRange(group) ?? null;
     if (storage === null || place === null || raft?.installing) return;
-    const applied = storage.machine.applied(group);
+    const applied = storage.stateMachine.appliedIndex(group);
     const there = described({ start: hex(place.start), end: hex(place.end), system: place.system });
     const wanted = described(this.#world.scopeAt(applied));
     if (there === wanted) return;

@@ -26,8 +26,8 @@ export class OrderOfMarks implements Invariant {
 
   deepCheck({ id, group, node: { storage } }: Holding): void {
     if (storage === null) return;
-    const compacted = storage.log.compacted(group);
-    const flushed = storage.machine.flushed(group);
+    const compacted = storage.log.compactedIndex(group);
+    const flushed = storage.stateMachine.flushedIndex(group);
     if (compacted <= flushed || this.#canBeMadeAgain(compacted, storage.log)) return;
     this.#world.fail('OrderOfMarks', `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`);
   }
@@ -35,6 +35,6 @@ export class OrderOfMarks implements Invariant {
   /** Returns whether the log starts at the group's split, and the parent's log still has the split entry to replay. */
   #canBeMadeAgain(compacted: number, log: LogStore): boolean {
     const { origin } = this.#world;
-    return origin !== null && compacted === origin.index && log.compacted(origin.parent) < origin.index;
+    return origin !== null && compacted === origin.index && log.compactedIndex(origin.parent) < origin.index;
   }
 }

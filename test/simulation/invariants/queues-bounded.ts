@@ -19,7 +19,7 @@ export class QueuesBounded implements Invariant {
   deepCheck({ id, raft, node: { node, host, bounds } }: Holding): void {
     if (node === null || raft === null || host === null) return;
     const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = node.service.gauges;
-    const { queuedBytes, resultsBytes, answersBytes } = host.progress;
+    const { queuedBytes, resultsBytes, responsesBytes } = host.progress;
     const measured = [
       ['proposals in flight', proposalsInFlight, bounds.proposalFramesMax],
       // Twice the limit, because as many reads again may wait for a revision or for send capacity.
@@ -28,7 +28,7 @@ export class QueuesBounded implements Invariant {
       ['forwards', forwardsPending, bounds.forwardFramesMax],
       ['bytes queued for the disk', queuedBytes, bounds.queueBytesMax + SLACK_BYTES],
       ['bytes of results', resultsBytes, bounds.resultsBytesMax + SLACK_BYTES],
-      ['bytes of responses', answersBytes, bounds.answersBytesMax + SLACK_BYTES],
+      ['bytes of responses', responsesBytes, bounds.answersBytesMax + SLACK_BYTES],
     ] as const;
     for (const [what, value, most] of measured) {
       if (value > most) this.#world.fail('QueuesBounded', `replica ${id} has ${value} ${what}; the limit is ${most}`);

@@ -1,4 +1,4 @@
-import type { GroupBirth } from '../../../ts/storage/index.js';
+import type { SplitChild } from '../../../ts/storage/index.js';
 import type { Holding } from '../holding.js';
 import { hex } from '../scope.js';
 import type { Invariant, World } from '../world.js';
@@ -17,7 +17,7 @@ export class SplitAlike implements Invariant {
     this.#world = world;
   }
 
-  born({ id }: Holding, { group, conf, ...birth }: GroupBirth): void {
+  born({ id }: Holding, { group, conf, ...birth }: SplitChild): void {
     const told = JSON.stringify({ ...birth, conf: hex(conf) });
     const known = this.#births.get(group);
     if (known === undefined) this.#births.set(group, told);

@@ -57,19 +57,19 @@ export class AgreedLog {
 
   /** Starts observing `storage`. Call it each time the node starts. `raft` returns the node's current Raft core. */
   watch(replica: number, storage: Storage, raft: () => KnownLog): void {
-    const { log, machine } = storage;
-    this.#applied.set(replica, machine.applied(DEFAULT_GROUP));
+    const { log, stateMachine } = storage;
+    this.#applied.set(replica, stateMachine.appliedIndex(DEFAULT_GROUP));
     const submit = log.submit.bind(log);
     log.submit = (slab, start, end, states, count) => {
       this.#written(slab, start, end);
       return submit(slab, start, end, states, count);
     };
-    const [evaluate, apply] = [machine.evaluate.bind(machine), machine.apply.bind(machine)];
-    machine.evaluate = (group, to) => {
+    const [evaluate, apply] = [stateMachine.execute.bind(stateMachine), stateMachine.apply.bind(stateMachine)];
+    stateMachine.execute = (group, to) => {
       this.#reached(replica, to, raft());
       return evaluate(group, to);
     };
-    machine.apply = (group, to, wantResults, isUrgent) => {
+    stateMachine.apply = (group, to, wantResults, isUrgent) => {
       this.#reached(replica, to, raft());
       return apply(group, to, wantResults, isUrgent);
     };

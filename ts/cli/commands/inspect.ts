@@ -4,7 +4,7 @@ import { jsonBytes } from '../../base/bytes.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type {
-  Inspected,
+  InspectionResult,
   InspectedBackup,
   InspectedLog,
   InspectedSnapshot,
@@ -126,7 +126,7 @@ function formatStore(groups: readonly InspectedStoreGroup[] | null): string {
 }
 
 /** Formats the result as text. `--json` prints more fields. */
-function formatInspected(item: Inspected): string {
+function formatInspected(item: InspectionResult): string {
   if (item.kind === 'snapshot') return formatFields([...snapshotFields(item), ...incompleteFields(item.missing)]);
   if (item.kind === 'backup') return formatBackup(item);
   if (item.kind === 'log') return formatLog(item, '');

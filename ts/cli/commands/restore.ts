@@ -102,10 +102,10 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
     throw new UsageError('cannot restore from a pipe', 'the backup is read twice: to verify it and to restore it', 'save it to a file first');
   const path = resolveRealPath(file);
   const shards = await verifyBackup(path);
-  const { restoreFolder } = await import('../../storage/files.js');
+  const { restoreDataDir } = await import('../../storage/files.js');
   const conf = encodeGroupConf(foundedBy(target.nodeIds, chooseFeatureLevel(shards)));
   const dir = resolveRealPath(target.dataDir);
-  await restoreFolder(path, conf, { dir, replica: target.id, founders: target.bootstrapId }).catch((error: unknown) => {
+  await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch((error: unknown) => {
     throw explainDiskError(error, dir);
   });
   const otherNodesHint =

@@ -5,7 +5,7 @@ import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type Repli
 import type { FrontChoice } from '../../server/fronts/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
-import { checkTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
+import { validateTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { checkTls, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { checkExposure } from '../../transport/exposure.js';
@@ -81,7 +81,7 @@ export function buildServeConfig(settings: Settings): ServeConfig {
     serverLimits: overrideDefaults(settings, SERVER_LIMITS),
   };
   checkHostOptions(config.limits, config);
-  checkTuning(config.storage);
+  validateTuning(config.storage);
   checkLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
   checkServerLimits(config.serverLimits);
   checkMembership(config);

@@ -10,7 +10,7 @@ import { askToJoin } from '../../embed/joining.js';
 import { LoopbackRefusal } from '../../embed/loopback.js';
 import { type Joined, type Newcomer, ReplicaNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
-import { loadScheduler } from '../../storage/index.js';
+import { loadOsScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
 import type { Tls } from '../../tls/tls.js';
 import { SERVING_MARKER } from '../cluster/replica.js';
@@ -150,7 +150,7 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
 
 /** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
 function resolvePollMicros({ pollMicros }: ServeConfig): number {
-  return pollMicros ?? (loadScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
+  return pollMicros ?? (loadOsScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
 }
 
 function createJoinCallback(

@@ -7,7 +7,7 @@ import { MiB } from '../../base/limits.js';
 import { LinkedKeyValue } from '../../client/linked-key-value.js';
 import { LocalLink } from '../../client/local-link.js';
 import { ReplicaNode } from '../../kv/replica.js';
-import { forgetMemory, openStorage } from '../../storage/index.js';
+import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
 import { FOLDER } from './socket-file.js';
 
 /** Short-lived programs exit before the first warm-up. */
@@ -34,13 +34,13 @@ export async function rehearse(dir: string): Promise<void> {
     await using node = await ReplicaNode.open({
       dir: join(dir, FOLDER, 'rehearsal'),
       storage: { cacheBytes: MiB, memtableBytes: MiB },
-      environment: { openStorage: (options) => openStorage({ ...options, memory }) },
+      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memory }) },
     });
     await using kv = new LinkedKeyValue({ link: new LocalLink(node.service) });
     await kv.put('key', '');
     await kv.get('key');
     node.service.status();
   } finally {
-    forgetMemory(memory);
+    deleteMemoryDisk(memory);
   }
 }

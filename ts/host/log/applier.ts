@@ -86,7 +86,7 @@ export class Applier {
    */
   get isBehind(): boolean {
     if (this.#awaited === 0) return false;
-    const left = this.#awaited - this.#machine.evaluated(this.#group);
+    const left = this.#awaited - this.#machine.executedIndex(this.#group);
     if (left <= 0) this.#awaited = 0;
     return left > BEHIND_MAX;
   }
@@ -143,7 +143,7 @@ export class Applier {
     const due = this.#due || this.#waitingBytes >= this.#limits.applyLagBytesMax;
     if (due && this.#runs.length < RUNS_MAX) return this.#apply(results);
     if (results) {
-      if (!this.#machine.evaluate(this.#group, this.#target)) this.#awaited = this.#target;
+      if (!this.#machine.execute(this.#group, this.#target)) this.#awaited = this.#target;
       this.#evaluated = this.#target;
     }
     if (!due) this.#tide.join(this.#onTide, this.#limits.applyIdleMs);
@@ -176,12 +176,12 @@ export class Applier {
 
   /** Reads the applied index from the storage engine. Returns whether it has advanced. */
   progress(applyRuns: number): boolean {
-    if (this.#awaited > 0 && this.#awaited <= this.#machine.evaluated(this.#group)) this.#awaited = 0;
+    if (this.#awaited > 0 && this.#awaited <= this.#machine.executedIndex(this.#group)) this.#awaited = 0;
     // The index that the storage reports may already belong to the snapshot being installed.
     if (this.#held && this.#runs.length === 0) return false;
     if (applyRuns === this.#applyRuns) return false;
     this.#applyRuns = applyRuns;
-    const applied = this.#machine.applied(this.#group);
+    const applied = this.#machine.appliedIndex(this.#group);
     while ((this.#runs[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#runs.shift();
     if (applied <= this.#applied) return false;
     this.#applied = applied;

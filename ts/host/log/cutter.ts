@@ -1,5 +1,5 @@
 import type { Logger } from '../../base/logger.js';
-import type { Progress, Storage } from '../../storage/index.js';
+import type { StorageProgress, Storage } from '../../storage/index.js';
 import type { Group } from '../group.js';
 import type { ReplicaLimits } from '../options.js';
 import { cutTo, isLong, type LogKept, type LogTotal } from './keeping.js';
@@ -8,7 +8,7 @@ const FLUSH_EVERY_MS = 1_000;
 /** Checking on every tick would cost too much on a node with a thousand active groups. */
 const LOOK_EVERY_MS = 250;
 
-type Disk = Pick<Progress, 'logBytes' | 'diskFull' | 'flushRuns'>;
+type Disk = Pick<StorageProgress, 'logBytes' | 'diskFull' | 'flushCount'>;
 
 export interface LogCutterOptions {
   readonly id: number;
@@ -52,23 +52,23 @@ export class LogCutter<W> {
     if (node.installing || (!diskFull && now - this.#lookedAt < LOOK_EVERY_MS)) return;
     if (rests && !this.#hasNews(disk)) return;
     this.#lookedAt = now;
-    this.#flushRuns = disk.flushRuns;
-    const compacted = Math.min(storage.log.compacted(group), applier.applied);
+    this.#flushRuns = disk.flushCount;
+    const compacted = Math.min(storage.log.compactedIndex(group), applier.applied);
     if (compacted >= node.firstIndex) this.#compacted(compacted);
     this.#count(node.logBytes, node.lastIndex - node.firstIndex + 1);
-    const flushed = storage.machine.flushed(group);
+    const flushed = storage.stateMachine.flushedIndex(group);
     const requested = this.#requested > 0;
     const { keepsLogFrom, logTimes } = this.#kept();
     const to = cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes: diskFull ? 1 : logTimes, requested });
     // Each call wakes a thread, so a quiescent replica makes it only if the target has advanced.
-    if (to >= node.firstIndex && (!rests || to > this.#cut)) storage.log.truncate(group, to);
+    if (to >= node.firstIndex && (!rests || to > this.#cut)) storage.log.compact(group, to);
     this.#cut = Math.max(this.#cut, to);
     if (flushed >= this.#requested) this.#requested = 0;
     const long = isLong(Math.max(logBytes, total.bytes), total.entries, limits);
     if (!long && !requested) return;
     if (now - total.flushAskedAt < FLUSH_EVERY_MS || flushed >= applier.applied) return;
     total.flushAskedAt = now;
-    storage.machine.flush();
+    storage.stateMachine.flush();
   }
 
   /** Removes this replica from the node's totals. */
@@ -78,11 +78,11 @@ export class LogCutter<W> {
   }
 
   /** Returns whether a quiescent replica may have more to compact than at the last check. Does not call the storage. */
-  #hasNews({ logBytes, diskFull, flushRuns }: Disk): boolean {
+  #hasNews({ logBytes, diskFull, flushCount }: Disk): boolean {
     const { limits, logTotal: total } = this.#options;
     const isUnderWay = this.#requested > 0 || this.#cut >= this.#group.node.firstIndex;
     const isShortOfRoom = diskFull || isLong(Math.max(logBytes, total.bytes), total.entries, limits);
-    return isUnderWay || isShortOfRoom || flushRuns !== this.#flushRuns;
+    return isUnderWay || isShortOfRoom || flushCount !== this.#flushRuns;
   }
 
   #count(bytes: number, entries: number): void {

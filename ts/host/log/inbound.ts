@@ -4,7 +4,7 @@ import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { malformed } from '../../proto/table.js';
 import type { Entry, Message } from '../../raft/messages.js';
-import { INSPECTED, INSPECTED_NUMBERS, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
+import { RECORD_INFO, RECORD_INFO_LENGTH, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
 import { STEP_MS_MAX } from './log-clock.js';
 import { type Buffers, Slab, type Stage } from './stage.js';
 
@@ -58,15 +58,15 @@ export class Inbound {
     if (message.type !== 'append' || message.last === message.index) return message;
     const count = message.last - message.index;
     if (count > (end - start) / RECORD_HEADER_BYTES) throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
-    if (this.#numbers.length < count * INSPECTED_NUMBERS)
-      this.#numbers = new Float64Array(2 * count * INSPECTED_NUMBERS);
+    if (this.#numbers.length < count * RECORD_INFO_LENGTH)
+      this.#numbers = new Float64Array(2 * count * RECORD_INFO_LENGTH);
     const at = this.slab.take(end - start);
     this.slab.bytes.set(tail.subarray(start, end), at);
-    const found = this.#log.inspect(
+    const found = this.#log.inspectRecords(
       this.slab.bytes,
       at,
       this.slab.fill,
-      this.#numbers.subarray(0, count * INSPECTED_NUMBERS),
+      this.#numbers.subarray(0, count * RECORD_INFO_LENGTH),
     );
     if (found !== count) throw malformed(`append claims ${count} records but ${found} are valid`);
     const { index, logTerm } = message;
@@ -101,18 +101,18 @@ export class Inbound {
     before: LogEnd,
     latest: LogEnd,
   ): LogEnd & { kind: number; bytes: number } {
-    const number = (what: number): number => this.#numbers[i * INSPECTED_NUMBERS + what] ?? 0;
+    const number = (what: number): number => this.#numbers[i * RECORD_INFO_LENGTH + what] ?? 0;
     const record = {
-      index: number(INSPECTED.index),
-      term: number(INSPECTED.term),
-      time: number(INSPECTED.time),
-      nextRevision: number(INSPECTED.firstRevision) + number(INSPECTED.count),
-      kind: number(INSPECTED.kind),
-      bytes: number(INSPECTED.bytes),
+      index: number(RECORD_INFO.index),
+      term: number(RECORD_INFO.term),
+      time: number(RECORD_INFO.time),
+      nextRevision: number(RECORD_INFO.firstRevision) + number(RECORD_INFO.count),
+      kind: number(RECORD_INFO.kind),
+      bytes: number(RECORD_INFO.bytes),
     };
     const where = `record ${record.index} of term ${record.term}`;
-    if (number(INSPECTED.group) !== group)
-      throw malformed(`${where} belongs to group ${number(INSPECTED.group)}, not ${group}`);
+    if (number(RECORD_INFO.group) !== group)
+      throw malformed(`${where} belongs to group ${number(RECORD_INFO.group)}, not ${group}`);
     if (record.index !== before.index + 1) throw malformed(`${where} does not follow index ${before.index}`);
     if (record.term < before.term || record.term > term)
       throw malformed(`${where} follows a record of term ${before.term} in an append of term ${term}`);
@@ -120,7 +120,7 @@ export class Inbound {
     const { time, nextRevision } = latest;
     if (record.time < before.time || (time > 0 && record.time - time > STEP_MS_MAX))
       throw malformed(`${where} has log time ${record.time}, which cannot follow ${time}`);
-    const firstRevision = number(INSPECTED.firstRevision);
+    const firstRevision = number(RECORD_INFO.firstRevision);
     if (
       firstRevision < before.nextRevision ||
       (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)

@@ -48,7 +48,7 @@ export class OwnRecords {
     this.#blank = blank;
     this.#records.lead();
     this.#confs.newLeadership(blank.index);
-    this.#records.seal(blank, RECORD_KINDS.blank, this.#group.proposals.lone(this.#membership.drawn));
+    this.#records.seal(blank, RECORD_KINDS.noop, this.#group.proposals.lone(this.#membership.drawn));
   }
 
   /** Proposes the next configuration, if one is needed. Only one can be uncommitted at a time. */

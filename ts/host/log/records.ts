@@ -60,7 +60,7 @@ export class Records {
     const firstRevision = this.#end.nextRevision + skipped;
     this.#passed = 0;
     const group = this.#group;
-    const sealedEnd = this.#log.seal(slab.bytes, start, end, kind, group, index, term, time, firstRevision, commands);
+    const sealedEnd = this.#log.sealRecord(slab.bytes, start, end, kind, group, index, term, time, firstRevision, commands);
     const nextRevision = firstRevision + commands;
     this.stage.add({ entry, slab, start, end: sealedEnd, kind, time, nextRevision, from: 0 });
     this.#end = { index, term, time, nextRevision };

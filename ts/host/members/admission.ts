@@ -87,7 +87,7 @@ export class Admission {
     this.book = new PeerBook(options.clock);
     this.#remarks = new Remarks(options.id, options.logger);
     const { id, founders, joined, storage, build } = options;
-    this.#openings = new Openings(storage.openings, drawId(options.random));
+    this.#openings = new Openings(storage.incarnations, drawId(options.random));
     const { uid, blank, drawn } = storage.identity;
     const begun = saved.conf === undefined ? joined : undefined;
     this.membership = new Membership({
@@ -96,7 +96,7 @@ export class Admission {
       joined: begun?.conf,
       index: begun?.index ?? saved.confIndex,
     });
-    this.membership.cluster = storage.machine.cluster(options.group);
+    this.membership.cluster = storage.stateMachine.clusterId(options.group);
     this.#notes = new Notes({ ...options, membership: this.membership });
     this.#news = new ConfNews(this.membership, options.logger);
     if (saved.damaged !== undefined)
@@ -158,7 +158,7 @@ export class Admission {
   findCluster(): void {
     const { membership } = this;
     if (membership.cluster !== '') return;
-    membership.cluster = this.#o.storage.machine.cluster(this.#o.group);
+    membership.cluster = this.#o.storage.stateMachine.clusterId(this.#o.group);
     if (membership.cluster === '') return;
     this.#o.logger.info('learned the cluster id', { replica: this.#o.id, cluster: membership.cluster });
     this.#o.network.announce();
@@ -256,7 +256,7 @@ export class Admission {
   admitIfKnown(): void {
     const isEarly = this.#maySucceedItself && this.#o.clock.now() - this.#began < CALLERS_MS;
     if (isEarly || this.#isSucceeded) return;
-    if (!this.membership.mayBeAdmitted || !this.#notes.write(() => this.#o.storage.setMemberKnown())) return;
+    if (!this.membership.mayBeAdmitted || !this.#notes.write(() => this.#o.storage.markInitialized())) return;
     this.membership.admit();
     this.#o.logger.info('this node was admitted to the cluster', { replica: this.#o.id });
     this.#o.network.announce();
@@ -343,7 +343,7 @@ export class Admission {
   #doubt(why: string): void {
     if (!this.repair.doubt(why)) return;
     const { storage, logger, network, onStanding, onDoubt, id } = this.#o;
-    storage.openings.setDoubt(why);
+    storage.incarnations.setRollbackSuspected(why);
     onDoubt();
     logger.error(
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',

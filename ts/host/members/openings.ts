@@ -1,6 +1,6 @@
 import { KNOWN_BOOTS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { OpeningStore } from '../../storage/index.js';
+import type { IncarnationStore } from '../../storage/index.js';
 
 /** The current incarnation that a storage reports if it does not record incarnations. */
 const NONE = '0'.repeat(16);
@@ -47,7 +47,7 @@ const NO_NOTES: Notes = { met: [], accounted: [] };
 export class Openings {
   /** The incarnation id of this process: 16 hexadecimal digits. */
   readonly boot: string;
-  readonly #store: Pick<OpeningStore, 'has' | 'setNotes'>;
+  readonly #store: Pick<IncarnationStore, 'has' | 'setMembershipRecord'>;
   readonly #met: Map<ReplicaId, Met>;
   readonly #told = new Map<ReplicaId, readonly string[]>();
   readonly #said = new Map<ReplicaId, string | null>();
@@ -55,10 +55,10 @@ export class Openings {
   readonly #accounted: Set<string>;
 
   /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
-  constructor(store: Omit<OpeningStore, 'setDoubt'>, drawn: string) {
+  constructor(store: Omit<IncarnationStore, 'setRollbackSuspected'>, drawn: string) {
     this.#store = store;
     this.boot = store.current === NONE ? drawn : store.current;
-    const notes = store.notes();
+    const notes = store.membershipRecord();
     const kept = notes.length === 0 ? NO_NOTES : (JSON.parse(new TextDecoder().decode(notes)) as Notes);
     this.#met = new Map(kept.met);
     this.#accounted = new Set(kept.accounted);
@@ -120,7 +120,7 @@ export class Openings {
 
   #save(): void {
     const notes: Notes = { met: [...this.#met], accounted: [...this.#accounted].slice(-ACCOUNTED_MAX) };
-    this.#store.setNotes(new TextEncoder().encode(JSON.stringify(notes)));
+    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(notes)));
   }
 
   #knows(boot: string): boolean {

@@ -57,7 +57,7 @@ export class Beginnings<W> {
     const { storage, group, id, find } = this.#o;
     const first = find(group)?.group;
     if (first === undefined || first.applier.applied < first.node.commit) return null;
-    return storage.machine.place(group)?.system === true ? replicaOn(id, 0) : 0;
+    return storage.stateMachine.keyRange(group)?.system === true ? replicaOn(id, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
@@ -74,7 +74,7 @@ export class Beginnings<W> {
    */
   isToCome(group: number, start: Uint8Array, others: Iterable<readonly [group: number, start: Uint8Array]>): boolean {
     for (const [other, from] of others) {
-      const place = this.#o.storage.machine.place(other);
+      const place = this.#o.storage.stateMachine.keyRange(other);
       if (place === null) {
         // An ancestor has a lower group id than its descendants, and its start key is not after theirs.
         const isPart = other < group ? Buffer.compare(from, start) <= 0 : Buffer.compare(start, from) <= 0;

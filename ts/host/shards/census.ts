@@ -52,7 +52,7 @@ export class Census<W> {
     if (now - this.#measuredAt < MEASURE_MS) return;
     this.#measuredAt = now;
     for (const { group } of awake) {
-      if (group.isCurrent) this.#sizes.set(group.id, sizeOf(this.#o.machine.place(group.id)?.bytes ?? 0));
+      if (group.isCurrent) this.#sizes.set(group.id, sizeOf(this.#o.machine.keyRange(group.id)?.bytes ?? 0));
     }
   }
 
@@ -123,7 +123,7 @@ export class Census<W> {
   }
 
   #factsOf({ id, conf, confIndex, applier }: Group<W>, term: number): ShardFacts | null {
-    const place = this.#o.machine.place(id);
+    const place = this.#o.machine.keyRange(id);
     if (place === null) return null;
     const { voters, learners } = confStateOf(conf);
     const [start, end] = [toLatin1(place.start), toLatin1(place.end)];

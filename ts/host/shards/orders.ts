@@ -62,7 +62,7 @@ export class Orders<W> {
 
   /** Checks the shard's end key, because a midpoint that was computed before another split is no longer valid. */
   #endsAt({ group, end }: GroupWord & { what: 'split' }): boolean {
-    return end === undefined || end === toLatin1(this.#machine.place(group)?.end ?? new Uint8Array(0));
+    return end === undefined || end === toLatin1(this.#machine.keyRange(group)?.end ?? new Uint8Array(0));
   }
 
   #drop({ group, changes }: Hosted<W>, replica: ReplicaId): void {

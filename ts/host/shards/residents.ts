@@ -4,7 +4,7 @@ import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../
 import type { GroupWord } from '../../proto/group-words.js';
 import { countOf, nodeOf, replicaOn } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
-import type { GroupBirth, GroupRecovery } from '../../storage/index.js';
+import type { SplitChild, GroupRecovery } from '../../storage/index.js';
 import { Hosted, type Shared } from '../hosted.js';
 import { newGroup } from '../new-group.js';
 import type { Words } from '../peers/words.js';
@@ -67,7 +67,7 @@ export class Residents<W> {
 
   constructor(options: ResidentsOptions<W>) {
     this.#o = options;
-    this.#removed = new Map(options.storage.removed().map(({ group, replica }) => [group, replica]));
+    this.#removed = new Map(options.storage.tombstones().map(({ group, replica }) => [group, replica]));
     this.#early = new EarlyMessages(options.clock);
     const holdersOf = (group: number): readonly number[] =>
       options.holdersOf(group).filter((node) => node !== options.id);
@@ -79,7 +79,7 @@ export class Residents<W> {
   open(): void {
     const { storage, id: node, group: first } = this.#o;
     // A parent has a lower id than its children, and must be started first.
-    const recovered = [...storage.groups()].sort((a, b) => a.group - b.group);
+    const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
     const isDamaged = recovered.some(({ group, damaged }) => group === first && damaged !== undefined);
     for (const recovery of recovered) {
       const { group, conf: saved, confIndex, damaged } = recovery;
@@ -124,7 +124,7 @@ export class Residents<W> {
   }
 
   /** Starts the replicas that local splits have created. */
-  onBirths(births: readonly GroupBirth[]): void {
+  onBirths(births: readonly SplitChild[]): void {
     // A child may already have split again. Start it before its own children, which have higher ids.
     const inOrder = [...births].sort((a, b) => a.group - b.group);
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
@@ -234,7 +234,7 @@ export class Residents<W> {
     const { conf, index } = members;
     const { node: raft, id: group } = hosted.group;
     const replica = replicaAt(conf, node);
-    const place = this.#o.storage.machine.place(group);
+    const place = this.#o.storage.stateMachine.keyRange(group);
     const isNewborn = conf.parent !== 0 && raft.leader === 0;
     if ((raft.role !== 'leader' && !isNewborn) || replica === 0 || place === null) return;
     const votes = raft.conf.decides(replica);
@@ -261,14 +261,14 @@ export class Residents<W> {
       this.#onGone(group, replica - 1, before);
       return;
     }
-    const { machine, log } = this.#o.storage;
+    const { stateMachine, log } = this.#o.storage;
     const first = Buffer.from(start, 'latin1');
     if (this.#beginnings.isToCome(group, first, this.#starts())) return;
     // Check this after the key ranges: the apply thread may split one of them concurrently, and this group may descend
     // from that child.
-    if (this.#o.storage.isBirthDue()) return;
+    if (this.#o.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and the next turn starts its replica.
-    if (machine.place(group) !== null) return;
+    if (stateMachine.keyRange(group) !== null) return;
     const members = decodeGroupConf(Buffer.from(conf, 'base64'));
     const isBuried = replica <= (this.#removed.get(group) ?? 0);
     if (isBuried || (votes && !this.#beginnings.isOwn(members.parent, replica))) {
@@ -341,6 +341,6 @@ export class Residents<W> {
       this.#leaving.delete(group);
       this.#removed.set(group, Math.max(replica, this.#removed.get(group) ?? 0));
     });
-    storage.remove(group, replica, tag);
+    storage.removeReplica(group, replica, tag);
   }
 }

@@ -21,7 +21,7 @@ export class StorageSnapshots implements SnapshotFiles {
   }
 
   hold(id: string): void {
-    this.#store.hold(id);
+    this.#store.retain(id);
   }
 
   release(id: string): void {
@@ -59,7 +59,7 @@ export class StorageSnapshots implements SnapshotFiles {
   }
 
   receive(announced: AnnouncedSnapshot, done: Done<number>): void {
-    this.#store.receive(this.#group, announced, this.#tag(done, numberIn));
+    this.#store.beginReceive(this.#group, announced, this.#tag(done, numberIn));
   }
 
   receiveChunk(chunk: number, bytes: Uint8Array, done: Done<number>): void {

@@ -40,7 +40,7 @@ export class PlacementDesk {
       first: host.group.id,
       conf: () => host.membership.conf,
       shardsOfNodeMax: Math.min(SHARDS_OF_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
-      isSharded: () => machine.place(host.group.id)?.system === true,
+      isSharded: () => machine.keyRange(host.group.id)?.system === true,
       leads: () => host.group.isCurrent,
       nodes: () => this.#nodes(),
       order: (word) => host.order(word),

@@ -84,7 +84,7 @@ export class BackupBytes {
   async *#ofFirstGroup(): Bytes {
     const { host, machine } = this.#context;
     const group = host.group.id;
-    const isSplit = machine.place(group)?.system === true || host.atlas.shards.some((shard) => shard.group !== group);
+    const isSplit = machine.keyRange(group)?.system === true || host.atlas.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
       const minRevision = await this.#look(lookFrame(group, ALL_KEYS, NEWEST, LOOK_MS));
       await this.#look(lookFrame(group, ALL_KEYS, { linearizable: false, minRevision }, LOOK_MS));
@@ -121,7 +121,7 @@ export class BackupBytes {
     const row = new UserRow(this.#context);
     const revision = host.group.node.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
     if (revision === 0) return false;
-    if (machine.place(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
+    if (machine.keyRange(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
   }
 

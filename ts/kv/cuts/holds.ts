@@ -153,7 +153,7 @@ export class Holds {
       if (this.#rangeOf(group.id).end !== part.end) throw spoilt(group.id, 'has split');
       this.#keep(id);
       part.pinned = group.applier.applied;
-      this.#context.machine.pinCut(id, group.id);
+      this.#context.machine.pinCrossShardSnapshot(id, group.id);
     };
     await Promise.all(parts.map(pin));
   }
@@ -172,7 +172,7 @@ export class Holds {
 
   #drop(id: number): void {
     this.#letGo(id);
-    if (this.#kept.delete(id)) this.#context.machine.closeCut(id);
+    if (this.#kept.delete(id)) this.#context.machine.closeCrossShardSnapshot(id);
   }
 
   #letGo(id: number): void {
@@ -237,7 +237,7 @@ export class Holds {
 
   /** Returns the names of the transaction locks that the shard holds as a participant. */
   #lentBy(group: number): string[] {
-    const loans = this.#context.machine.loans(group);
+    const loans = this.#context.machine.transactionLocks(group);
     return loans.filter(({ home }) => home !== group).map(({ name }) => hexOf(name));
   }
 
@@ -248,7 +248,7 @@ export class Holds {
   }
 
   #rangeOf(group: number): { readonly first: string; readonly end: string } {
-    const place = this.#context.machine.place(group);
+    const place = this.#context.machine.keyRange(group);
     if (place === null || place.system) throw spoilt(group, 'has split');
     return { first: hexOf(place.start), end: hexOf(place.end) };
   }

@@ -149,7 +149,7 @@ export class Loans {
     const { context, group } = this.#parts;
     if (!group.isCurrent || group.isStopped) return;
     const now = context.clock.now();
-    const open = context.machine.loans(group.id).map(({ name, home, first, last }) => ({
+    const open = context.machine.transactionLocks(group.id).map(({ name, home, first, last }) => ({
       name: toLatin1(name),
       home,
       first: toLatin1(first),

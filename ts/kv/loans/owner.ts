@@ -114,7 +114,7 @@ export class Owner {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
     const { context, group } = this.#parts;
     if (!group.isCurrent || group.isStopped) return;
-    if (this.#isApplied && context.machine.loans(group.id).every(({ home }) => home === group.id)) {
+    if (this.#isApplied && context.machine.transactionLocks(group.id).every(({ home }) => home === group.id)) {
       for (const [pause, onDrained] of this.#pauses) {
         this.#pauses.set(pause, null);
         onDrained?.();

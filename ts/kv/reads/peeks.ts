@@ -1,7 +1,7 @@
 // Synchronous reads of one value from memory, without a request frame or I/O. Available only in the node's own process.
 import type { Bytes, OwnBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
-import { PEEK } from '../../storage/index.js';
+import { CACHED_READ } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { stateRefusal } from './serving.js';
@@ -56,12 +56,12 @@ export class Peeks {
     const shard = key === null ? undefined : this.#shardOf(key);
     if (key === null || shard === undefined || (isLinearizable && !isPresent(shard))) return null;
     const { machine } = this.#context;
-    let length = machine.peek(shard.group.id, key, this.#value);
-    if (length <= PEEK.needsRoom) {
-      this.#value = new Uint8Array(PEEK.needsRoom - length);
-      length = machine.peek(shard.group.id, key, this.#value);
+    let length = machine.getCached(shard.group.id, key, this.#value);
+    if (length <= CACHED_READ.bufferTooSmall) {
+      this.#value = new Uint8Array(CACHED_READ.bufferTooSmall - length);
+      length = machine.getCached(shard.group.id, key, this.#value);
     }
-    if (length === PEEK.absent) return undefined;
+    if (length === CACHED_READ.absent) return undefined;
     return length < 0 ? null : this.#value.slice(0, length);
   }
 

@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import type { Group } from '../../host/group.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import type { GroupPlace } from '../../storage/index.js';
+import type { GroupRange } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import type { KeysAsked } from '../keys-asked.js';
 import { lookFrame, NEWEST } from '../looks.js';
@@ -31,7 +31,7 @@ export class RevisionWaits {
   #unasked: Waiting[] = [];
   #isAsking = false;
   #least = Number.POSITIVE_INFINITY;
-  #place: GroupPlace | null = null; // as of the last `#checkWaits`
+  #place: GroupRange | null = null; // as of the last `#checkWaits`
 
   constructor(context: KvContext, group: Group<Pending>, gauge: Gauge) {
     this.#context = context;
@@ -60,7 +60,7 @@ export class RevisionWaits {
   add(waiting: Waiting): void {
     const { pending, minRevision, keys, go } = waiting;
     const { machine, host } = this.#context;
-    const place = machine.place(this.#group.id);
+    const place = machine.keyRange(this.#group.id);
     if (place !== null && !keys(place)) {
       go(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
@@ -101,7 +101,7 @@ export class RevisionWaits {
   #look(): void {
     const { revision } = this;
     this.#least = Number.POSITIVE_INFINITY;
-    const place = this.#context.machine.place(this.#group.id);
+    const place = this.#context.machine.keyRange(this.#group.id);
     // There may be many waits, so their keys are checked only after a split.
     const isAsBefore =
       place === null || (place.system === this.#place?.system && equalBytes(place.end, this.#place.end));
@@ -128,7 +128,7 @@ export class RevisionWaits {
   #askLeader(): void {
     if (this.#isAsking || this.#unasked.length === 0) return;
     const { machine, host } = this.#context;
-    const place = machine.place(this.#group.id);
+    const place = machine.keyRange(this.#group.id);
     if (place === null) return;
     const asked = this.#unasked.splice(0).filter(({ keys }) => keys(place));
     const reply = (answer: Uint8Array): void => {

@@ -62,7 +62,7 @@ export class ScanDesk {
   closeView(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const view = decodeCloseView(frameBody(frame));
     this.views.forget(view);
-    if (pending.isForeign) this.#parts.context.machine.closeView(view);
+    if (pending.isForeign) this.#parts.context.machine.closeReadSnapshot(view);
     else this.#close(view, shard.group.id);
     pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
   }
@@ -76,7 +76,7 @@ export class ScanDesk {
   /** Closes a read snapshot locally, and also on the leader, which opened it if the first page was forwarded. */
   #close(view: number, group: number): void {
     const { context, shards } = this.#parts;
-    context.machine.closeView(view);
+    context.machine.closeReadSnapshot(view);
     const { role = 'leader', leader = 0 } = shards.get(group)?.group.node ?? {};
     if (role !== 'leader' && leader !== 0) this.#tell(encodeCloseView(view, group, 0), nodeOf(leader));
   }

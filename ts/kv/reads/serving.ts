@@ -315,7 +315,7 @@ export class ReadServing {
       if (lost && onViewLost?.() === true) return;
       this.answer(pending, round, pending.isWatch ? FRAME.changes : FRAME.page, status, bytes, start, end);
     });
-    if (pending.isWatch) machine.changes(round.group.id, tag, body);
+    if (pending.isWatch) machine.readChanges(round.group.id, tag, body);
     else machine.scan(round.group.id, tag, body, 0, body.length);
   }
 

@@ -103,7 +103,7 @@ export class BySize {
         clock.after(Math.min(REST * (clock.now() - began), REST_MS_MAX), () => resolve(stretch));
       });
       try {
-        machine.weigh(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
+        machine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
         host.wake();
       } catch (error) {
         host.tags.release(tag);

@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { FRAME } from '../../proto/frame.js';
 import { encodePlacementRequest } from '../../proto/placement.js';
 import { type Excess, type SplitLimits, splitLimitsOf, type Unsplit } from '../../proto/splitting.js';
-import type { GroupPlace } from '../../storage/index.js';
+import type { GroupRange } from '../../storage/index.js';
 import { answerTo } from '../admin/system-rows.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
@@ -34,7 +34,7 @@ export class Growth {
   #refusedAt: number | null = null;
   #refusals = 0;
 
-  constructor(context: KvContext, shard: Shard, { start, end }: GroupPlace) {
+  constructor(context: KvContext, shard: Shard, { start, end }: GroupRange) {
     const { group, meter } = shard;
     this.#context = context;
     this.#shard = shard;

@@ -50,7 +50,7 @@ export class Splitter {
   }
 
   #look(shard: Shard, now: number): void {
-    const place = this.#context.machine.place(shard.group.id);
+    const place = this.#context.machine.keyRange(shard.group.id);
     if (place === null || place.system) return;
     const known = this.#growths.get(shard);
     const growth = known?.holds ? known : new Growth(this.#context, shard, place);

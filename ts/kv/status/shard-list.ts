@@ -50,7 +50,7 @@ const LAG = 100;
 export function shardsHere(host: Host<Pending>, machine: StateMachine): ShardsHere {
   const first = host.group.id;
   const held = host.groups.filter(
-    ({ id, applier }) => applier.applied > 0 && (id !== first || machine.place(id)?.system === false),
+    ({ id, applier }) => applier.applied > 0 && (id !== first || machine.keyRange(id)?.system === false),
   );
   const late = host.groups.filter(({ id, node, applier }) => {
     return (

@@ -122,7 +122,7 @@ export class ChangeFeed {
     if (clock.now() - this.#keptAt < KEEP_EVERY_MS) return;
     this.#keptAt = clock.now();
     const { id } = this.#group;
-    const place = machine.place(id);
+    const place = machine.keyRange(id);
     if (place === null || place.system) return;
     this.#context.ask(loneCommandFrame(id, COMMAND.keep, place.start.length > 0 ? place.start : FIRST_KEY), NOBODY);
   }
@@ -159,7 +159,7 @@ export class ChangeFeed {
       this.#look();
     });
     const request = { ...ALL_KEYS, group, position, keysOnly: true, waits: false };
-    machine.changes(group, tag, frameBody(encodeChangeRequest(request)));
+    machine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
   }
 
   /**
