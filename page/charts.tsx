@@ -2,11 +2,11 @@
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
 import { amount, duration } from '../ts/base/words.js';
-import { POINT_EVERY_MS, type Point } from '../ts/doctor/trend.js';
+import { SAMPLE_INTERVAL_MS, type TrendPoint } from '../ts/doctor/trend.js';
 
 interface Subject {
   readonly title: string;
-  readonly lines: readonly (readonly [field: keyof Point, label: string])[];
+  readonly lines: readonly (readonly [field: keyof TrendPoint, label: string])[];
   readonly format: (value: number) => string;
   /** The allowed distances between ticks of the y axis. */
   readonly steps?: number[];
@@ -38,7 +38,7 @@ const SPANS = { '5 min': 5, '15 min': 15, '1 hour': 60 };
 const MINUTE = 60_000;
 const HEIGHT = 132;
 
-export function Charts({ points, theme }: { points: readonly Point[]; theme: string }) {
+export function Charts({ points, theme }: { points: readonly TrendPoint[]; theme: string }) {
   const [minutes, setMinutes] = useState(60);
   const shown = points.filter(({ timeMs }) => timeMs >= (points.at(-1)?.timeMs ?? 0) - minutes * MINUTE);
   return (
@@ -62,7 +62,7 @@ export function Charts({ points, theme }: { points: readonly Point[]; theme: str
   );
 }
 
-function Chart({ subject, points }: { subject: Subject; points: readonly Point[] }) {
+function Chart({ subject, points }: { subject: Subject; points: readonly TrendPoint[] }) {
   const place = useRef<HTMLDivElement>(null);
   const [plot, setPlot] = useState<uPlot>();
   const [pointedMs, setPointedMs] = useState<number>();
@@ -108,9 +108,9 @@ function Chart({ subject, points }: { subject: Subject; points: readonly Point[]
  * Converts points to uPlot's column format. It inserts a null point where samples are missing, so that no line is drawn
  * across a period in which the node was down.
  */
-function columnsOf({ lines }: Subject, points: readonly Point[]): uPlot.AlignedData {
-  const rows = points.flatMap((point, i): (Partial<Point> & { timeMs: number })[] => {
-    const isLate = point.timeMs - (points[i - 1] ?? point).timeMs > 3 * POINT_EVERY_MS;
+function columnsOf({ lines }: Subject, points: readonly TrendPoint[]): uPlot.AlignedData {
+  const rows = points.flatMap((point, i): (Partial<TrendPoint> & { timeMs: number })[] => {
+    const isLate = point.timeMs - (points[i - 1] ?? point).timeMs > 3 * SAMPLE_INTERVAL_MS;
     return isLate ? [{ timeMs: point.timeMs - 1 }, point] : [point];
   });
   return [rows.map(({ timeMs }) => timeMs), ...lines.map(([field]) => rows.map((row) => row[field] ?? null))];

@@ -1,7 +1,7 @@
 // The health summary and the list of checks. The findings are the same as those of `eraft doctor`.
 import { counted } from '../ts/base/words.js';
 import type { Diagnosis } from '../ts/doctor/diagnose.js';
-import { standingsOf, takesPart } from '../ts/doctor/standing.js';
+import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import type { Seen } from './live.js';
 import { Icon, Prose } from './parts.js';
@@ -11,11 +11,11 @@ export const VERDICTS = { ok: 'Healthy', warning: 'Needs attention', critical: '
 const DRAWN_MAX = 12;
 
 export function Health({ status, diagnosis: { state, findings } }: { status: ClusterStatus; diagnosis: Diagnosis }) {
-  const { first, shards } = standingsOf(status);
+  const { metaGroup: first, shards } = assessGroups(status);
   const worst = state === 'ok' ? undefined : findings[0];
   const facts = {
     Leader: first.leader === null ? 'none' : `Node ${first.leader}`,
-    'Nodes up': `${status.replicas.filter(takesPart).length} of ${status.replicas.length}`,
+    'Nodes up': `${status.replicas.filter(isParticipating).length} of ${status.replicas.length}`,
     'Shards available': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
     'Reported by': `Node ${status.answeredBy}`,
     Cluster: status.clusterId.slice(0, 8) || 'not formed',
@@ -26,9 +26,9 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
         <div>
           <h1>
             <Icon name={state} />
-            {worst?.what ?? 'The cluster is healthy'}
+            {worst?.summary ?? 'The cluster is healthy'}
           </h1>
-          <p class="muted">{worst?.why ?? 'All nodes are active, and all keys can be read and written.'}</p>
+          <p class="muted">{worst?.explanation ?? 'All nodes are active, and all keys can be read and written.'}</p>
           {worst && (
             <p class="notice">
               <strong>Do this first: </strong>
@@ -47,7 +47,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
         {status.replicas.length <= DRAWN_MAX && <Ring status={status} leader={first.leader} />}
       </div>
       <ul class="findings">
-        {findings.slice(worst ? 1 : 0).map(({ severity, what, why, remedy }) => (
+        {findings.slice(worst ? 1 : 0).map(({ severity, summary: what, explanation: why, remedy }) => (
           <li key={what}>
             <Icon name={severity} />
             <div>
@@ -87,7 +87,7 @@ function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader:
     >
       {links}
       {placed.map(({ node, x, y }) => (
-        <g key={node.id} class={takesPart(node) ? '' : 'unavailable'} data-leads={node.id === leader}>
+        <g key={node.id} class={isParticipating(node) ? '' : 'unavailable'} data-leads={node.id === leader}>
           <circle cx={x} cy={y} r={replicas.length > 8 ? 12 : 16} />
           <text x={x} y={y}>
             {node.id}
@@ -108,7 +108,7 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
         </span>
       </div>
       <ul class="card checks">
-        {diagnosis.checks.map(({ name, state, seen }) => (
+        {diagnosis.checks.map(({ name, state, observed: seen }) => (
           <li key={name}>
             <Icon name={state} />
             <div>

@@ -1,7 +1,7 @@
 // Polls the node for the state of the cluster. If the node stops responding, the last state is kept.
 import { useEffect, useState } from 'preact/hooks';
 import { type Diagnosis, diagnose } from '../ts/doctor/diagnose.js';
-import { extended, type Point } from '../ts/doctor/trend.js';
+import { appendTrendPoints, type TrendPoint } from '../ts/doctor/trend.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import type { Whoami } from '../ts/proto/users.js';
 import { ask, reasonOf, repeat, statusOf } from './api.js';
@@ -14,7 +14,7 @@ export interface Seen {
   readonly at: Date;
   readonly status: ClusterStatus;
   readonly diagnosis: Diagnosis;
-  readonly points: readonly Point[];
+  readonly points: readonly TrendPoint[];
 }
 
 export interface Live {
@@ -48,9 +48,9 @@ async function look(known: Live): Promise<Live> {
     const [status, newer] = await Promise.all([
       ask<ClusterStatus>('status', patience),
       // Ignore a failure: an overloaded node serves only the status.
-      ask<Point[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, patience).catch(() => []),
+      ask<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, patience).catch(() => []),
     ]);
-    return { user, seen: { at: new Date(), status, diagnosis: diagnose(status), points: extended(points, newer) } };
+    return { user, seen: { at: new Date(), status, diagnosis: diagnose(status), points: appendTrendPoints(points, newer) } };
   } catch (error) {
     if (statusOf(error) === 401) return { user: null };
     return { ...known, trouble: reasonOf(error) };

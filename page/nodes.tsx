@@ -1,7 +1,7 @@
 // The table of nodes in the Overview.
 import { amount, counted, duration } from '../ts/base/words.js';
 import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
-import { standingsOf, takesPart } from '../ts/doctor/standing.js';
+import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus, ReplicaStatus } from '../ts/proto/status.js';
 import type { Lag } from '../ts/proto/vitals.js';
 import { type Act, ActionButton, leadCluster, removeNode } from './actions.js';
@@ -18,7 +18,7 @@ const FACTS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined
 
 export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
   const { replicas, learners = [] } = status;
-  const { first } = standingsOf(status);
+  const { metaGroup: first } = assessGroups(status);
   const lags = replicas.flatMap(({ vitals }) => vitals?.lags ?? []);
   const canAct = act !== undefined && replicas.length > 1;
   const row = (node: ReplicaStatus) => {
@@ -34,7 +34,7 @@ export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
           <span class={`badge ${tone}`}>{name}</span>
         </td>
         <td data-name="Lag">
-          {takesPart(node) && first.leader !== null && <Lagging lags={lags.filter((lag) => lag.node === id)} />}
+          {isParticipating(node) && first.leader !== null && <Lagging lags={lags.filter((lag) => lag.node === id)} />}
         </td>
         {Object.entries(FACTS).map(([fact, of]) => (
           <td key={fact} data-name={fact}>
@@ -66,7 +66,7 @@ export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
 }
 
 function roleOf(node: ReplicaStatus, votes: boolean): readonly [name: string, tone: string] {
-  if (!takesPart(node)) return [node.role, 'critical'];
+  if (!isParticipating(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];
   if (node.role === 'follower') return [votes ? 'follower' : 'learner', 'unknown'];
   return ['candidate', 'warning'];

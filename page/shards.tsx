@@ -2,8 +2,8 @@
 import { useState } from 'preact/hooks';
 import { amount, counted, named } from '../ts/base/words.js';
 import { idsOf } from '../ts/doctor/finding.js';
-import { originText, stuckLines, unsplitLines } from '../ts/doctor/splits.js';
-import { type Standing, standingsOf } from '../ts/doctor/standing.js';
+import { formatShardOrigin, blockedTransactionWarnings, unsplitShardWarnings } from '../ts/doctor/splits.js';
+import { type GroupHealth, assessGroups } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import { type Act, ActionButton, leadShard, moveShard, releaseShard, split } from './actions.js';
 import { preview } from './bytes.js';
@@ -24,7 +24,7 @@ const STATES = {
 export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
   const [wantedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
-  const { shards } = standingsOf(status);
+  const { shards } = assessGroups(status);
   const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'well' || learners.length > 0);
   const page = wantedPage * PAGE_SHARDS < listed.length ? wantedPage : 0;
   const actOnShard = status.shards && act;
@@ -56,7 +56,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
             </p>
           ),
       )}
-      {[...unsplitLines(status), ...stuckLines(status)].map((line) => (
+      {[...unsplitShardWarnings(status), ...blockedTransactionWarnings(status)].map((line) => (
         <p key={line} class="notice note">
           {line.charAt(0).toUpperCase() + line.slice(1)}.
         </p>
@@ -86,7 +86,7 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
   );
 }
 
-function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; act: Act }) {
+function Row({ shard, status, act }: { shard: GroupHealth; status: ClusterStatus; act: Act }) {
   const { id, start, state, learners, leader, lags, bytes, origin } = shard;
   const all = idsOf(status.replicas);
   const [name, tone] = STATES[state];
@@ -114,7 +114,7 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
       </td>
       <td data-name="Lag">{leader !== null && <Lagging lags={lags} />}</td>
       <td data-name="Size">{bytes > 0 && amount(bytes)}</td>
-      <td data-name="Split">{origin && originText(origin)}</td>
+      <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
       {act && (
         <td class="actions">
           {[moveShard(shard, all), leadShard(shard), releaseShard(shard)].map((action) => (
@@ -126,7 +126,7 @@ function Row({ shard, status, act }: { shard: Standing; status: ClusterStatus; a
   );
 }
 
-function partOf(node: number, { leader, nodes, learners, missing }: Standing): keyof typeof PARTS | undefined {
+function partOf(node: number, { leader, nodes, learners, missing }: GroupHealth): keyof typeof PARTS | undefined {
   if (missing.includes(node)) return 'unavailable';
   if (node === leader) return 'leader';
   if (nodes.includes(node)) return 'follower';

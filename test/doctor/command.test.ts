@@ -44,7 +44,7 @@ test(
       };
       const silence = await finds('no-answer', 'what');
       assert.equal(silence.severity, 'critical');
-      assertMentions(silence.why, 'ECONNREFUSED');
+      assertMentions(silence.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
       await writeFile(join(folder, 'neglected.mjs'), NEGLECTED);
       await cluster.exchange(1, join(folder, 'neglected.mjs'));
@@ -52,19 +52,19 @@ test(
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
       const clock = await finds('clock-off', 'what', 1, 10);
-      assertGolden('clock-off', clock.what);
-      assert.ok(clock.all.some(({ code, what }) => code === 'file-limit-low' && mentions(what, 1, 500)));
+      assertGolden('clock-off', clock.summary);
+      assert.ok(clock.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
       await cluster.membershipKnown();
       await client.cluster.lead(2);
       cluster.disk(3, 'stall', true);
       await client.put('a', 'b');
       const stalled = await finds('disk-stalled', 'what', 3);
       assert.equal(stalled.severity, 'critical');
-      assertGolden('disk-stalled', stalled.what.replace(/[\d.]+ (s|min)\b/, '<duration>'));
+      assertGolden('disk-stalled', stalled.summary.replace(/[\d.]+ (s|min)\b/, '<duration>'));
       cluster.disk(3, 'stall', false);
       cluster.isolate(1);
       const isolated = await finds('link-broken', 'what', 1, 2, 3);
-      assertGolden('link-broken', isolated.what);
+      assertGolden('link-broken', isolated.summary);
       assert.ok(isolated.all.every(({ code }) => code !== 'no-majority'));
       await Promise.all([cluster.kill(2), cluster.kill(3)]);
       const lost = await finds('no-majority', 'remedy', 2, 3);
@@ -92,6 +92,6 @@ test('doctor runs every check over TLS, and reports a missing token as an authen
       checks.filter((check) => check.state === 'unknown' || (isOwn(check.name) && !/ok|note/.test(check.state))),
       [],
     );
-    assertMentions(checks.find(({ name }) => name === 'certificates')?.seen ?? '', 365);
+    assertMentions(checks.find(({ name }) => name === 'certificates')?.observed ?? '', 365);
   }),
 );

@@ -1,8 +1,8 @@
 // Tests each finding of the doctor, by changing one aspect of a healthy cluster's status.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Diagnosis, diagnose, SILENCE } from '../../ts/doctor/diagnose.js';
-import { extended, type Point, pointOf } from '../../ts/doctor/trend.js';
+import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
+import { appendTrendPoints, type TrendPoint, computeTrendPoint } from '../../ts/doctor/trend.js';
 import type { ClusterStatus, ReplicaStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
@@ -54,7 +54,7 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ['ok', of()],
   ['ok', of(GOOD, GOOD, GOOD)],
   ['ok', of(RESTLESS, vitals({ syncMs: 90, syncs: 2 }), { problem: '5 % are here', ...vitals({ receiving: true }) })],
-  ['critical no-answer', diagnose(SILENCE, [{ address: 'h:1', failure: 'no' }])],
+  ['critical no-answer', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
   ['critical not-formed node-away', diagnose({ ...cluster(AWAY, { role: 'blank' }), clusterId: '' })],
   ['critical no-majority node-away node-troubled', of(AWAY, { role: 'failed' })],
   ['warning node-away node-away few-voters', diagnose({ ...cluster(AWAY, AWAY), learners: [1, 2] })],
@@ -75,8 +75,8 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
   ],
   ['critical auth-partial', of({ auth: true })],
   ['ok', of({ auth: true }, { auth: true }, { address: '' })],
-  ['critical tls-failed', diagnose(SILENCE, [{ address: 'h:1', failure: 'no', isOfTls: true }])],
-  ['critical tls-failed', diagnose(cluster(), [{ address: '127.0.0.1:1', failure: 'no', isOfTls: true }])],
+  ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
+  ['critical tls-failed', diagnose(cluster(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
   ['warning node-troubled', of({ role: 'unknown' }, peer({ refused: 'no' }))],
   ['ok versions-differ', of({ version: '2' })],
   ['warning link-broken', of({}, peer({}), peer({}))],
@@ -110,7 +110,7 @@ test('every finding code has a test case and a row in docs/doctor.md', () => {
 
 test('a trend point sums the rates of all nodes, except a node that has restarted', () => {
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
-  const point = pointOf(
+  const point = computeTrendPoint(
     0,
     cluster({}, {}, busy).replicas,
     cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).replicas,
@@ -122,9 +122,9 @@ test('a trend point sums the rates of all nodes, except a node that has restarte
 });
 
 test('the trend keeps one hour of points, and stays ordered when the clock is set back', () => {
-  let points: readonly Point[] = [];
+  let points: readonly TrendPoint[] = [];
   const add = (seconds: number): void => {
-    points = extended(points, [pointOf(seconds * 1000, [], cluster().replicas)]);
+    points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], cluster().replicas)]);
   };
   for (let seconds = 0; seconds <= 7_200; seconds += 5) add(seconds);
   assert.equal(points.length, 721);

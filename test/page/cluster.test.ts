@@ -5,7 +5,7 @@ import { after, before, describe, test } from 'node:test';
 import type { Client } from '../../ts/client.js';
 import { type Diagnosis, diagnose } from '../../ts/doctor/diagnose.js';
 import type { Finding } from '../../ts/doctor/finding.js';
-import type { Point } from '../../ts/doctor/trend.js';
+import type { TrendPoint } from '../../ts/doctor/trend.js';
 import { parseClusterStatus } from '../../ts/proto/status.js';
 import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
@@ -38,10 +38,10 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     });
 
   test('shows the leader, and the activity of other nodes from before it was opened', async () => {
-    for (let points: Point[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
+    for (let points: TrendPoint[] = []; !points.some((point) => point.writesPerSecond && point.readsPerSecond); ) {
       await client.put('greeting', 'hello');
       await client.get('greeting');
-      points = (await (await fetch(`${url}v1/trend`)).json()) as Point[];
+      points = (await (await fetch(`${url}v1/trend`)).json()) as TrendPoint[];
     }
     await visit(url, async (page) => {
       await sees(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
@@ -90,17 +90,17 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       async (page) => {
         await cluster.kill(3);
         const away = await finding('node-away');
-        assertMentions(away.what, 3);
-        await sees(page, away.what);
+        assertMentions(away.summary, 3);
+        await sees(page, away.summary);
         await cluster.kill(2);
         const lost = await finding('no-majority');
-        assertMentions(lost.what, 2, 3);
-        await page.getByRole('heading', { name: lost.what }).waitFor();
+        assertMentions(lost.summary, 2, 3);
+        await page.getByRole('heading', { name: lost.summary }).waitFor();
         const { stdout } = await eraft(['doctor', '--json', '-e', cluster.endpoints.join(',')]);
         const [first, second] = (JSON.parse(stdout) as Diagnosis).findings;
         assert.deepEqual([first?.code, second?.code], ['no-majority', 'shards-down']);
         await sees(page.locator('.health .notice'), `${first?.remedy.replaceAll('`', '')}`);
-        await sees(page, `${second?.what}. ${second?.why}`);
+        await sees(page, `${second?.summary}. ${second?.explanation}`);
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Shards' }).click();
         await page

@@ -165,8 +165,8 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
               await signIn(eve.token);
               const expiry = diagnose(await store.status()).findings.find(({ code }) => code === 'certificate-expiry');
               assert.ok(expiry);
-              assertMentions(expiry.what, 1, 10);
-              await sees(page, expiry.what);
+              assertMentions(expiry.summary, 1, 10);
+              await sees(page, expiry.summary);
               await page.getByRole('link', { name: 'Shards' }).click();
               await sees(page, 'Start key');
               assert.equal(await page.getByRole('main').getByRole('button').count(), 0);

@@ -1,7 +1,7 @@
 // Formats the shard table of `eraft status` and `eraft shard`.
 
 import type { JsonBytes } from '../base/bytes.js';
-import { originText } from '../doctor/splits.js';
+import { formatShardOrigin } from '../doctor/splits.js';
 import { DEFAULT_GROUP } from '../proto/frame.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { ShardStatus } from '../proto/status.js';
@@ -52,7 +52,7 @@ export function formatShardTable(shards: readonly ShardStatus[], isCurrent = tru
       formatKey(start),
       nodes.join(', '),
       ...liveCells,
-      shard.origin ? originText(shard.origin) : '-',
+      shard.origin ? formatShardOrigin(shard.origin) : '-',
       notesCell,
     ]);
   }

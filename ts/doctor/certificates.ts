@@ -1,70 +1,70 @@
 // Checks certificate expiry, and whether TLS is fully enabled.
 import { counted, duration, named } from '../base/words.js';
-import { LOCAL } from './addresses.js';
+import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
-const DAY = 86_400_000;
+const DAY_MS = 86_400_000;
 /** Less than 30 days, the time before expiry at which most automated certificate authorities renew. */
-const SOON_MS = 21 * DAY;
-const URGENT_MS = 3 * DAY;
+const EXPIRY_WARNING_MS = 21 * DAY_MS;
+const EXPIRY_CRITICAL_MS = 3 * DAY_MS;
 
-export const certificates: Check = function* ({ present, measured, probes }) {
-  for (const { address, failure } of probes.filter(({ isOfTls }) => isOfTls)) {
+export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVitals, probes }) {
+  for (const { address, failure } of probes.filter(({ isTlsFailure }) => isTlsFailure)) {
     yield {
       code: 'tls-failed',
       severity: 'critical',
-      what: `${address} responds, but the TLS handshake fails`,
-      why: `${failure}.`,
+      summary: `${address} responds, but the TLS handshake fails`,
+      explanation: `${failure}.`,
       remedy:
         "If your `--tls-ca` is correct, create a new certificate with `eraft cert node ID HOST --force`, and replace the node's certificate files.",
     };
   }
-  const secured = measured.flatMap(({ id, tls, vitals }) =>
-    tls ? [{ id, ...tls, leftMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
+  const tlsNodes = nodesWithVitals.flatMap(({ id, tls, vitals }) =>
+    tls ? [{ id, ...tls, remainingMs: Date.parse(tls.expiresAt) - vitals.timeMs }] : [],
   );
-  if (secured.length === 0 && measured.some(({ address }) => address !== '' && !LOCAL.test(address))) {
+  if (tlsNodes.length === 0 && nodesWithVitals.some(({ address }) => address !== '' && !LOCAL_ADDRESS.test(address))) {
     yield {
       code: 'tls-off',
       severity: 'note',
-      what: 'connections are not encrypted',
-      why: 'anyone with access to the network can read and modify the traffic.',
+      summary: 'connections are not encrypted',
+      explanation: 'anyone with access to the network can read and modify the traffic.',
       remedy: 'Unless you trust the network, create certificates with `eraft cert init`, and enable TLS one node at a time.',
     };
   }
-  if (secured.length === 0) return measured.length === 0 ? undefined : 'none: TLS is off';
-  for (const { id, leftMs, expiresAt, problem } of secured) {
-    if (leftMs < SOON_MS) yield expiring(id, leftMs, expiresAt);
+  if (tlsNodes.length === 0) return nodesWithVitals.length === 0 ? undefined : 'none: TLS is off';
+  for (const { id, remainingMs, expiresAt, problem } of tlsNodes) {
+    if (remainingMs < EXPIRY_WARNING_MS) yield expiryFinding(id, remainingMs, expiresAt);
     if (problem === undefined) continue;
     yield {
       code: 'certificate-not-taken',
       severity: 'warning',
-      what: `node ${id} cannot reload its certificate files`,
-      why: `${problem}. The node still uses the previous certificate, but would fail to restart.`,
+      summary: `node ${id} cannot reload its certificate files`,
+      explanation: `${problem}. The node still uses the previous certificate, but would fail to restart.`,
       remedy: 'Correct the files given by `--tls-cert`, `--tls-key` and `--tls-ca`. They are reloaded within seconds.',
     };
   }
-  const plain = present.filter(({ tls }) => tls?.optional !== false);
-  if (plain.length > 0) {
-    const open = secured.reduce((sum, { plainConnections }) => sum + plainConnections, 0);
+  const plaintextNodes = reachableNodes.filter(({ tls }) => tls?.optional !== false);
+  if (plaintextNodes.length > 0) {
+    const plaintextConnections = tlsNodes.reduce((sum, { plainConnections }) => sum + plainConnections, 0);
     yield {
       code: 'tls-partial',
       severity: 'warning',
-      what: `connections without TLS are still accepted by ${named('node', idsOf(plain))}`,
-      why: `encryption is only partly enabled. The nodes with TLS report ${counted(open, 'unencrypted connection')}.`,
+      summary: `connections without TLS are still accepted by ${named('node', idsOf(plaintextNodes))}`,
+      explanation: `encryption is only partly enabled. The nodes with TLS report ${counted(plaintextConnections, 'unencrypted connection')}.`,
       remedy:
         'Configure a certificate on every node and `--tls-ca` on every client. Then restart the nodes one at a time without `--tls-optional`.',
     };
   }
-  const leftMs = Math.min(...secured.map((each) => each.leftMs));
-  return leftMs > 0 ? `earliest expiry in ${duration(leftMs)}` : 'expired';
+  const remainingMs = Math.min(...tlsNodes.map((node) => node.remainingMs));
+  return remainingMs > 0 ? `earliest expiry in ${duration(remainingMs)}` : 'expired';
 };
 
-function expiring(id: number, leftMs: number, expiresAt: string): Finding {
+function expiryFinding(id: number, remainingMs: number, expiresAt: string): Finding {
   return {
     code: 'certificate-expiry',
-    severity: leftMs < URGENT_MS ? 'critical' : 'warning',
-    what: `the certificate of node ${id} ${leftMs > 0 ? `expires in ${duration(leftMs)}` : 'has expired'}`,
-    why: `the certificate or its authority is valid only until ${expiresAt}. After that, clients and other nodes cannot connect.`,
+    severity: remainingMs < EXPIRY_CRITICAL_MS ? 'critical' : 'warning',
+    summary: `the certificate of node ${id} ${remainingMs > 0 ? `expires in ${duration(remainingMs)}` : 'has expired'}`,
+    explanation: `the certificate or its authority is valid only until ${expiresAt}. After that, clients and other nodes cannot connect.`,
     remedy: `Create a new certificate with \`eraft cert node ${id} HOST --force\`, and replace the node's certificate files. No restart is needed.`,
   };
 }

@@ -6,37 +6,37 @@
 //
 // Start reading here, then groups.ts.
 import type { ClusterStatus } from '../proto/status.js';
-import { addresses } from './addresses.js';
-import { certificates } from './certificates.js';
-import type { Check, Finding, Patient, Probe, Severity } from './finding.js';
-import { groups, nodes } from './groups.js';
-import { clocks, disks, files, versions } from './machines.js';
+import { checkAddresses } from './addresses.js';
+import { checkCertificates } from './certificates.js';
+import type { Check, Finding, CheckInput, Probe, Severity } from './finding.js';
+import { checkGroups, checkNodes } from './groups.js';
+import { checkClocks, checkDisks, checkOpenFiles, checkVersions } from './machines.js';
 
 /** The order matters: findings of equal severity are listed in the order of their checks. */
-const CHECKS = { disks, groups, nodes, certificates, addresses, clocks, files, versions } satisfies Record<
+const CHECKS = { disks: checkDisks, groups: checkGroups, nodes: checkNodes, certificates: checkCertificates, addresses: checkAddresses, clocks: checkClocks, files: checkOpenFiles, versions: checkVersions } satisfies Record<
   string,
   Check
 >;
 const SEVERITIES: readonly Severity[] = ['critical', 'warning', 'note'];
 
-export interface Checked {
+export interface CheckResult {
   readonly name: string;
   /** `unknown` if no node reported the data that the check needs. */
   readonly state: Severity | 'ok' | 'unknown';
   /** A one-line summary of what the check measured. */
-  readonly seen: string;
+  readonly observed: string;
 }
 
 export interface Diagnosis {
   /** The highest severity of any finding. Notes do not count. */
   readonly state: 'critical' | 'warning' | 'ok';
-  readonly checks: readonly Checked[];
+  readonly checks: readonly CheckResult[];
   /** Ordered by urgency, most urgent first. */
   readonly findings: readonly (Finding & { readonly check: string })[];
 }
 
 /** The status to diagnose when no node responded. */
-export const SILENCE: ClusterStatus = { clusterId: '', leader: null, replicas: [] };
+export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, replicas: [] };
 
 /**
  * Runs all checks.
@@ -44,32 +44,32 @@ export const SILENCE: ClusterStatus = { clusterId: '', leader: null, replicas: [
  * @param probes - The results of querying each address directly. The web console cannot do that, and passes none.
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
-  const present = status.replicas.filter(({ reachable }) => reachable);
-  const measured = present.flatMap(({ vitals, ...node }) => (vitals === undefined ? [] : [{ ...node, vitals }]));
+  const reachableNodes = status.replicas.filter(({ reachable }) => reachable);
+  const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) => (vitals === undefined ? [] : [{ ...node, vitals }]));
   const results = Object.entries(CHECKS).map(([name, check]) =>
-    run(name, check, { status, probes, present, measured }),
+    runCheck(name, check, { status, probes, reachableNodes, nodesWithVitals }),
   );
-  const findings = results.flatMap(({ found }) => found).sort(bySeverity);
+  const findings = results.flatMap(({ checkFindings }) => checkFindings).sort(bySeverity);
   const worst = findings[0]?.severity ?? 'note';
-  return { state: worst === 'note' ? 'ok' : worst, checks: results.map(({ checked }) => checked), findings };
+  return { state: worst === 'note' ? 'ok' : worst, checks: results.map(({ result }) => result), findings };
 }
 
-function run(name: string, check: Check, patient: Patient): { checked: Checked; found: Diagnosis['findings'] } {
-  const found = [];
-  const steps = check(patient);
-  let step = steps.next();
-  for (; !step.done; step = steps.next()) {
-    const { what, why } = step.value;
-    found.push({ check: name, ...step.value, what: capital(what), why: capital(why) });
+function runCheck(name: string, check: Check, input: CheckInput): { result: CheckResult; checkFindings: Diagnosis['findings'] } {
+  const checkFindings = [];
+  const generator = check(input);
+  let step = generator.next();
+  for (; !step.done; step = generator.next()) {
+    const { summary, explanation } = step.value;
+    checkFindings.push({ check: name, ...step.value, summary: capitalize(summary), explanation: capitalize(explanation) });
   }
-  const state = found.sort(bySeverity)[0]?.severity ?? (step.value === undefined ? 'unknown' : 'ok');
-  return { checked: { name, state, seen: step.value ?? 'no data' }, found };
+  const state = checkFindings.sort(bySeverity)[0]?.severity ?? (step.value === undefined ? 'unknown' : 'ok');
+  return { result: { name, state, observed: step.value ?? 'no data' }, checkFindings };
 }
 
 function bySeverity(a: Finding, b: Finding): number {
   return SEVERITIES.indexOf(a.severity) - SEVERITIES.indexOf(b.severity);
 }
 
-function capital(text: string): string {
+function capitalize(text: string): string {
   return text.replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase());
 }

@@ -11,33 +11,33 @@ export interface Finding {
   /** A stable identifier for scripts. All codes are listed in docs/doctor.md. */
   readonly code: string;
   readonly severity: Severity;
-  readonly what: string;
-  readonly why: string;
+  readonly summary: string;
+  readonly explanation: string;
   /** The suggested fix. Commands and options are enclosed in backticks. */
   readonly remedy: string;
 }
 
 /** The result of requesting the status from one address. */
 export type Probe = { readonly address: string } & (
-  | { readonly status: ClusterStatus; readonly failure?: undefined; readonly isOfTls?: undefined }
-  | { readonly status?: undefined; readonly failure: string; readonly isOfTls?: boolean }
+  | { readonly status: ClusterStatus; readonly failure?: undefined; readonly isTlsFailure?: undefined }
+  | { readonly status?: undefined; readonly failure: string; readonly isTlsFailure?: boolean }
 );
 
 /** The data that a check examines. */
-export interface Patient {
+export interface CheckInput {
   readonly status: ClusterStatus;
   readonly probes: readonly Probe[];
-  readonly present: readonly ReplicaStatus[];
+  readonly reachableNodes: readonly ReplicaStatus[];
   /** The reachable nodes that reported vitals (disk, clock and latency measurements). */
-  readonly measured: readonly (ReplicaStatus & { readonly vitals: Vitals })[];
+  readonly nodesWithVitals: readonly (ReplicaStatus & { readonly vitals: Vitals })[];
 }
 
 /**
  * A check yields its findings, causes before their effects. It returns a one-line summary of what it measured, or
  * undefined if it had no data.
  */
-export type Check = (patient: Patient) => Generator<Finding, string | undefined>;
+export type Check = (input: CheckInput) => Generator<Finding, string | undefined>;
 
-export function idsOf(things: readonly { readonly id: number }[]): number[] {
-  return things.map(({ id }) => id);
+export function idsOf(items: readonly { readonly id: number }[]): number[] {
+  return items.map(({ id }) => id);
 }

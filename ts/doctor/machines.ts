@@ -1,7 +1,7 @@
 // Checks the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
 import { amount, duration, named } from '../base/words.js';
-import { type Check, type Finding, idsOf, type Patient } from './finding.js';
-import { standingsOf } from './standing.js';
+import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
+import { assessGroups } from './standing.js';
 
 /** An fsync takes 1 to 2 ms on an SSD, and up to 10 ms on a cloud volume. */
 const SYNC_MS_MAX = 25;
@@ -10,53 +10,53 @@ const SYNCS_MIN = 10;
 const STALLED_MS = 1_000;
 /** Twice the default size limit of the log. */
 const FREE_BYTES_MIN = 1024 ** 3;
-const CLOCK_OFF_MS_MAX = 1_000;
+const CLOCK_SKEW_MS_MAX = 1_000;
 /** A server accepts 4,096 WebSocket connections by default, and the store needs additional file descriptors. */
-const FILES_MIN = 8_192;
+const FILE_LIMIT_MIN = 8_192;
 /** Just below 75% of the limit, at which a server stops accepting connections. */
-const FILES_SHARE_MAX = 0.7;
+const FILE_USAGE_RATIO_MAX = 0.7;
 
-const MAKE_ROOM = 'Free some space, or enlarge the disk. `eraft snapshot` compacts the log. No restart is needed.';
+const FREE_SPACE_REMEDY = 'Free some space, or enlarge the disk. `eraft snapshot` compacts the log. No restart is needed.';
 
-export const disks: Check = function* ({ status, present, measured }) {
-  const full = idsOf(present.filter(({ diskFull }) => diskFull === true));
-  if (full.length > 0) {
-    const stopsWrites = standingsOf(status).shards.some(({ nodes, missing, state }) => {
+export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
+  const fullNodeIds = idsOf(reachableNodes.filter(({ diskFull }) => diskFull === true));
+  if (fullNodeIds.length > 0) {
+    const stopsWrites = assessGroups(status).shards.some(({ nodes, missing, state }) => {
       return (
-        state !== 'down' && 2 * nodes.filter((id) => full.includes(id) || missing.includes(id)).length >= nodes.length
+        state !== 'down' && 2 * nodes.filter((id) => fullNodeIds.includes(id) || missing.includes(id)).length >= nodes.length
       );
     });
     yield {
       code: 'disk-full',
       severity: stopsWrites ? 'critical' : 'warning',
-      what: `the disk is full on ${named('node', full)}`,
-      why: stopsWrites
+      summary: `the disk is full on ${named('node', fullNodeIds)}`,
+      explanation: stopsWrites
         ? 'too few nodes have free space to form a quorum, so writes fail. Reads still work.'
         : 'the other nodes keep serving, but new writes have fewer copies.',
-      remedy: MAKE_ROOM,
+      remedy: FREE_SPACE_REMEDY,
     };
   }
-  for (const node of measured) if (!full.includes(node.id)) yield* ofDisk(node);
-  const times = measured.filter(({ vitals }) => vitals.syncs > 0).map(({ vitals }) => vitals.syncMs);
-  return times.length === 0 ? undefined : `slowest disk takes ${duration(Math.max(...times))} per fsync`;
+  for (const node of nodesWithVitals) if (!fullNodeIds.includes(node.id)) yield* checkDisk(node);
+  const syncTimes = nodesWithVitals.filter(({ vitals }) => vitals.syncs > 0).map(({ vitals }) => vitals.syncMs);
+  return syncTimes.length === 0 ? undefined : `slowest disk takes ${duration(Math.max(...syncTimes))} per fsync`;
 };
 
-function* ofDisk({ id, storeBytes = 0, vitals }: Patient['measured'][number]): Generator<Finding> {
+function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'][number]): Generator<Finding> {
   const { syncMs, syncs, syncPendingMs, disk } = vitals;
   if (syncPendingMs > STALLED_MS) {
     yield {
       code: 'disk-stalled',
       severity: 'critical',
-      what: `the disk of node ${id} has been stalled for ${duration(syncPendingMs)}`,
-      why: 'the node cannot acknowledge writes or be the leader until its pending fsync completes.',
+      summary: `the disk of node ${id} has been stalled for ${duration(syncPendingMs)}`,
+      explanation: 'the node cannot acknowledge writes or be the leader until its pending fsync completes.',
       remedy: 'Check `dmesg` and `iostat -x 1` on that machine. If the disk is failing, replace the node.',
     };
   } else if (syncs >= SYNCS_MIN && syncMs > SYNC_MS_MAX) {
     yield {
       code: 'disk-slow',
       severity: 'warning',
-      what: `the disk of node ${id} takes ${duration(syncMs)} per fsync`,
-      why: 'every write waits for an fsync on a majority of the nodes. On an SSD, an fsync takes 1 to 2 ms.',
+      summary: `the disk of node ${id} takes ${duration(syncMs)} per fsync`,
+      explanation: 'every write waits for an fsync on a majority of the nodes. On an SSD, an fsync takes 1 to 2 ms.',
       remedy: 'Put `--data-dir` on a local SSD that no other busy program uses.',
     };
   }
@@ -64,26 +64,26 @@ function* ofDisk({ id, storeBytes = 0, vitals }: Patient['measured'][number]): G
     yield {
       code: 'disk-low',
       severity: 'warning',
-      what: `node ${id} has only ${amount(disk.freeBytes)} of free disk space`,
-      why: `the node needs space for its log, and at times for a second copy of its data (${amount(storeBytes)}).`,
-      remedy: MAKE_ROOM,
+      summary: `node ${id} has only ${amount(disk.freeBytes)} of free disk space`,
+      explanation: `the node needs space for its log, and at times for a second copy of its data (${amount(storeBytes)}).`,
+      remedy: FREE_SPACE_REMEDY,
     };
   }
 }
 
-export const clocks: Check = function* ({ measured }) {
-  const offsets = measured.map(({ clockAheadMs = 0 }) => clockAheadMs).sort((a, b) => a - b);
+export const checkClocks: Check = function* ({ nodesWithVitals }) {
+  const offsets = nodesWithVitals.map(({ clockAheadMs = 0 }) => clockAheadMs).sort((a, b) => a - b);
   // Compare with the median, because the node that produced the status may itself have the wrong time.
   const median = offsets[(offsets.length - 1) >> 1];
   if (median === undefined) return undefined;
-  for (const { id, clockAheadMs = 0 } of measured) {
-    const off = clockAheadMs - median;
-    if (Math.abs(off) <= CLOCK_OFF_MS_MAX) continue;
+  for (const { id, clockAheadMs = 0 } of nodesWithVitals) {
+    const skewMs = clockAheadMs - median;
+    if (Math.abs(skewMs) <= CLOCK_SKEW_MS_MAX) continue;
     yield {
       code: 'clock-off',
       severity: 'warning',
-      what: `the clock of node ${id} is ${duration(Math.abs(off))} ${off > 0 ? 'ahead of' : 'behind'} the others`,
-      why: 'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
+      summary: `the clock of node ${id} is ${duration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
+      explanation: 'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
       remedy: 'Synchronize the clocks of all machines: `timedatectl set-ntp true`.',
     };
   }
@@ -92,50 +92,50 @@ export const clocks: Check = function* ({ measured }) {
   return spread === 0 ? 'no difference measured' : `${duration(spread)} apart`;
 };
 
-export const files: Check = function* ({ measured }) {
-  const known = measured.flatMap(({ id, vitals }) => (vitals.files === undefined ? [] : [{ id, ...vitals.files }]));
-  const raise = (max: number): string => {
-    const wanted = Math.max(65_536, 2 * max);
-    return `Raise the limit, and restart the node: \`LimitNOFILE=${wanted}\` for systemd, \`--ulimit nofile=${wanted}\` for Docker.`;
+export const checkOpenFiles: Check = function* ({ nodesWithVitals }) {
+  const fileUsage = nodesWithVitals.flatMap(({ id, vitals }) => (vitals.files === undefined ? [] : [{ id, ...vitals.files }]));
+  const raiseLimitRemedy = (max: number): string => {
+    const suggestedLimit = Math.max(65_536, 2 * max);
+    return `Raise the limit, and restart the node: \`LimitNOFILE=${suggestedLimit}\` for systemd, \`--ulimit nofile=${suggestedLimit}\` for Docker.`;
   };
-  for (const { id, open, max } of known) {
-    if (open > max * FILES_SHARE_MAX) {
+  for (const { id, open, max } of fileUsage) {
+    if (open > max * FILE_USAGE_RATIO_MAX) {
       yield {
         code: 'files-used-up',
         severity: 'warning',
-        what: `node ${id} uses ${open} of its ${max} file descriptors`,
-        why: 'new client connections are rejected when the node nears the limit.',
-        remedy: `Look for clients that leak connections. ${raise(max)}`,
+        summary: `node ${id} uses ${open} of its ${max} file descriptors`,
+        explanation: 'new client connections are rejected when the node nears the limit.',
+        remedy: `Look for clients that leak connections. ${raiseLimitRemedy(max)}`,
       };
-    } else if (max < FILES_MIN) {
+    } else if (max < FILE_LIMIT_MIN) {
       yield {
         code: 'file-limit-low',
         severity: 'warning',
-        what: `node ${id} has an open-file limit of only ${max}`,
-        why: 'each connection and each store file needs a file descriptor.',
-        remedy: raise(max),
+        summary: `node ${id} has an open-file limit of only ${max}`,
+        explanation: 'each connection and each store file needs a file descriptor.',
+        remedy: raiseLimitRemedy(max),
       };
     }
   }
-  const [fullest] = known.sort((a, b) => b.open / b.max - a.open / a.max);
+  const [fullest] = fileUsage.sort((a, b) => b.open / b.max - a.open / a.max);
   return fullest && `at most ${fullest.open} of ${fullest.max} open`;
 };
 
-export const versions: Check = function* ({ status: { featureLevel = 0 }, present }) {
-  const all = [...new Set(present.flatMap(({ version }) => version ?? []))];
-  if (all.length > 1) {
-    const where = all.map(
-      (one) => `${one} on ${named('node', idsOf(present.filter(({ version }) => version === one)))}`,
+export const checkVersions: Check = function* ({ status: { featureLevel = 0 }, reachableNodes }) {
+  const distinctVersions = [...new Set(reachableNodes.flatMap(({ version }) => version ?? []))];
+  if (distinctVersions.length > 1) {
+    const nodesByVersion = distinctVersions.map(
+      (candidate) => `${candidate} on ${named('node', idsOf(reachableNodes.filter(({ version }) => version === candidate)))}`,
     );
-    const next = Math.max(...present.map(({ featureLevelMax = 0 }) => featureLevelMax));
-    const waits = next > featureLevel ? ` Feature level ${next} takes effect when all nodes support it.` : '';
+    const highestLevel = Math.max(...reachableNodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
+    const featureLevelNote = highestLevel > featureLevel ? ` Feature level ${highestLevel} takes effect when all nodes support it.` : '';
     yield {
       code: 'versions-differ',
       severity: 'note',
-      what: 'the nodes run different versions',
-      why: `${where.join('; ')}.${waits}`,
+      summary: 'the nodes run different versions',
+      explanation: `${nodesByVersion.join('; ')}.${featureLevelNote}`,
       remedy: 'Finish the upgrade, one node at a time.',
     };
   }
-  return all.length === 0 ? undefined : `${all.join(', ')}; feature level ${featureLevel}`;
+  return distinctVersions.length === 0 ? undefined : `${distinctVersions.join(', ')}; feature level ${featureLevel}`;
 };

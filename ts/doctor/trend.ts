@@ -2,11 +2,11 @@
 import type { ReplicaStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
-export const POINT_EVERY_MS = 5_000;
-const TREND_MS = 3_600_000;
+export const SAMPLE_INTERVAL_MS = 5_000;
+const TREND_WINDOW_MS = 3_600_000;
 
 /** Measurements aggregated over all nodes that responded. A field is null if nothing was measured. */
-export interface Point {
+export interface TrendPoint {
   readonly timeMs: number;
   readonly writesPerSecond: number | null;
   readonly readsPerSecond: number | null;
@@ -17,29 +17,29 @@ export interface Point {
   readonly storeBytes: number;
 }
 
-export function pointOf(timeMs: number, before: readonly ReplicaStatus[], replicas: readonly ReplicaStatus[]): Point {
-  const pairs = replicas.flatMap(({ id, vitals: now }) => {
-    const old = before.find((node) => node.id === id)?.vitals;
-    return now && old?.startedMs === now.startedMs && old.uptimeMs < now.uptimeMs ? [{ old, now }] : [];
+export function computeTrendPoint(timeMs: number, previousNodes: readonly ReplicaStatus[], currentNodes: readonly ReplicaStatus[]): TrendPoint {
+  const pairs = currentNodes.flatMap(({ id, vitals: current }) => {
+    const previous = previousNodes.find((node) => node.id === id)?.vitals;
+    return current && previous?.startedMs === current.startedMs && previous.uptimeMs < current.uptimeMs ? [{ previous, current }] : [];
   });
-  const sum = (of: (now: Vitals, old: Vitals) => number): number =>
-    pairs.reduce((all, { now, old }) => all + of(now, old), 0);
-  const rate = (what: 'writes' | 'reads'): number | null =>
+  const sum = (select: (current: Vitals, previous: Vitals) => number): number =>
+    pairs.reduce((total, { current, previous }) => total + select(current, previous), 0);
+  const rate = (counter: 'writes' | 'reads'): number | null =>
     pairs.length === 0
       ? null
-      : short(sum((now, old) => (1000 * (now[what] - old[what])) / (now.uptimeMs - old.uptimeMs)));
-  const { bounds = [], counts = [] } = pairs[0]?.now.writeSeconds ?? {};
-  const added = counts.map((_, i) =>
-    sum((now, old) => (now.writeSeconds.counts[i] ?? 0) - (old.writeSeconds.counts[i] ?? 0)),
+      : toFourDigits(sum((current, previous) => (1000 * (current[counter] - previous[counter])) / (current.uptimeMs - previous.uptimeMs)));
+  const { bounds = [], counts = [] } = pairs[0]?.current.writeSeconds ?? {};
+  const bucketDeltas = counts.map((_, i) =>
+    sum((current, previous) => (current.writeSeconds.counts[i] ?? 0) - (previous.writeSeconds.counts[i] ?? 0)),
   );
   return {
     timeMs,
     writesPerSecond: rate('writes'),
     readsPerSecond: rate('reads'),
-    writeMsP50: quantileMs(0.5, bounds, added),
-    writeMsP99: quantileMs(0.99, bounds, added),
-    logBytes: Math.max(0, ...replicas.map(({ logBytes = 0 }) => logBytes)),
-    storeBytes: Math.max(0, ...replicas.map(({ storeBytes = 0 }) => storeBytes)),
+    writeMsP50: quantileMs(0.5, bounds, bucketDeltas),
+    writeMsP99: quantileMs(0.99, bounds, bucketDeltas),
+    logBytes: Math.max(0, ...currentNodes.map(({ logBytes = 0 }) => logBytes)),
+    storeBytes: Math.max(0, ...currentNodes.map(({ storeBytes = 0 }) => storeBytes)),
   };
 }
 
@@ -47,24 +47,24 @@ export function pointOf(timeMs: number, before: readonly ReplicaStatus[], replic
  * Appends `newer` to `points` and keeps the last hour. If the clock was set back, existing points that now lie in the
  * future are dropped.
  */
-export function extended(points: readonly Point[], newer: readonly Point[]): readonly Point[] {
+export function appendTrendPoints(points: readonly TrendPoint[], newer: readonly TrendPoint[]): readonly TrendPoint[] {
   const [first, last] = [newer[0], newer.at(-1)];
   if (first === undefined || last === undefined) return points;
-  const kept = points.filter(({ timeMs }) => timeMs < first.timeMs && timeMs >= last.timeMs - TREND_MS);
-  return [...kept, ...newer].slice(-1 - TREND_MS / POINT_EVERY_MS);
+  const kept = points.filter(({ timeMs }) => timeMs < first.timeMs && timeMs >= last.timeMs - TREND_WINDOW_MS);
+  return [...kept, ...newer].slice(-1 - TREND_WINDOW_MS / SAMPLE_INTERVAL_MS);
 }
 
 /** Estimates a quantile from histogram buckets (bounds in seconds), interpolating linearly within a bucket. */
-function quantileMs(share: number, bounds: readonly number[], counts: readonly number[]): number | null {
-  let rank = share * counts.reduce((all, count) => all + count, 0);
+function quantileMs(quantile: number, bounds: readonly number[], counts: readonly number[]): number | null {
+  let rank = quantile * counts.reduce((total, count) => total + count, 0);
   for (const [i, count] of counts.entries()) {
     const low = bounds[i - 1] ?? 0;
-    if (count > 0 && rank <= count) return short(1000 * (low + (((bounds[i] ?? low) - low) * rank) / count));
+    if (count > 0 && rank <= count) return toFourDigits(1000 * (low + (((bounds[i] ?? low) - low) * rank) / count));
     rank -= count;
   }
   return null;
 }
 
-function short(value: number): number {
+function toFourDigits(value: number): number {
   return Number(value.toPrecision(4));
 }

@@ -2,12 +2,12 @@
 // its failure.
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
-import { extended, POINT_EVERY_MS, type Point, pointOf } from '../doctor/trend.js';
+import { appendTrendPoints, SAMPLE_INTERVAL_MS, type TrendPoint, computeTrendPoint } from '../doctor/trend.js';
 import type { ReplicaStatus } from '../proto/status.js';
 import type { ServedService } from './served.js';
 
 export class TrendRecorder {
-  points: readonly Point[] = [];
+  points: readonly TrendPoint[] = [];
   readonly #service: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
@@ -26,7 +26,7 @@ export class TrendRecorder {
   }
 
   #tick(): void {
-    this.#timer = this.#clock.after(POINT_EVERY_MS, () => this.#tick());
+    this.#timer = this.#clock.after(SAMPLE_INTERVAL_MS, () => this.#tick());
     this.#record().catch((error) => this.#logger.debug('cannot collect a metric sample for the web console', { error }));
   }
 
@@ -35,6 +35,6 @@ export class TrendRecorder {
     const before = this.#before;
     this.#before = replicas;
     const own = replicas.find(({ id }) => id === this.#service.replica)?.vitals;
-    if (own !== undefined) this.points = extended(this.points, [pointOf(own.timeMs, before, replicas)]);
+    if (own !== undefined) this.points = appendTrendPoints(this.points, [computeTrendPoint(own.timeMs, before, replicas)]);
   }
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../ts/client.js';
-import { unsplitLines } from '../../../ts/doctor/splits.js';
+import { unsplitShardWarnings } from '../../../ts/doctor/splits.js';
 import type { ReplicaOptions } from '../../../ts/kv/replica.js';
 import { goldenFile } from '../../support/golden.js';
 import { maskNumbers, numbersIn } from '../../support/messages.js';
@@ -41,7 +41,7 @@ async function shardsOf(store: ShardedStore): Promise<readonly ShardInfo[]> {
 }
 
 async function remarksOf(store: ShardedStore): Promise<string> {
-  return unsplitLines(await store.wait(store.client.status())).join('\n');
+  return unsplitShardWarnings(await store.wait(store.client.status())).join('\n');
 }
 
 /** Runs `call` 1,000 times per second for `ms` milliseconds. */

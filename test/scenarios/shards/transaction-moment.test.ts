@@ -2,7 +2,7 @@
 // committed.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { stuckLines } from '../../../ts/doctor/splits.js';
+import { blockedTransactionWarnings } from '../../../ts/doctor/splits.js';
 import { COMMAND } from '../../../ts/proto/command-batch.js';
 import { goldenFile } from '../../support/golden.js';
 import type { ShardedStore } from '../../support/simulated/sharded-store.js';
@@ -52,7 +52,7 @@ test('a key locked for a coordinator without a quorum blocks only the calls that
   await store.pass(3_000);
   const status = await store.wait(store.client.status());
   assert.equal(status.replicas.flatMap(({ stuckLoans = [] }) => stuckLoans)[0]?.shard, 2);
-  assertGolden('keys locked by a dead coordinator', stuckLines(status)[0] ?? '');
+  assertGolden('keys locked by a dead coordinator', blockedTransactionWarnings(status)[0] ?? '');
   await store.start(...HOME.nodes);
   await store.wait(waiting);
   assert.equal(await store.wait(kv.get('1')), 'abc');

@@ -3,7 +3,7 @@
 
 import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { limitsText } from '../../doctor/splits.js';
+import { formatSplitLimits } from '../../doctor/splits.js';
 import { isLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import { bytes, choice, integer, type OptionType } from '../config/kinds.js';
 import type { CommandAction } from '../exit.js';
@@ -76,7 +76,7 @@ function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advic
   };
   return (value) => {
     const limits = { [dimension]: value === 'off' ? null : parseLimit(value) };
-    return async ({ cluster }) => `${limitsText(await cluster.setSplitLimits(limits))}\n`;
+    return async ({ cluster }) => `${formatSplitLimits(await cluster.setSplitLimits(limits))}\n`;
   };
 }
 

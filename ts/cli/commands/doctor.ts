@@ -37,7 +37,7 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
       return { address, failure: error.message, clientError: error };
     if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
     const tlsFailure = tlsReason(error);
-    return { address, failure: tlsFailure ?? networkReason(error as Error), isOfTls: tlsFailure !== undefined };
+    return { address, failure: tlsFailure ?? networkReason(error as Error), isTlsFailure: tlsFailure !== undefined };
   }
 }
 
@@ -49,7 +49,7 @@ function parseErrorBody(body: string): { readonly code?: ErrorCode; readonly mes
 }
 
 async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOptions): Promise<Diagnosis> {
-  const { diagnose, SILENCE: EMPTY_STATUS } = await import('../../doctor/diagnose.js');
+  const { diagnose, EMPTY_STATUS } = await import('../../doctor/diagnose.js');
   const probeAll = (addresses: readonly string[]) =>
     Promise.all([...new Set(addresses)].map((address) => probe(address, options)));
   const endpointProbes = await probeAll(endpoints);
@@ -71,11 +71,11 @@ function formatDiagnosis({ checks, findings }: Diagnosis): string {
   const formatState = (state: string): string => (state === 'critical' || state === 'warning' ? state.toUpperCase() : state);
   const problems = findings.filter(({ severity }) => severity !== 'note').length;
   const lines = [
-    ...formatTable(checks.map(({ name, state, seen }) => [formatState(state), name, seen])),
-    ...findings.flatMap(({ severity, what, why, remedy }) => [
+    ...formatTable(checks.map(({ name, state, observed }) => [formatState(state), name, observed])),
+    ...findings.flatMap(({ severity, summary, explanation, remedy }) => [
       '',
-      `${formatState(severity)}: ${what}`,
-      `  why:  ${why}`,
+      `${formatState(severity)}: ${summary}`,
+      `  why:  ${explanation}`,
       `  do:   ${remedy}`,
     ]),
     '',

@@ -2,7 +2,7 @@
 
 import type { Command } from 'commander';
 import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
-import { limitsText, stuckLines, unsplitLines } from '../../doctor/splits.js';
+import { formatSplitLimits, blockedTransactionWarnings, unsplitShardWarnings } from '../../doctor/splits.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
@@ -51,8 +51,8 @@ function statusWarnings(status: ClusterStatus): string[] {
     ...featureLevelWarnings(status),
     ...partitionWarnings(status),
     ...unreachableVoterWarnings(status),
-    ...unsplitLines(status),
-    ...stuckLines(status),
+    ...unsplitShardWarnings(status),
+    ...blockedTransactionWarnings(status),
   ];
   for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
     if (tls?.problem !== undefined) lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
@@ -132,7 +132,7 @@ function shardLines({ shards = [], shardCount = 0, replicas }: ClusterStatus): s
 }
 
 function limitLines({ shards, splitLimits }: ClusterStatus): string[] {
-  return shards && splitLimits ? [limitsText(splitLimits)] : [];
+  return shards && splitLimits ? [formatSplitLimits(splitLimits)] : [];
 }
 
 export function formatStatus(status: ClusterStatus): string {

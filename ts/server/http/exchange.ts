@@ -5,7 +5,7 @@ import { LIMITS } from '../../base/limits.js';
 import type { Cluster } from '../../client/admin/cluster.js';
 import type { Users } from '../../client/admin/users.js';
 import type { KeyValue } from '../../client/key-value.js';
-import type { Point } from '../../doctor/trend.js';
+import type { TrendPoint } from '../../doctor/trend.js';
 import type { Caller } from '../../kv/access/access.js';
 import type { FrontRequest, FrontResponse, ResponseHeaders } from '../fronts/front.js';
 import type { ClusterStatus, ServedService } from '../served.js';
@@ -28,7 +28,7 @@ export interface Served {
   readonly idempotent: IdempotentWriter;
   status(): Promise<ClusterStatus>;
   /** Returns the metric samples of the last hour. */
-  trend(): readonly Point[];
+  trend(): readonly TrendPoint[];
   /** Returns the body of /metrics and its content type. */
   metrics(): Promise<{ readonly type: string; readonly text: string }>;
 }
