@@ -5,18 +5,18 @@
  * The token is kept in sessionStorage, so it is discarded with the tab. Unlike a cookie, it is never attached to
  * cross-site requests.
  */
-const TOKEN = 'eraft-token';
+const TOKEN_STORAGE_KEY = 'eraft-token';
 /** Longer than the server-side timeout, so that the node's own error arrives first. */
-const PATIENCE_MS = 12_000;
+const REQUEST_TIMEOUT_MS = 12_000;
 
-export const token = {
-  get: (): string | null => sessionStorage.getItem(TOKEN),
-  set: (secret: string): void => sessionStorage.setItem(TOKEN, secret),
-  forget: (): void => sessionStorage.removeItem(TOKEN),
+export const tokenStore = {
+  get: (): string | null => sessionStorage.getItem(TOKEN_STORAGE_KEY),
+  set: (secret: string): void => sessionStorage.setItem(TOKEN_STORAGE_KEY, secret),
+  clear: (): void => sessionStorage.removeItem(TOKEN_STORAGE_KEY),
 };
 
 /** A response with a non-2xx status. */
-export class Refusal extends Error {
+export class HttpError extends Error {
   readonly status: number;
   readonly body: Readonly<Record<string, unknown>>;
 
@@ -28,12 +28,12 @@ export class Refusal extends Error {
 }
 
 /** Returns the HTTP status of a failed request, or 0 if there was no response. */
-export function statusOf(error: unknown): number {
-  return error instanceof Refusal ? error.status : 0;
+export function httpStatusOf(error: unknown): number {
+  return error instanceof HttpError ? error.status : 0;
 }
 
-export function reasonOf(error: unknown): string {
-  const text = error instanceof Refusal || error instanceof RangeError ? error.message : 'this node is not responding';
+export function errorMessage(error: unknown): string {
+  const text = error instanceof HttpError || error instanceof RangeError ? error.message : 'this node is not responding';
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
 
@@ -41,9 +41,9 @@ export function reasonOf(error: unknown): string {
  * Returns whether a failed write may nevertheless have been applied. A RangeError comes from form validation, so no
  * request was sent.
  */
-export function mayHaveHappened(error: unknown): boolean {
+export function isOutcomeUnknown(error: unknown): boolean {
   if (error instanceof RangeError) return false;
-  return !(error instanceof Refusal) || (error.status >= 500 && error.body.outcome !== 'not-applied');
+  return !(error instanceof HttpError) || (error.status >= 500 && error.body.outcome !== 'not-applied');
 }
 
 /**
@@ -52,28 +52,28 @@ export function mayHaveHappened(error: unknown): boolean {
  * @throws HttpError
  */
 export async function request(path: string, init: RequestInit = {}): Promise<Response> {
-  const secret = token.get();
+  const secret = tokenStore.get();
   const headers = secret === null ? {} : { Authorization: `Bearer ${secret}` };
-  const signal = AbortSignal.timeout(PATIENCE_MS);
+  const signal = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
   const response = await fetch(`v1/${path}`, { signal, ...init, headers, cache: 'no-store' });
   if (response.ok) return response;
-  throw new Refusal(response.status, await response.json().catch(() => ({})));
+  throw new HttpError(response.status, await response.json().catch(() => ({})));
 }
 
-export async function ask<T>(path: string, init?: RequestInit): Promise<T> {
+export async function requestJson<T>(path: string, init?: RequestInit): Promise<T> {
   return (await request(path, init)).json();
 }
 
 /** Yields the lines of the response body as they arrive. Leaving the loop cancels the request. */
-export async function* linesOf({ body }: Response): AsyncGenerator<string> {
+export async function* readLines({ body }: Response): AsyncGenerator<string> {
   if (body === null) return;
   const reader = body.pipeThrough(new TextDecoderStream()).getReader();
-  let rest = '';
+  let partialLine = '';
   try {
-    for (let read = await reader.read(); !read.done; read = await reader.read()) {
-      const lines = read.value.split('\n');
-      lines[0] = rest + lines[0];
-      rest = lines.pop() ?? '';
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      const lines = chunk.value.split('\n');
+      lines[0] = partialLine + lines[0];
+      partialLine = lines.pop() ?? '';
       yield* lines;
     }
   } finally {
@@ -82,14 +82,14 @@ export async function* linesOf({ body }: Response): AsyncGenerator<string> {
 }
 
 /** Runs `step` repeatedly, waiting `pauseMs` after each run. Returns a function that stops the loop. */
-export function repeat(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
-  const stop = new AbortController();
+export function poll(pauseMs: number, step: (signal: AbortSignal) => Promise<void>): () => void {
+  const controller = new AbortController();
   const run = async (): Promise<void> => {
-    while (!stop.signal.aborted) {
-      await step(stop.signal);
+    while (!controller.signal.aborted) {
+      await step(controller.signal);
       await new Promise((resolve) => setTimeout(resolve, pauseMs));
     }
   };
   void run();
-  return () => stop.abort();
+  return () => controller.abort();
 }

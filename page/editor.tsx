@@ -2,16 +2,16 @@
 // overwrites a concurrent change.
 import { useMemo, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
-import { ask, mayHaveHappened, Refusal, reasonOf } from './api.js';
-import { bytesOf, isPlainText, jsonOf, preview, spelt, startsWith, typed } from './bytes.js';
+import { requestJson, isOutcomeUnknown, HttpError, errorMessage } from './api.js';
+import { fromJsonBytes, isPlainText, toJsonBytes, preview, escapeBytes, startsWith, unescapeBytes } from './bytes.js';
 import type { Entry } from './entries.js';
-import { Dialog, VERBATIM } from './parts.js';
+import { Dialog, RAW_INPUT_ATTRIBUTES } from './parts.js';
 
 /** A browser takes seconds to lay out longer text. */
-const EDITED_LENGTH_MAX = 200_000;
+const EDITABLE_LENGTH_MAX = 200_000;
 
 /** The current state of the key after a conditional write failed. Null if the key was deleted. */
-type Found = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
+type ConflictingEntry = (Pick<Entry, 'revision'> & Partial<Entry>) | null;
 
 interface EditorProps {
   /** Undefined when a new key is being created. */
@@ -22,23 +22,23 @@ interface EditorProps {
   readonly onClose: () => void;
 }
 
-export function Editor({ entry, prefix, writable, onClose }: EditorProps) {
+export function KeyEditor({ entry, prefix, writable, onClose }: EditorProps) {
   const value = entry?.value ?? '';
-  const text = useMemo(() => (isPlainText(value) ? value : spelt(value)), [value]);
-  const isEditable = text.length <= EDITED_LENGTH_MAX;
+  const text = useMemo(() => (isPlainText(value) ? value : escapeBytes(value)), [value]);
+  const isEditable = text.length <= EDITABLE_LENGTH_MAX;
   const [isDeleting, setDeleting] = useState(false);
-  const { write, isBusy, failure, found, forget, revision } = useWrite(entry, onClose);
+  const { write, isBusy, failure, conflict, clearConflict, revision } = useConditionalWrite(entry, onClose);
   const submit = (form: FormData): void => {
-    const key = entry?.key ?? jsonOf(typed(String(form.get('key'))));
-    const given = String(form.get('value'));
+    const key = entry?.key ?? toJsonBytes(unescapeBytes(String(form.get('key'))));
+    const valueText = String(form.get('value'));
     const ttlMs = Number(form.get('seconds')) * 1000 || undefined;
     if (isDeleting) void write(key, { delete: key });
     else if (isEditable)
-      void write(key, { put: key, value: jsonOf(form.has('escapes') ? typed(given) : bytesOf(given)), ttlMs });
+      void write(key, { put: key, value: toJsonBytes(form.has('escapes') ? unescapeBytes(valueText) : fromJsonBytes(valueText)), ttlMs });
   };
-  if (entry && !writable.some((one) => startsWith(entry.key, one)))
-    return <Viewer entry={entry} text={text} onClose={onClose} />;
-  const verb = found === undefined ? 'Save' : 'Overwrite';
+  if (entry && !writable.some((writablePrefix) => startsWith(entry.key, writablePrefix)))
+    return <KeyViewer entry={entry} text={text} onClose={onClose} />;
+  const saveLabel = conflict === undefined ? 'Save' : 'Overwrite';
   return (
     <Dialog title={entry ? 'Edit key' : 'New key'} onSubmit={submit} onClose={onClose}>
       <label>
@@ -48,19 +48,19 @@ export function Editor({ entry, prefix, writable, onClose }: EditorProps) {
           class="data"
           required
           readOnly={entry !== undefined}
-          defaultValue={entry ? spelt(entry.key) : prefix}
-          onInput={forget}
-          {...VERBATIM}
+          defaultValue={entry ? escapeBytes(entry.key) : prefix}
+          onInput={clearConflict}
+          {...RAW_INPUT_ATTRIBUTES}
         />
       </label>
       {isEditable ? (
-        <Fields text={text} hasEscapes={!isPlainText(value)} isFirst={entry !== undefined} />
+        <ValueFields text={text} hasEscapes={!isPlainText(value)} focusValue={entry !== undefined} />
       ) : (
         <p class="notice note">
           This value is too large to edit here. Use <code>eraft get</code> and <code>eraft put</code>.
         </p>
       )}
-      {found !== undefined && <Conflict found={found} isNew={entry === undefined} />}
+      {conflict !== undefined && <ConflictNotice conflict={conflict} isNew={entry === undefined} />}
       {failure && (
         <p class="notice critical" role="alert">
           {failure}
@@ -86,28 +86,28 @@ export function Editor({ entry, prefix, writable, onClose }: EditorProps) {
         </button>
         <button
           type="submit"
-          class={isDeleting || found !== undefined ? 'primary critical' : 'primary'}
+          class={isDeleting || conflict !== undefined ? 'primary critical' : 'primary'}
           disabled={isBusy || !(isEditable || isDeleting)}
-          onClick={onlyOnce}
+          onClick={ignoreDoubleClick}
         >
-          {isDeleting ? 'Delete' : verb}
+          {isDeleting ? 'Delete' : saveLabel}
         </button>
       </div>
     </Dialog>
   );
 }
 
-function Viewer({ entry, text, onClose }: { entry: Entry; text: string; onClose: () => void }) {
-  const shown = text.length > EDITED_LENGTH_MAX ? `${text.slice(0, EDITED_LENGTH_MAX)}…` : text;
+function KeyViewer({ entry, text, onClose }: { entry: Entry; text: string; onClose: () => void }) {
+  const truncated = text.length > EDITABLE_LENGTH_MAX ? `${text.slice(0, EDITABLE_LENGTH_MAX)}…` : text;
   return (
     <Dialog title="View key" onSubmit={onClose} onClose={onClose}>
       <label>
         Key
-        <input class="data" readOnly value={spelt(entry.key)} />
+        <input class="data" readOnly value={escapeBytes(entry.key)} />
       </label>
       <label>
         Value
-        <textarea class="data" rows={7} readOnly value={shown} />
+        <textarea class="data" rows={7} readOnly value={truncated} />
       </label>
       <div class="row">
         <span class="muted spacer">Revision {entry.revision}. You do not have permission to change this key.</span>
@@ -118,43 +118,43 @@ function Viewer({ entry, text, onClose }: { entry: Entry; text: string; onClose:
 }
 
 /** Without this, the second click of a double click on Save could hit the Overwrite button that replaces it. */
-function onlyOnce(event: MouseEvent): void {
+function ignoreDoubleClick(event: MouseEvent): void {
   if (event.detail > 1) event.preventDefault();
 }
 
-function useWrite(entry: Entry | undefined, onDone: () => void) {
-  const [found, setFound] = useState<Found>();
+function useConditionalWrite(entry: Entry | undefined, onDone: () => void) {
+  const [conflict, setConflict] = useState<ConflictingEntry>();
   const [failure, setFailure] = useState('');
   const [isBusy, setBusy] = useState(false);
-  const revision = (found === undefined ? entry : found)?.revision;
+  const revision = (conflict === undefined ? entry : conflict)?.revision;
   const write = async (key: JsonBytes, operation: object): Promise<void> => {
     const when = [revision === undefined ? { key, exists: false } : { key, revision }];
     setBusy(true);
     setFailure('');
     try {
-      await ask('transact', { method: 'POST', body: JSON.stringify({ when, ops: [operation] }) });
+      await requestJson('transact', { method: 'POST', body: JSON.stringify({ when, ops: [operation] }) });
       onDone();
     } catch (error) {
-      const outcome = mayHaveHappened(error)
+      const outcome = isOutcomeUnknown(error)
         ? 'The write may have been applied. It is safe to retry.'
         : 'Nothing was changed.';
-      if (error instanceof Refusal && Array.isArray(error.body.failed)) setFound(error.body.failed[0].current);
-      else setFailure(`${reasonOf(error)} ${outcome}`);
+      if (error instanceof HttpError && Array.isArray(error.body.failed)) setConflict(error.body.failed[0].current);
+      else setFailure(`${errorMessage(error)} ${outcome}`);
       setBusy(false);
     }
   };
-  return { write, isBusy, failure, found, revision, forget: () => setFound(undefined) };
+  return { write, isBusy, failure, conflict, revision, clearConflict: () => setConflict(undefined) };
 }
 
 /**
  * @param focusValue - Focuses the value field instead of the key field, where a repeated Enter would submit the form.
  */
-function Fields({ text, hasEscapes, isFirst }: { text: string; hasEscapes: boolean; isFirst: boolean }) {
+function ValueFields({ text, hasEscapes, focusValue }: { text: string; hasEscapes: boolean; focusValue: boolean }) {
   return (
     <>
       <label>
         Value
-        <textarea name="value" class="data" rows={7} defaultValue={text} autofocus={isFirst} {...VERBATIM} />
+        <textarea name="value" class="data" rows={7} defaultValue={text} autofocus={focusValue} {...RAW_INPUT_ATTRIBUTES} />
       </label>
       <label class="checkbox">
         <input type="checkbox" name="escapes" defaultChecked={hasEscapes} />
@@ -168,14 +168,14 @@ function Fields({ text, hasEscapes, isFirst }: { text: string; hasEscapes: boole
   );
 }
 
-function Conflict({ found, isNew }: { found: Found; isNew: boolean }) {
-  const what = isNew ? 'This key already exists' : 'This key was changed after you opened it';
+function ConflictNotice({ conflict, isNew }: { conflict: ConflictingEntry; isNew: boolean }) {
+  const reason = isNew ? 'This key already exists' : 'This key was changed after you opened it';
   return (
     <p class="notice warning" role="alert">
-      {found === null ? 'This key was deleted after you opened it' : what}, so nothing was written.{' '}
-      {found?.value !== undefined && (
+      {conflict === null ? 'This key was deleted after you opened it' : reason}, so nothing was written.{' '}
+      {conflict?.value !== undefined && (
         <>
-          Its current value is: <bdi class="data">{preview(found.value)}</bdi>
+          Its current value is: <bdi class="data">{preview(conflict.value)}</bdi>
         </>
       )}
     </p>

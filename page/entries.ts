@@ -1,12 +1,12 @@
 // Lists and watches keys. The console keeps only a bounded amount of data, however large or busy the store is.
 import type { JsonBytes } from '../ts/base/bytes.js';
-import { linesOf, Refusal, reasonOf, repeat, request, statusOf } from './api.js';
-import { bytesOf, inQuery, preview, typed } from './bytes.js';
+import { readLines, HttpError, errorMessage, poll, request, httpStatusOf } from './api.js';
+import { fromJsonBytes, encodeQueryBytes, preview, unescapeBytes } from './bytes.js';
 
 const PAGE_ENTRIES = 50;
 const PAGE_CHARS_MAX = 4_000_000;
 const CHANGES_MAX = 100;
-const TELL_EVERY_MS = 250;
+const UPDATE_INTERVAL_MS = 250;
 
 export interface Entry {
   readonly key: JsonBytes;
@@ -21,12 +21,12 @@ export interface Listing {
   readonly isStale: boolean;
 }
 
-export async function list(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
-  const range = `prefix=${inQuery(typed(prefix))}${after === undefined ? '' : `&gt=${inQuery(bytesOf(after))}`}`;
+export async function listEntries(prefix: string, after: JsonBytes | undefined): Promise<Listing> {
+  const range = `prefix=${encodeQueryBytes(unescapeBytes(prefix))}${after === undefined ? '' : `&gt=${encodeQueryBytes(fromJsonBytes(after))}`}`;
   try {
     return { ...(await scan(`${range}&timeout=2000`)), isStale: false };
   } catch (error) {
-    if (statusOf(error) < 503) throw error;
+    if (httpStatusOf(error) < 503) throw error;
     return { ...(await scan(`${range}&consistency=stale&timeout=2000`)), isStale: true };
   }
 }
@@ -34,11 +34,11 @@ export async function list(prefix: string, after: JsonBytes | undefined): Promis
 async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
   const entries = [];
   let chars = 0;
-  for await (const line of linesOf(await request(`scan?${query}&limit=${PAGE_ENTRIES + 1}`))) {
+  for await (const line of readLines(await request(`scan?${query}&limit=${PAGE_ENTRIES + 1}`))) {
     if (entries.length === PAGE_ENTRIES || chars > PAGE_CHARS_MAX) return { entries, hasMore: true };
-    const entry: Entry | { error: Refusal['body'] } = JSON.parse(line);
-    if ('error' in entry) throw new Refusal(503, entry.error);
-    entries.push({ ...entry, bytes: bytesOf(entry.value).length });
+    const entry: Entry | { error: HttpError['body'] } = JSON.parse(line);
+    if ('error' in entry) throw new HttpError(503, entry.error);
+    entries.push({ ...entry, bytes: fromJsonBytes(entry.value).length });
     chars += line.length;
   }
   return { entries, hasMore: false };
@@ -46,15 +46,15 @@ async function scan(query: string): Promise<Omit<Listing, 'isStale'>> {
 
 export interface Change {
   /** The position of the change in this watch, starting at 1. */
-  readonly number: number;
+  readonly sequence: number;
   readonly time: string;
   readonly key: string;
   /** Undefined if the key was deleted. */
   readonly value: string | undefined;
 }
 
-export interface Watched {
-  readonly state: string;
+export interface WatchState {
+  readonly statusText: string;
   /** The most recent changes, newest first. */
   readonly changes: readonly Change[];
 }
@@ -63,46 +63,46 @@ export interface Watched {
  * Watches a prefix, and resumes from the last cursor if the connection breaks. Calls `onUpdate` every
  * `UPDATE_INTERVAL_MS`. Returns a function that stops the watch.
  */
-export function watch(prefix: string, tell: (watched: Watched) => void): () => void {
-  let watched: Watched = { state: 'Connecting…', changes: [] };
+export function watchPrefix(prefix: string, onUpdate: (watchState: WatchState) => void): () => void {
+  let watchState: WatchState = { statusText: 'Connecting…', changes: [] };
   let cursor = '';
-  let state = 'Watching.';
-  const follow = async (signal: AbortSignal): Promise<void> => {
-    const response = await request(`watch?prefix=${inQuery(typed(prefix))}`, { method: 'POST', body: cursor, signal });
-    let behind = cursor;
-    for await (const line of linesOf(response)) {
-      if (line.startsWith('id: ')) behind = line.slice(4);
+  let statusText = 'Watching.';
+  const streamChanges = async (signal: AbortSignal): Promise<void> => {
+    const response = await request(`watch?prefix=${encodeQueryBytes(unescapeBytes(prefix))}`, { method: 'POST', body: cursor, signal });
+    let pendingCursor = cursor;
+    for await (const line of readLines(response)) {
+      if (line.startsWith('id: ')) pendingCursor = line.slice(4);
       if (!line.startsWith('data: ')) continue;
       const data = JSON.parse(line.slice(6));
-      if (!Array.isArray(data)) throw new Refusal(503, data);
-      watched = { state, changes: joined(data, watched.changes) };
-      cursor = behind;
+      if (!Array.isArray(data)) throw new HttpError(503, data);
+      watchState = { statusText, changes: prependChanges(data, watchState.changes) };
+      cursor = pendingCursor;
     }
   };
   const onError = (error: unknown): void => {
-    watched = { ...watched, state: `${reasonOf(error)} Retrying…` };
-    if (statusOf(error) !== 410) return;
+    watchState = { ...watchState, statusText: `${errorMessage(error)} Retrying…` };
+    if (httpStatusOf(error) !== 410) return;
     cursor = '';
-    state = 'Watching. Some changes were missed.';
+    statusText = 'Watching. Some changes were missed.';
   };
-  const stop = repeat(1_000, (signal) => follow(signal).catch(onError));
-  const stopTelling = repeat(TELL_EVERY_MS, async () => tell(watched));
+  const stop = poll(1_000, (signal) => streamChanges(signal).catch(onError));
+  const stopUpdates = poll(UPDATE_INTERVAL_MS, async () => onUpdate(watchState));
   return () => {
     stop();
-    stopTelling();
+    stopUpdates();
   };
 }
 
-function joined(batch: readonly Partial<Entry>[], before: readonly Change[]): readonly Change[] {
-  const all = batch.filter(({ key }) => key !== undefined);
-  const last = (before[0]?.number ?? 0) + all.length;
+function prependChanges(batch: readonly Partial<Entry>[], previous: readonly Change[]): readonly Change[] {
+  const keyChanges = batch.filter(({ key }) => key !== undefined);
+  const lastSequence = (previous[0]?.sequence ?? 0) + keyChanges.length;
   const time = new Date().toLocaleTimeString();
-  const latest = all.slice(-CHANGES_MAX).reverse();
+  const latest = keyChanges.slice(-CHANGES_MAX).reverse();
   const added = latest.map(({ key = '', value }, i) => ({
-    number: last - i,
+    sequence: lastSequence - i,
     time,
     key: preview(key),
     value: value && preview(value),
   }));
-  return [...added, ...before].slice(0, CHANGES_MAX);
+  return [...added, ...previous].slice(0, CHANGES_MAX);
 }

@@ -3,18 +3,18 @@ import { counted } from '../ts/base/words.js';
 import type { Diagnosis } from '../ts/doctor/diagnose.js';
 import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
-import type { Seen } from './live.js';
-import { Icon, Prose } from './parts.js';
+import type { ClusterSnapshot } from './live.js';
+import { Icon, TextWithCode } from './parts.js';
 
-export const VERDICTS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
+export const HEALTH_LABELS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
 /** The diagram is omitted for larger clusters, which would not fit. */
-const DRAWN_MAX = 12;
+const RING_NODES_MAX = 12;
 
 export function Health({ status, diagnosis: { state, findings } }: { status: ClusterStatus; diagnosis: Diagnosis }) {
-  const { metaGroup: first, shards } = assessGroups(status);
+  const { metaGroup, shards } = assessGroups(status);
   const worst = state === 'ok' ? undefined : findings[0];
   const facts = {
-    Leader: first.leader === null ? 'none' : `Node ${first.leader}`,
+    Leader: metaGroup.leader === null ? 'none' : `Node ${metaGroup.leader}`,
     'Nodes up': `${status.replicas.filter(isParticipating).length} of ${status.replicas.length}`,
     'Shards available': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
     'Reported by': `Node ${status.answeredBy}`,
@@ -32,7 +32,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
           {worst && (
             <p class="notice">
               <strong>Do this first: </strong>
-              <Prose text={worst.remedy} />
+              <TextWithCode text={worst.remedy} />
             </p>
           )}
           <dl>
@@ -44,18 +44,18 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
             ))}
           </dl>
         </div>
-        {status.replicas.length <= DRAWN_MAX && <Ring status={status} leader={first.leader} />}
+        {status.replicas.length <= RING_NODES_MAX && <NodeRing status={status} leader={metaGroup.leader} />}
       </div>
       <ul class="findings">
-        {findings.slice(worst ? 1 : 0).map(({ severity, summary: what, explanation: why, remedy }) => (
-          <li key={what}>
+        {findings.slice(worst ? 1 : 0).map(({ severity, summary, explanation, remedy }) => (
+          <li key={summary}>
             <Icon name={severity} />
             <div>
               <p>
-                <strong>{what}.</strong> <span class="muted">{why}</span>
+                <strong>{summary}.</strong> <span class="muted">{explanation}</span>
               </p>
               <p>
-                <Prose text={remedy} />
+                <TextWithCode text={remedy} />
               </p>
             </div>
           </li>
@@ -66,14 +66,14 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
 }
 
 /** Draws the nodes in a circle, with a line for each connection between them. */
-function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader: number | null }) {
+function NodeRing({ status: { replicas }, leader }: { status: ClusterStatus; leader: number | null }) {
   const radius = replicas.length === 1 ? 0 : 56;
-  const placed = replicas.map((node, i) => {
+  const positions = replicas.map((node, i) => {
     const angle = (2 * Math.PI * i) / replicas.length;
     return { node, x: radius * Math.sin(angle), y: -radius * Math.cos(angle) };
   });
-  const links = placed.flatMap((a, i) =>
-    placed.slice(0, i).map((b) => {
+  const links = positions.flatMap((a, i) =>
+    positions.slice(0, i).map((b) => {
       const isUp = b.node.reachable && a.node.peers?.some(({ id, connected }) => id === b.node.id && connected);
       return <line key={`${a.node.id}-${b.node.id}`} x1={a.x} y1={a.y} x2={b.x} y2={b.y} class={isUp ? '' : 'unavailable'} />;
     }),
@@ -86,7 +86,7 @@ function Ring({ status: { replicas }, leader }: { status: ClusterStatus; leader:
       aria-label={`${counted(replicas.length, 'node')} and their links`}
     >
       {links}
-      {placed.map(({ node, x, y }) => (
+      {positions.map(({ node, x, y }) => (
         <g key={node.id} class={isParticipating(node) ? '' : 'unavailable'} data-leads={node.id === leader}>
           <circle cx={x} cy={y} r={replicas.length > 8 ? 12 : 16} />
           <text x={x} y={y}>
@@ -108,12 +108,12 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
         </span>
       </div>
       <ul class="card checks">
-        {diagnosis.checks.map(({ name, state, observed: seen }) => (
+        {diagnosis.checks.map(({ name, state, observed }) => (
           <li key={name}>
             <Icon name={state} />
             <div>
               <strong>{name}</strong>
-              <p class="muted">{seen}</p>
+              <p class="muted">{observed}</p>
             </div>
           </li>
         ))}
@@ -122,24 +122,24 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
   );
 }
 
-export function OutOfTouch({ trouble, seen }: { trouble: string; seen: Seen | undefined }) {
-  const others =
-    seen?.status.replicas.filter(({ id, address }) => id !== seen.status.answeredBy && address !== '') ?? [];
+export function ConnectionLost({ error, snapshot }: { error: string; snapshot: ClusterSnapshot | undefined }) {
+  const otherNodes =
+    snapshot?.status.replicas.filter(({ id, address }) => id !== snapshot.status.answeredBy && address !== '') ?? [];
   return (
     <section class="card health critical" role="alert">
       <div class="verdict">
         <div>
           <h1>
             <Icon name="critical" />
-            No contact with {seen ? `node ${seen.status.answeredBy}` : 'this node'}
+            No contact with {snapshot ? `node ${snapshot.status.answeredBy}` : 'this node'}
           </h1>
           <p class="muted">
-            {trouble} The console keeps retrying. {seen && `The data below is from ${seen.at.toLocaleTimeString()}.`}
+            {error} The console keeps retrying. {snapshot && `The data below is from ${snapshot.fetchedAt.toLocaleTimeString()}.`}
           </p>
           <p class="notice">
             <strong>Do this first: </strong>Run <code>eraft doctor</code>
-            {others.length > 0 ? ', or open the console of' : '.'}
-            {others.map(({ id, address }) => (
+            {otherNodes.length > 0 ? ', or open the console of' : '.'}
+            {otherNodes.map(({ id, address }) => (
               <a key={id} href={`${location.protocol}//${address}/`}>
                 node {id}
               </a>

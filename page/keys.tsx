@@ -3,46 +3,46 @@ import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
 import { amount, counted } from '../ts/base/words.js';
 import type { Rights } from '../ts/proto/users.js';
-import { reasonOf, repeat, statusOf } from './api.js';
-import { preview, spelt } from './bytes.js';
-import { Editor } from './editor.js';
-import { type Entry, type Listing, list, type Watched, watch } from './entries.js';
-import { Head, Pager, submitted, VERBATIM } from './parts.js';
+import { errorMessage, poll, httpStatusOf } from './api.js';
+import { preview, escapeBytes } from './bytes.js';
+import { KeyEditor } from './editor.js';
+import { type Entry, type Listing, listEntries, type WatchState, watchPrefix } from './entries.js';
+import { TableHead, Pager, formSubmitHandler, RAW_INPUT_ATTRIBUTES } from './parts.js';
 
 /** The minimum interval between reloads of the list while keys keep changing. */
 const RELOAD_MS = 500;
 
-interface Place {
+interface ListPosition {
   readonly prefix: string;
   /** The last key of each preceding page. Its length is the index of the current page. */
-  readonly trail: readonly JsonBytes[];
+  readonly pageEndKeys: readonly JsonBytes[];
 }
 
-export function Keys({ rights: { admin, read, write } }: { rights: Rights }) {
+export function KeysView({ rights: { admin, read, write } }: { rights: Rights }) {
   const writable = admin ? [''] : write;
-  const readable = [...new Set([...writable, ...read].map(spelt))].sort();
+  const readable = [...new Set([...writable, ...read].map(escapeBytes))].sort();
   return readable.length === 0 ? (
     <p class="card empty">You do not have permission to read any keys.</p>
   ) : (
-    <Browser readable={readable} writable={writable} />
+    <KeyBrowser readable={readable} writable={writable} />
   );
 }
 
 /** `readable` and `writable` are the key prefixes for which the user has those permissions. */
-function Browser({ readable, writable }: { readable: readonly string[]; writable: readonly JsonBytes[] }) {
-  const [place, setPlace] = useState<Place>({ prefix: readable[0] ?? '', trail: [] });
+function KeyBrowser({ readable, writable }: { readable: readonly string[]; writable: readonly JsonBytes[] }) {
+  const [position, setPosition] = useState<ListPosition>({ prefix: readable[0] ?? '', pageEndKeys: [] });
   const [isWatching, setWatching] = useState(false);
-  const [watched, setWatched] = useState<Watched>();
-  const [edited, setEdited] = useState<{ entry?: Entry }>();
-  const { prefix, trail } = place;
-  useLayoutEffect(() => (isWatching ? watch(prefix, setWatched) : setWatched(undefined)), [isWatching, prefix]);
-  const { listing, failure, of } = useListing(place, watched);
-  const turn = (page: number): void => {
-    if (of === place) setPlace({ prefix, trail: [...trail, listing?.entries.at(-1)?.key ?? ''].slice(0, page) });
+  const [watchState, setWatchState] = useState<WatchState>();
+  const [editorState, setEditorState] = useState<{ entry?: Entry }>();
+  const { prefix, pageEndKeys } = position;
+  useLayoutEffect(() => (isWatching ? watchPrefix(prefix, setWatchState) : setWatchState(undefined)), [isWatching, prefix]);
+  const { listing, failure, loadedFor } = useListing(position, watchState);
+  const goToPage = (page: number): void => {
+    if (loadedFor === position) setPosition({ prefix, pageEndKeys: [...pageEndKeys, listing?.entries.at(-1)?.key ?? ''].slice(0, page) });
   };
   const closeEditor = (): void => {
-    setEdited((now) => (now === edited ? undefined : now));
-    setPlace((now) => ({ ...now }));
+    setEditorState((current) => (current === editorState ? undefined : current));
+    setPosition((current) => ({ ...current }));
   };
   return (
     <section aria-label="Keys">
@@ -51,22 +51,22 @@ function Browser({ readable, writable }: { readable: readonly string[]; writable
         {readable[0] !== '' && (
           <span class="muted">
             Prefixes you can read:{' '}
-            {readable.map((one) => (
-              <span key={one}>
-                <code>{one}</code>{' '}
+            {readable.map((readablePrefix) => (
+              <span key={readablePrefix}>
+                <code>{readablePrefix}</code>{' '}
               </span>
             ))}
           </span>
         )}
         {writable.length > 0 && (
-          <button type="button" class="primary" onClick={() => setEdited({})}>
+          <button type="button" class="primary" onClick={() => setEditorState({})}>
             New key
           </button>
         )}
       </div>
       <form
         class="row search"
-        onSubmit={submitted((form) => setPlace({ prefix: String(form.get('prefix')), trail: [] }))}
+        onSubmit={formSubmitHandler((form) => setPosition({ prefix: String(form.get('prefix')), pageEndKeys: [] }))}
       >
         <input
           name="prefix"
@@ -74,7 +74,7 @@ function Browser({ readable, writable }: { readable: readonly string[]; writable
           defaultValue={readable[0]}
           aria-label="Prefix"
           placeholder="Prefix, such as user:"
-          {...VERBATIM}
+          {...RAW_INPUT_ATTRIBUTES}
         />
         <button type="submit">Show</button>
         <button type="button" aria-pressed={isWatching} onClick={() => setWatching(!isWatching)}>
@@ -93,60 +93,60 @@ function Browser({ readable, writable }: { readable: readonly string[]; writable
       )}
       <div class="side-by-side">
         {!failure && (
-          <div class="card" aria-busy={of !== place}>
+          <div class="card" aria-busy={loadedFor !== position}>
             {listing?.entries.length ? (
-              <Table listing={listing} onOpen={(entry) => setEdited({ entry })} />
+              <EntryTable listing={listing} onOpen={(entry) => setEditorState({ entry })} />
             ) : (
               <p class="empty">{listing ? 'No keys found.' : 'Loading…'}</p>
             )}
-            <Pager page={trail.length} hasMore={listing?.hasMore === true} onPage={turn} />
+            <Pager page={pageEndKeys.length} hasMore={listing?.hasMore === true} onPage={goToPage} />
           </div>
         )}
-        {watched && <Changes watched={watched} />}
+        {watchState && <ChangeList watchState={watchState} />}
       </div>
-      {edited && <Editor entry={edited.entry} prefix={prefix} writable={writable} onClose={closeEditor} />}
+      {editorState && <KeyEditor entry={editorState.entry} prefix={prefix} writable={writable} onClose={closeEditor} />}
     </section>
   );
 }
 
-interface Loaded {
-  readonly of?: Place;
+interface ListingState {
+  readonly loadedFor?: ListPosition;
   readonly listing?: Listing;
   readonly failure?: string;
 }
 
 /** Loads the page at `position`, and reloads it whenever the watch reports a change. */
-function useListing(place: Place, watched: Watched | undefined): Loaded {
-  const [loaded, setLoaded] = useState<Loaded>({});
-  const news = useRef('');
-  news.current = `${watched?.state} ${watched?.changes[0]?.number}`;
+function useListing(position: ListPosition, watchState: WatchState | undefined): ListingState {
+  const [loaded, setLoaded] = useState<ListingState>({});
+  const watchVersion = useRef('');
+  watchVersion.current = `${watchState?.statusText} ${watchState?.changes[0]?.sequence}`;
   useLayoutEffect(() => {
-    let known = '';
-    return repeat(RELOAD_MS, async (signal) => {
-      if (known === news.current) return;
-      known = news.current;
-      const found = await list(place.prefix, place.trail.at(-1)).then(
+    let loadedVersion = '';
+    return poll(RELOAD_MS, async (signal) => {
+      if (loadedVersion === watchVersion.current) return;
+      loadedVersion = watchVersion.current;
+      const result = await listEntries(position.prefix, position.pageEndKeys.at(-1)).then(
         (listing) => ({ listing }),
         (error) => ({
           failure:
-            statusOf(error) === 403
+            httpStatusOf(error) === 403
               ? 'You do not have permission to read all of these keys. Enter a prefix that you can read.'
-              : reasonOf(error),
+              : errorMessage(error),
         }),
       );
-      if (!signal.aborted) setLoaded({ ...found, of: place });
+      if (!signal.aborted) setLoaded({ ...result, loadedFor: position });
     });
-  }, [place]);
+  }, [position]);
   return loaded;
 }
 
-function Table({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) => void }) {
+function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) => void }) {
   return (
     <table class="entries">
-      <Head names={['Key', 'Value', 'Size', 'Revision']} />
+      <TableHead names={['Key', 'Value', 'Size', 'Revision']} />
       <tbody>
         {listing.entries.map((entry) => (
-          <tr key={spelt(entry.key)}>
+          <tr key={escapeBytes(entry.key)}>
             <th scope="row">
               <button type="button" class="link data" onClick={() => onOpen(entry)}>
                 {preview(entry.key)}
@@ -162,15 +162,15 @@ function Table({ listing, onOpen }: { listing: Listing; onOpen: (entry: Entry) =
   );
 }
 
-function Changes({ watched: { state, changes } }: { watched: Watched }) {
+function ChangeList({ watchState: { statusText, changes } }: { watchState: WatchState }) {
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, also by keyboard
     <section class="card changes" aria-label="Changes" tabIndex={0}>
-      <h2>{counted(changes[0]?.number ?? 0, 'change')}</h2>
-      <p class="muted">{state}</p>
+      <h2>{counted(changes[0]?.sequence ?? 0, 'change')}</h2>
+      <p class="muted">{statusText}</p>
       <ul>
-        {changes.map(({ number, time, key, value }) => (
-          <li key={number}>
+        {changes.map(({ sequence, time, key, value }) => (
+          <li key={sequence}>
             <bdi class="data">{key}</bdi>
             <time class="muted">{time}</time>
             <p>

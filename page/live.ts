@@ -4,55 +4,55 @@ import { type Diagnosis, diagnose } from '../ts/doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint } from '../ts/doctor/trend.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import type { Whoami } from '../ts/proto/users.js';
-import { ask, reasonOf, repeat, statusOf } from './api.js';
+import { requestJson, errorMessage, poll, httpStatusOf } from './api.js';
 
-const PAUSE_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 /** Short, so that a hung node is not shown as healthy for long. */
-const PATIENCE_MS = 6_000;
+const POLL_TIMEOUT_MS = 6_000;
 
-export interface Seen {
-  readonly at: Date;
+export interface ClusterSnapshot {
+  readonly fetchedAt: Date;
   readonly status: ClusterStatus;
   readonly diagnosis: Diagnosis;
   readonly points: readonly TrendPoint[];
 }
 
-export interface Live {
+export interface ClusterState {
   /** Null if the node requires authentication. Undefined until the first response. */
   readonly user?: Whoami | null;
   /** Undefined until the first response, and for a user without permission to monitor the cluster. */
-  readonly seen?: Seen;
+  readonly snapshot?: ClusterSnapshot;
   /** The error of the latest poll. If it is set, the other fields are out of date. */
-  readonly trouble?: string;
+  readonly error?: string;
 }
 
-export function useLive(): Live {
-  const [live, setLive] = useState<Live>({});
+export function useClusterState(): ClusterState {
+  const [state, setState] = useState<ClusterState>({});
   useEffect(() => {
-    let known: Live = {};
-    return repeat(PAUSE_MS, async () => {
-      if (known.user === null) return;
-      known = await look(known);
-      setLive(known);
+    let previous: ClusterState = {};
+    return poll(POLL_INTERVAL_MS, async () => {
+      if (previous.user === null) return;
+      previous = await fetchClusterState(previous);
+      setState(previous);
     });
   }, []);
-  return live;
+  return state;
 }
 
-async function look(known: Live): Promise<Live> {
-  const patience = { signal: AbortSignal.timeout(PATIENCE_MS) };
+async function fetchClusterState(previous: ClusterState): Promise<ClusterState> {
+  const requestInit = { signal: AbortSignal.timeout(POLL_TIMEOUT_MS) };
   try {
-    const user = await ask<Whoami>('whoami', patience);
+    const user = await requestJson<Whoami>('whoami', requestInit);
     if (!user.admin && !user.monitor) return { user };
-    const points = known.seen?.points ?? [];
-    const [status, newer] = await Promise.all([
-      ask<ClusterStatus>('status', patience),
+    const points = previous.snapshot?.points ?? [];
+    const [status, newPoints] = await Promise.all([
+      requestJson<ClusterStatus>('status', requestInit),
       // Ignore a failure: an overloaded node serves only the status.
-      ask<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, patience).catch(() => []),
+      requestJson<TrendPoint[]>(`trend?after=${points.at(-1)?.timeMs ?? 0}`, requestInit).catch(() => []),
     ]);
-    return { user, seen: { at: new Date(), status, diagnosis: diagnose(status), points: appendTrendPoints(points, newer) } };
-  } catch (error) {
-    if (statusOf(error) === 401) return { user: null };
-    return { ...known, trouble: reasonOf(error) };
+    return { user, snapshot: { fetchedAt: new Date(), status, diagnosis: diagnose(status), points: appendTrendPoints(points, newPoints) } };
+  } catch (cause) {
+    if (httpStatusOf(cause) === 401) return { user: null };
+    return { ...previous, error: errorMessage(cause) };
   }
 }

@@ -4,10 +4,10 @@ import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
 import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus, ReplicaStatus } from '../ts/proto/status.js';
 import type { Lag } from '../ts/proto/vitals.js';
-import { type Act, ActionButton, leadCluster, removeNode } from './actions.js';
-import { Head } from './parts.js';
+import { type StartAction, ActionButton, transferLeadershipAction, removeNodeAction } from './actions.js';
+import { TableHead } from './parts.js';
 
-const FACTS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined>> = {
+const STAT_COLUMNS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined>> = {
   Shards: ({ shardsHeld, shardsLed }) => `${shardsHeld}, leads ${shardsLed}`,
   Log: ({ logBytes }) => amount(logBytes),
   Store: ({ storeBytes }) => amount(storeBytes),
@@ -16,15 +16,15 @@ const FACTS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined
   Version: ({ version }) => version,
 };
 
-export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
+export function NodeTable({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
   const { replicas, learners = [] } = status;
-  const { metaGroup: first } = assessGroups(status);
+  const { metaGroup } = assessGroups(status);
   const lags = replicas.flatMap(({ vitals }) => vitals?.lags ?? []);
-  const canAct = act !== undefined && replicas.length > 1;
-  const row = (node: ReplicaStatus) => {
+  const showActions = startAction !== undefined && replicas.length > 1;
+  const renderRow = (node: ReplicaStatus) => {
     const { id, address, reachable, role } = node;
-    const votes = !learners.includes(id);
-    const [name, tone] = roleOf(node, votes);
+    const isVoter = !learners.includes(id);
+    const [name, tone] = roleBadge(node, isVoter);
     return (
       <tr key={id}>
         <th scope="row">
@@ -34,17 +34,17 @@ export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
           <span class={`badge ${tone}`}>{name}</span>
         </td>
         <td data-name="Lag">
-          {isParticipating(node) && first.leader !== null && <Lagging lags={lags.filter((lag) => lag.node === id)} />}
+          {isParticipating(node) && metaGroup.leader !== null && <LagBadge lags={lags.filter((lag) => lag.node === id)} />}
         </td>
-        {Object.entries(FACTS).map(([fact, of]) => (
-          <td key={fact} data-name={fact}>
-            {reachable && of(node)}
+        {Object.entries(STAT_COLUMNS).map(([column, format]) => (
+          <td key={column} data-name={column}>
+            {reachable && format(node)}
           </td>
         ))}
-        {canAct && (
+        {showActions && (
           <td class="actions">
-            <ActionButton act={act} action={removeNode(id, votes ? learners : [])} />
-            {votes && role === 'follower' && <ActionButton act={act} action={leadCluster(id)} />}
+            <ActionButton startAction={startAction} action={removeNodeAction(id, isVoter ? learners : [])} />
+            {isVoter && role === 'follower' && <ActionButton startAction={startAction} action={transferLeadershipAction(id)} />}
           </td>
         )}
       </tr>
@@ -57,23 +57,23 @@ export function Nodes({ status, act }: { status: ClusterStatus; act: Act }) {
       </div>
       <div class="card">
         <table>
-          <Head names={['Node', 'Role', 'Lag', ...Object.keys(FACTS), ...(canAct ? ['Actions'] : [])]} />
-          <tbody>{replicas.map(row)}</tbody>
+          <TableHead names={['Node', 'Role', 'Lag', ...Object.keys(STAT_COLUMNS), ...(showActions ? ['Actions'] : [])]} />
+          <tbody>{replicas.map(renderRow)}</tbody>
         </table>
       </div>
     </section>
   );
 }
 
-function roleOf(node: ReplicaStatus, votes: boolean): readonly [name: string, tone: string] {
+function roleBadge(node: ReplicaStatus, isVoter: boolean): readonly [name: string, tone: string] {
   if (!isParticipating(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];
-  if (node.role === 'follower') return [votes ? 'follower' : 'learner', 'unknown'];
+  if (node.role === 'follower') return [isVoter ? 'follower' : 'learner', 'unknown'];
   return ['candidate', 'warning'];
 }
 
 /** Shows the largest of the given replication lags. */
-export function Lagging({ lags }: { lags: readonly Lag[] }) {
+export function LagBadge({ lags }: { lags: readonly Lag[] }) {
   if (lags.some(({ snapshot }) => snapshot)) return <span class="badge warning">receiving snapshot</span>;
   const entries = Math.max(0, ...lags.map((lag) => lag.entries));
   return (

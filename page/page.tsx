@@ -7,38 +7,38 @@
 // Start reading here, then page/live.ts.
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
-import { type Action, Confirmation } from './actions.js';
-import { token } from './api.js';
+import { type ClusterAction, ConfirmationDialog } from './actions.js';
+import { tokenStore } from './api.js';
 import { Charts } from './charts.js';
-import { Checks, Health, OutOfTouch, VERDICTS } from './health.js';
-import { Keys } from './keys.js';
-import { type Live, useLive } from './live.js';
-import { Nodes } from './nodes.js';
+import { Checks, Health, ConnectionLost, HEALTH_LABELS } from './health.js';
+import { KeysView } from './keys.js';
+import { type ClusterState, useClusterState } from './live.js';
+import { NodeTable } from './nodes.js';
 import { Icon } from './parts.js';
-import { Shards } from './shards.js';
+import { ShardsView } from './shards.js';
 import { SignIn } from './sign-in.js';
 
 const VIEWS = { '#overview': 'Overview', '#shards': 'Shards', '#keys': 'Keys' };
 
 /** Remounts the whole console when the token changes, so that no data of the previous user remains. */
-function Page() {
-  const [visit, setVisit] = useState(0);
-  return <Visit key={visit} onToken={() => setVisit(visit + 1)} />;
+function App() {
+  const [sessionNumber, setSessionNumber] = useState(0);
+  return <Session key={sessionNumber} onTokenChange={() => setSessionNumber(sessionNumber + 1)} />;
 }
 
-function Visit({ onToken }: { onToken: () => void }) {
-  const live = useLive();
-  const { user, seen, trouble } = live;
+function Session({ onTokenChange }: { onTokenChange: () => void }) {
+  const clusterState = useClusterState();
+  const { user, snapshot, error } = clusterState;
   const hash = useHash();
-  const [theme, switchTheme] = useTheme();
-  const view = seen ? hash : '#keys';
-  const verdict = trouble ? 'No contact' : seen && VERDICTS[seen.diagnosis.state];
+  const [theme, toggleTheme] = useTheme();
+  const view = snapshot ? hash : '#keys';
+  const healthLabel = error ? 'No contact' : snapshot && HEALTH_LABELS[snapshot.diagnosis.state];
   useEffect(() => {
-    document.title = verdict ? `${verdict} · eraft` : 'eraft';
-  }, [verdict]);
+    document.title = healthLabel ? `${healthLabel} · eraft` : 'eraft';
+  }, [healthLabel]);
   const signOut = (): void => {
-    token.forget();
-    onToken();
+    tokenStore.clear();
+    onTokenChange();
   };
   return (
     <>
@@ -48,7 +48,7 @@ function Visit({ onToken }: { onToken: () => void }) {
             <img src="icon.svg" alt="" />
             eraft
           </span>
-          {seen && (
+          {snapshot && (
             <nav>
               {Object.entries(VIEWS).map(([href, name]) => (
                 <a key={href} href={href} aria-current={href === view ? 'page' : undefined}>
@@ -59,9 +59,9 @@ function Visit({ onToken }: { onToken: () => void }) {
           )}
           <span class="spacer" />
           <span role="status">
-            {verdict && <span class={`badge dot ${trouble ? 'critical' : seen?.diagnosis.state}`}>{verdict}</span>}
+            {healthLabel && <span class={`badge dot ${error ? 'critical' : snapshot?.diagnosis.state}`}>{healthLabel}</span>}
           </span>
-          {user && token.get() !== null && (
+          {user && tokenStore.get() !== null && (
             <button type="button" class="quiet user" onClick={signOut}>
               Sign out {user.name}
             </button>
@@ -71,41 +71,41 @@ function Visit({ onToken }: { onToken: () => void }) {
             class="quiet"
             aria-label="Dark theme"
             aria-pressed={theme === 'dark'}
-            onClick={switchTheme}
+            onClick={toggleTheme}
           >
             <Icon name={theme} />
           </button>
         </div>
       </header>
-      <main class={trouble && 'stale'}>
-        {trouble && <OutOfTouch trouble={trouble} seen={seen} />}
-        {user === null && <SignIn onToken={onToken} />}
-        <View view={view} live={live} theme={theme} />
+      <main class={error && 'stale'}>
+        {error && <ConnectionLost error={error} snapshot={snapshot} />}
+        {user === null && <SignIn onTokenChange={onTokenChange} />}
+        <CurrentView view={view} clusterState={clusterState} theme={theme} />
       </main>
     </>
   );
 }
 
-function View({ view, live: { user, seen, trouble }, theme }: { view: string; live: Live; theme: string }) {
-  const [action, setAction] = useState<Action>();
+function CurrentView({ view, clusterState: { user, snapshot, error }, theme }: { view: string; clusterState: ClusterState; theme: string }) {
+  const [action, setAction] = useState<ClusterAction>();
   if (!user) return null;
-  if (seen === undefined || view === '#keys') return <Keys rights={user} />;
-  const { status, diagnosis, points } = seen;
+  if (snapshot === undefined || view === '#keys') return <KeysView rights={user} />;
+  const { status, diagnosis, points } = snapshot;
   // Cluster changes need a leader, so actions are offered only if there is one.
-  const act = user.admin && !trouble && status.leader !== null ? setAction : undefined;
+  const startAction = user.admin && !error && status.leader !== null ? setAction : undefined;
   return (
     <>
       {view === '#shards' ? (
-        <Shards status={status} act={act} />
+        <ShardsView status={status} startAction={startAction} />
       ) : (
         <>
-          {!trouble && <Health status={status} diagnosis={diagnosis} />}
+          {!error && <Health status={status} diagnosis={diagnosis} />}
           <Charts points={points} theme={theme} />
-          <Nodes status={status} act={act} />
-          {!trouble && <Checks diagnosis={diagnosis} />}
+          <NodeTable status={status} startAction={startAction} />
+          {!error && <Checks diagnosis={diagnosis} />}
         </>
       )}
-      {action && <Confirmation action={action} onClose={() => setAction(undefined)} />}
+      {action && <ConfirmationDialog action={action} onClose={() => setAction(undefined)} />}
     </>
   );
 }
@@ -113,9 +113,9 @@ function View({ view, live: { user, seen, trouble }, theme }: { view: string; li
 function useHash(): string {
   const [hash, setHash] = useState(location.hash);
   useLayoutEffect(() => {
-    const follow = (): void => setHash(location.hash);
-    addEventListener('hashchange', follow);
-    return () => removeEventListener('hashchange', follow);
+    const onHashChange = (): void => setHash(location.hash);
+    addEventListener('hashchange', onHashChange);
+    return () => removeEventListener('hashchange', onHashChange);
   }, []);
   return hash in VIEWS ? hash : '#overview';
 }
@@ -125,20 +125,20 @@ function useHash(): string {
  * it.
  */
 function useTheme(): readonly ['light' | 'dark', () => void] {
-  const [system] = useState(() => matchMedia('(prefers-color-scheme: dark)'));
-  const wanted = (): boolean => (localStorage.getItem('eraft-dark') ?? String(system.matches)) === 'true';
-  const [isDark, setDark] = useState(wanted);
+  const [darkSchemeQuery] = useState(() => matchMedia('(prefers-color-scheme: dark)'));
+  const prefersDark = (): boolean => (localStorage.getItem('eraft-dark') ?? String(darkSchemeQuery.matches)) === 'true';
+  const [isDark, setDark] = useState(prefersDark);
   const theme = isDark ? 'dark' : 'light';
   useLayoutEffect(() => {
     document.documentElement.dataset.theme = theme;
-    system.onchange = () => setDark(wanted());
+    darkSchemeQuery.onchange = () => setDark(prefersDark());
   }, [theme]);
-  const change = (): void => {
-    if (isDark === system.matches) localStorage.setItem('eraft-dark', String(!isDark));
+  const toggle = (): void => {
+    if (isDark === darkSchemeQuery.matches) localStorage.setItem('eraft-dark', String(!isDark));
     else localStorage.removeItem('eraft-dark');
     setDark(!isDark);
   };
-  return [theme, change];
+  return [theme, toggle];
 }
 
-render(<Page />, document.getElementById('page') as HTMLElement);
+render(<App />, document.getElementById('page') as HTMLElement);

@@ -22,7 +22,7 @@ export function Icon({ name }: { name: keyof typeof ICONS }) {
 }
 
 /** Renders text, with the parts between backticks as inline code. */
-export function Prose({ text }: { text: string }) {
+export function TextWithCode({ text }: { text: string }) {
   return <>{text.split('`').map((part, i) => (i % 2 === 0 ? part : <code key={i}>{part}</code>))}</>;
 }
 
@@ -37,13 +37,13 @@ interface DialogProps {
 export function Dialog({ title, onSubmit, onClose, children }: DialogProps) {
   const dialog = useRef<HTMLDialogElement>(null);
   useLayoutEffect(() => {
-    const shown = dialog.current;
-    shown?.showModal();
-    return () => shown?.close();
+    const element = dialog.current;
+    element?.showModal();
+    return () => element?.close();
   }, []);
   return (
     <dialog ref={dialog} aria-label={title} onClose={onClose}>
-      <form onSubmit={submitted(onSubmit)}>
+      <form onSubmit={formSubmitHandler(onSubmit)}>
         <h2>{title}</h2>
         {children}
       </form>
@@ -51,10 +51,10 @@ export function Dialog({ title, onSubmit, onClose, children }: DialogProps) {
   );
 }
 
-export function submitted(take: (form: FormData) => void): (event: Event) => void {
+export function formSubmitHandler(onSubmit: (form: FormData) => void): (event: Event) => void {
   return (event) => {
     event.preventDefault();
-    take(new FormData(event.currentTarget as HTMLFormElement));
+    onSubmit(new FormData(event.currentTarget as HTMLFormElement));
   };
 }
 
@@ -62,9 +62,9 @@ export function submitted(take: (form: FormData) => void): (event: Event) => voi
  * Attributes for inputs that hold keys or values. They stop the browser from correcting or saving the text, or sending
  * it to a spell checker.
  */
-export const VERBATIM = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
+export const RAW_INPUT_ATTRIBUTES = { autocomplete: 'off', autocapitalize: 'off', spellcheck: false } as const;
 
-export function Head({ names }: { names: readonly string[] }) {
+export function TableHead({ names }: { names: readonly string[] }) {
   return (
     <thead>
       <tr>

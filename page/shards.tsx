@@ -5,29 +5,29 @@ import { idsOf } from '../ts/doctor/finding.js';
 import { formatShardOrigin, blockedTransactionWarnings, unsplitShardWarnings } from '../ts/doctor/splits.js';
 import { type GroupHealth, assessGroups } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
-import { type Act, ActionButton, leadShard, moveShard, releaseShard, split } from './actions.js';
+import { type StartAction, ActionButton, setShardLeaderAction, moveShardAction, releaseShardAction, splitShardAction } from './actions.js';
 import { preview } from './bytes.js';
-import { Lagging } from './nodes.js';
-import { Head, Pager } from './parts.js';
+import { LagBadge } from './nodes.js';
+import { TableHead, Pager } from './parts.js';
 
-const PAGE_SHARDS = 50;
+const SHARDS_PER_PAGE = 50;
 /** Up to this many nodes, empty placeholders keep each node in the same position in every row. */
-const COLUMNS_MAX = 9;
-const PARTS = { leader: 'leads', follower: 'follows', learner: 'is receiving a copy', unavailable: 'is unavailable' };
-const STATES = {
+const ALIGNED_NODES_MAX = 9;
+const REPLICA_ROLE_LABELS = { leader: 'leads', follower: 'follows', learner: 'is receiving a copy', unavailable: 'is unavailable' };
+const STATE_BADGES = {
   well: ['available', 'ok'],
   exposed: ['replica missing', 'warning'],
   leaderless: ['no leader', 'critical'],
   down: ['no quorum', 'critical'],
 } as const;
 
-export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
-  const [wantedPage, setPage] = useState(0);
+export function ShardsView({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
+  const [requestedPage, setPage] = useState(0);
   const [isFiltered, setFiltered] = useState(false);
   const { shards } = assessGroups(status);
   const listed = shards.filter(({ state, learners }) => !isFiltered || state !== 'well' || learners.length > 0);
-  const page = wantedPage * PAGE_SHARDS < listed.length ? wantedPage : 0;
-  const actOnShard = status.shards && act;
+  const page = requestedPage * SHARDS_PER_PAGE < listed.length ? requestedPage : 0;
+  const startShardAction = status.shards && startAction;
   const count = status.shardCount ?? 1;
   return (
     <section aria-label="Shards">
@@ -37,8 +37,8 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
           <input type="checkbox" onChange={({ currentTarget }) => setFiltered(currentTarget.checked)} />
           Only moving or unhealthy
         </label>
-        {act && (
-          <button type="button" class="primary" onClick={() => act(split())}>
+        {startAction && (
+          <button type="button" class="primary" onClick={() => startAction(splitShardAction())}>
             Split a shard
           </button>
         )}
@@ -63,22 +63,22 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
       ))}
       <div class="card">
         <table>
-          <Head
-            names={['Shard', 'Start key', 'Nodes', 'State', 'Lag', 'Size', 'Split', ...(actOnShard ? ['Actions'] : [])]}
+          <TableHead
+            names={['Shard', 'Start key', 'Nodes', 'State', 'Lag', 'Size', 'Split', ...(startShardAction ? ['Actions'] : [])]}
           />
           <tbody>
-            {listed.slice(page * PAGE_SHARDS, (page + 1) * PAGE_SHARDS).map((shard) => (
-              <Row key={shard.id} shard={shard} status={status} act={actOnShard} />
+            {listed.slice(page * SHARDS_PER_PAGE, (page + 1) * SHARDS_PER_PAGE).map((shard) => (
+              <ShardRow key={shard.id} shard={shard} status={status} startAction={startShardAction} />
             ))}
           </tbody>
         </table>
         {listed.length === 0 && <p class="empty">No shard is moving or unhealthy.</p>}
-        <Pager page={page} hasMore={(page + 1) * PAGE_SHARDS < listed.length} onPage={setPage} />
+        <Pager page={page} hasMore={(page + 1) * SHARDS_PER_PAGE < listed.length} onPage={setPage} />
       </div>
       <p class="row muted legend">
-        {Object.entries(PARTS).map(([part, name]) => (
-          <span key={part}>
-            <span class={`replica ${part}`} /> {name}
+        {Object.entries(REPLICA_ROLE_LABELS).map(([role, name]) => (
+          <span key={role}>
+            <span class={`replica ${role}`} /> {name}
           </span>
         ))}
       </p>
@@ -86,15 +86,15 @@ export function Shards({ status, act }: { status: ClusterStatus; act: Act }) {
   );
 }
 
-function Row({ shard, status, act }: { shard: GroupHealth; status: ClusterStatus; act: Act }) {
+function ShardRow({ shard, status, startAction }: { shard: GroupHealth; status: ClusterStatus; startAction: StartAction }) {
   const { id, start, state, learners, leader, lags, bytes, origin } = shard;
-  const all = idsOf(status.replicas);
-  const [name, tone] = STATES[state];
-  const seat = (node: number) => {
-    const part = partOf(node, shard);
-    if (part === undefined) return all.length <= COLUMNS_MAX && <span key={node} class="replica" />;
+  const nodeIds = idsOf(status.replicas);
+  const [name, tone] = STATE_BADGES[state];
+  const renderReplica = (node: number) => {
+    const role = replicaRole(node, shard);
+    if (role === undefined) return nodeIds.length <= ALIGNED_NODES_MAX && <span key={node} class="replica" />;
     return (
-      <span key={node} class={`replica ${part}`} role="img" aria-label={`node ${node} ${PARTS[part]}`}>
+      <span key={node} class={`replica ${role}`} role="img" aria-label={`node ${node} ${REPLICA_ROLE_LABELS[role]}`}>
         {node}
       </span>
     );
@@ -106,19 +106,19 @@ function Row({ shard, status, act }: { shard: GroupHealth; status: ClusterStatus
         {start === '' ? <span class="muted">(first)</span> : <bdi class="data">{preview(start)}</bdi>}
       </td>
       <td data-name="Nodes" class="replicas">
-        {all.map(seat)}
+        {nodeIds.map(renderReplica)}
       </td>
       <td data-name="State">
         <span class={`badge ${tone}`}>{name}</span>{' '}
         {status.shards && learners.length > 0 && <span class="badge note">moving to {named('node', learners)}</span>}
       </td>
-      <td data-name="Lag">{leader !== null && <Lagging lags={lags} />}</td>
+      <td data-name="Lag">{leader !== null && <LagBadge lags={lags} />}</td>
       <td data-name="Size">{bytes > 0 && amount(bytes)}</td>
       <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
-      {act && (
+      {startAction && (
         <td class="actions">
-          {[moveShard(shard, all), leadShard(shard), releaseShard(shard)].map((action) => (
-            <ActionButton key={action.verb} act={act} action={action} />
+          {[moveShardAction(shard, nodeIds), setShardLeaderAction(shard), releaseShardAction(shard)].map((action) => (
+            <ActionButton key={action.buttonLabel} startAction={startAction} action={action} />
           ))}
         </td>
       )}
@@ -126,7 +126,7 @@ function Row({ shard, status, act }: { shard: GroupHealth; status: ClusterStatus
   );
 }
 
-function partOf(node: number, { leader, nodes, learners, missing }: GroupHealth): keyof typeof PARTS | undefined {
+function replicaRole(node: number, { leader, nodes, learners, missing }: GroupHealth): keyof typeof REPLICA_ROLE_LABELS | undefined {
   if (missing.includes(node)) return 'unavailable';
   if (node === leader) return 'leader';
   if (nodes.includes(node)) return 'follower';

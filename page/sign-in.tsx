@@ -1,21 +1,21 @@
 // The sign-in form, shown when the node requires a token.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
-import { token } from './api.js';
-import { submitted } from './parts.js';
+import { tokenStore } from './api.js';
+import { formSubmitHandler } from './parts.js';
 
-export function SignIn({ onToken }: { onToken: () => void }) {
-  const [wasRefused] = useState(token.get() !== null);
-  const field = useRef<HTMLInputElement>(null);
+export function SignIn({ onTokenChange }: { onTokenChange: () => void }) {
+  const [wasRejected] = useState(tokenStore.get() !== null);
+  const tokenInput = useRef<HTMLInputElement>(null);
   useLayoutEffect(() => {
-    token.forget();
-    field.current?.focus();
+    tokenStore.clear();
+    tokenInput.current?.focus();
   }, []);
   const signIn = (form: FormData): void => {
-    token.set(String(form.get('token')).trim());
-    onToken();
+    tokenStore.set(String(form.get('token')).trim());
+    onTokenChange();
   };
   return (
-    <form class="card sign-in" onSubmit={submitted(signIn)}>
+    <form class="card sign-in" onSubmit={formSubmitHandler(signIn)}>
       <h1>Sign in</h1>
       <p class="muted">This cluster requires a token. It is kept in this tab until you close the tab or sign out.</p>
       {!isSecureContext && (
@@ -24,7 +24,7 @@ export function SignIn({ onToken }: { onToken: () => void }) {
       <label>
         Token
         <input
-          ref={field}
+          ref={tokenInput}
           name="token"
           type="password"
           autocomplete="current-password"
@@ -32,7 +32,7 @@ export function SignIn({ onToken }: { onToken: () => void }) {
           required
         />
       </label>
-      {wasRefused && (
+      {wasRejected && (
         <p class="notice critical" role="alert">
           The token was rejected. It may have expired or been revoked.
         </p>
