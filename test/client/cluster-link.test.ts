@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import { ClusterLink } from '../../ts/client/network/cluster-link.js';
+import { NetworkTransport } from '../../ts/client/network/cluster-link.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import { encodeWelcome } from '../../ts/proto/control-frames.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeOf } from './fake-replica.js';
 
 const NOTHING = (): void => undefined;
-const NO_EVENTS = { up: NOTHING, down: NOTHING, lost: NOTHING, frame: NOTHING, ended: NOTHING };
+const NO_EVENTS = { onUp: NOTHING, onDown: NOTHING, onRequestsLost: NOTHING, onFrame: NOTHING, onEnded: NOTHING };
 
 test('after a leader change, clients reconnect gradually and use the old node until then', async () => {
   const clock = new VirtualClock();
@@ -20,25 +20,25 @@ test('after a leader change, clients reconnect gradually and use the old node un
   const dial: Dial = ({ address }, events) => {
     dialled.push({ address, at: clock.now() });
     clock.after(0, () => {
-      events.open();
-      events.message(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
     });
     return { send: () => sent.push(address), ping: NOTHING, close: NOTHING, terminate: NOTHING };
   };
   const links = Array.from({ length: 100 }, () => {
     const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
-    const listener = { connected: NOTHING, disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING };
-    const link = new ClusterLink({ ...options, clock, random, dial }, { ...listener, hopeless: NOTHING });
+    const listener = { onConnected: NOTHING, onDisconnected: NOTHING, onConnectFailed: NOTHING, onLeader: NOTHING, onEnded: NOTHING };
+    const link = new NetworkTransport({ ...options, clock, random, dial }, { ...listener, onPermanentFailure: NOTHING });
     link.open(NO_EVENTS);
     return link;
   });
   await clock.pass(1);
-  for (const link of links) link.follow({ id: 1, address: 'replica:1' });
+  for (const link of links) link.followLeader({ id: 1, address: 'replica:1' });
   await clock.pass(1_000);
 
   dialled.length = 0;
   const since = clock.now();
-  for (const link of links) link.follow({ id: 2, address: 'replica:2' });
+  for (const link of links) link.followLeader({ id: 2, address: 'replica:2' });
   sent.length = 0;
   for (const link of links) link.send(new Uint8Array(1));
   assert.deepEqual(new Set(sent), new Set(['replica:1']));
@@ -60,14 +60,14 @@ test('a member list from a node without a leader does not remove known endpoints
   const dialled: string[] = [];
   const dial: Dial = ({ address }, events) => {
     dialled.push(address);
-    clock.after(0, () => events.gone('connection refused'));
+    clock.after(0, () => events.onClosed('connection refused'));
     return { send: NOTHING, ping: NOTHING, close: NOTHING, terminate: NOTHING };
   };
-  const listener = { connected: NOTHING, disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING };
+  const listener = { onConnected: NOTHING, onDisconnected: NOTHING, onConnectFailed: NOTHING, onLeader: NOTHING, onEnded: NOTHING };
   const options = { endpoints: ['old:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
-  const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, hopeless: NOTHING });
-  link.learn('new:4,new:5,new:6', true);
-  link.learn('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
+  const link = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: NOTHING });
+  link.updateEndpoints('new:4,new:5,new:6', true);
+  link.updateEndpoints('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
   link.open(NO_EVENTS);
   await clock.pass(10_000);
   assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));
@@ -79,21 +79,21 @@ test('a pinned connection stays on its node, and moves to the leader after it is
   const closed: string[] = [];
   const dial: Dial = ({ address }, events) => {
     clock.after(10, () => {
-      events.open();
-      events.message(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
     });
     return { send: NOTHING, ping: NOTHING, close: () => void closed.push(address), terminate: NOTHING };
   };
   const connected: string[] = [];
-  const listener = { disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING, hopeless: NOTHING };
+  const listener = { onDisconnected: NOTHING, onConnectFailed: NOTHING, onLeader: NOTHING, onEnded: NOTHING, onPermanentFailure: NOTHING };
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
-  const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, connected: onConnected });
+  const link = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   link.open(NO_EVENTS);
   await clock.pass(10);
   // The client is already dialling the leader when a scan pins the connection for its read snapshot.
-  link.follow({ id: 2, address: 'replica:2' });
-  const leave = link.stay();
+  link.followLeader({ id: 2, address: 'replica:2' });
+  const leave = link.pinConnection();
   await clock.pass(2_000);
   assert.deepEqual([connected, closed], [['replica:1'], ['replica:2']]);
   leave();
@@ -105,9 +105,9 @@ test('a pinned connection stays on its node, and moves to the leader after it is
       ['replica:2', 'replica:1'],
     ],
   );
-  link.stay();
+  link.pinConnection();
   // A removed node can serve no requests, so the client leaves it despite the pin.
-  link.follow({ id: 3, address: 'replica:3', removed: true });
+  link.followLeader({ id: 3, address: 'replica:3', removed: true });
   await clock.pass(2_000);
   assert.deepEqual(connected, ['replica:1', 'replica:2', 'replica:3']);
   link.close();
@@ -118,23 +118,23 @@ test('the client leaves a removed node even if the first attempt to reach the on
   const away = new Set(['replica:2']);
   const dial: Dial = ({ address }, events) => {
     clock.after(10, () => {
-      if (away.delete(address)) events.gone('refused');
+      if (away.delete(address)) events.onClosed('refused');
       else {
-        events.open();
-        events.message(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
+        events.onOpen();
+        events.onMessage(encodeWelcome(welcomeOf(Number(address.at(-1)))), true);
       }
     });
     return { send: NOTHING, ping: NOTHING, close: NOTHING, terminate: NOTHING };
   };
   const connected: string[] = [];
-  const listener = { disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING, hopeless: NOTHING };
+  const listener = { onDisconnected: NOTHING, onConnectFailed: NOTHING, onLeader: NOTHING, onEnded: NOTHING, onPermanentFailure: NOTHING };
   const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
   const onConnected = (_: unknown, address: string): void => void connected.push(address);
-  const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, connected: onConnected });
+  const link = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
   link.open(NO_EVENTS);
   await clock.pass(10);
-  link.learn('replica:2', true);
-  link.follow({ id: 2, address: 'replica:2', removed: true });
+  link.updateEndpoints('replica:2', true);
+  link.followLeader({ id: 2, address: 'replica:2', removed: true });
   await clock.pass(2_500);
   assert.deepEqual(connected, ['replica:1', 'replica:2']);
   link.close();

@@ -12,7 +12,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
-import type { Written } from '../../ts/client/key-value.js';
+import type { WriteResult } from '../../ts/client/key-value.js';
 import { consecutiveSeeds } from '../support/seeds.js';
 import { bench, type Watched, watch } from './fake-link.js';
 
@@ -29,7 +29,7 @@ const DOUBTFUL = ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_TIMEOUT'] as const;
 
 interface Made {
   readonly key: string;
-  readonly call: Watched<Written<unknown>>;
+  readonly call: Watched<WriteResult<unknown>>;
 }
 
 async function run(seed: number): Promise<void> {

@@ -1,14 +1,14 @@
 // A fake client transport in front of an in-memory model. A test decides what happens to each frame.
 import type { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import type { Link, LinkEvents, LinkLimits } from '../../ts/client/link.js';
-import { LinkedKeyValue, type LinkedOptions } from '../../ts/client/linked-key-value.js';
+import type { ClientTransport, TransportEvents, TransportLimits } from '../../ts/client/link.js';
+import { KeyValueClient, type KeyValueClientOptions } from '../../ts/client/linked-key-value.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 import { Model } from '../support/client/model.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 
-export const TEST_LIMITS: LinkLimits = {
+export const TEST_LIMITS: TransportLimits = {
   keyBytesMax: LIMITS.keyBytesMax,
   valueBytesMax: LIMITS.valueBytesMax,
   frameBytesMax: LIMITS.clientFrameBytesMax,
@@ -32,9 +32,9 @@ export interface Answerer {
   handle(frame: Uint8Array): Uint8Array;
 }
 
-export class FakeLink<M extends Answerer = Model> implements Link {
+export class FakeLink<M extends Answerer = Model> implements ClientTransport {
   readonly model: M;
-  limits: LinkLimits = TEST_LIMITS;
+  limits: TransportLimits = TEST_LIMITS;
   /** Copies of all frames that the client has sent. */
   readonly sent: Buffer[] = [];
   readonly followed: { id: number; address: string }[] = [];
@@ -43,40 +43,40 @@ export class FakeLink<M extends Answerer = Model> implements Link {
   isUp = false;
   stays = 0;
   fate: (frame: Buffer, index: number) => Fate = () => 'respond';
-  #events: LinkEvents | undefined;
+  #events: TransportEvents | undefined;
   #epoch = 0;
 
   constructor(model: M) {
     this.model = model;
   }
 
-  learn(): void {
+  updateEndpoints(): void {
     // There is only one node, so member lists are ignored.
   }
 
-  stay(): () => void {
+  pinConnection(): () => void {
     this.stays++;
     return () => void this.stays--;
   }
 
-  open(events: LinkEvents): void {
+  open(events: TransportEvents): void {
     this.#events = events;
   }
 
   up(limits = this.limits): void {
     this.isUp = true;
     this.#epoch++;
-    this.#events?.up(limits);
+    this.#events?.onUp(limits);
   }
 
   down(reason: EraftError): void {
     this.isUp = false;
-    this.#events?.down(reason);
+    this.#events?.onDown(reason);
   }
 
   ended(reason: EraftError): void {
     this.isUp = false;
-    this.#events?.ended(reason);
+    this.#events?.onEnded(reason);
   }
 
   send(frame: Uint8Array): void {
@@ -101,25 +101,25 @@ export class FakeLink<M extends Answerer = Model> implements Link {
 
   /** Delivers `frame` to the client synchronously, as if the server had sent it. */
   deliver(frame: Uint8Array): void {
-    this.#events?.frame(frame);
+    this.#events?.onFrame(frame);
   }
 
   #later(reply: Uint8Array): void {
     const epoch = this.#epoch;
     setImmediate(() => {
-      if (this.isUp && epoch === this.#epoch && !this.closed) this.#events?.frame(reply);
+      if (this.isUp && epoch === this.#epoch && !this.closed) this.#events?.onFrame(reply);
     });
   }
 
-  follow(leader: { readonly id: number; readonly address: string }): void {
+  followLeader(leader: { readonly id: number; readonly address: string }): void {
     this.followed.push(leader);
   }
 
-  lead(): void {
+  setShardLeader(): void {
     // There is only one node, so shard leaders are ignored.
   }
 
-  leaderless(): void {
+  reportNoLeader(): void {
     this.followed.push({ id: 0, address: '' });
   }
 
@@ -138,18 +138,18 @@ export interface Bench<M extends Answerer = Model> {
   readonly model: M;
   readonly link: FakeLink<M>;
   readonly clock: VirtualClock;
-  readonly kv: LinkedKeyValue;
+  readonly kv: KeyValueClient;
 }
 
 /** Creates a client on a connected fake transport, in virtual time. */
-export function bench(options: Partial<LinkedOptions> = {}): Bench {
+export function bench(options: Partial<KeyValueClientOptions> = {}): Bench {
   return benchOf(new Model(), options);
 }
 
-export function benchOf<M extends Answerer>(model: M, options: Partial<LinkedOptions> = {}): Bench<M> {
+export function benchOf<M extends Answerer>(model: M, options: Partial<KeyValueClientOptions> = {}): Bench<M> {
   const link = new FakeLink(model);
   const clock = new VirtualClock();
-  const kv = new LinkedKeyValue({ link, clock, deadlines: clock, random: () => 0.5, ...options });
+  const kv = new KeyValueClient({ transport: link, clock, keepAliveClock: clock, random: () => 0.5, ...options });
   link.up();
   return { model, link, clock, kv };
 }

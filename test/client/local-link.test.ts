@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { LinkedKeyValue } from '../../ts/client/linked-key-value.js';
-import { LocalLink } from '../../ts/client/local-link.js';
+import { KeyValueClient } from '../../ts/client/linked-key-value.js';
+import { LocalTransport } from '../../ts/client/local-link.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 
 for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
   test(`after an in-process node returns ${code}, later calls fail without another request`, async () => {
     let asked = 0;
-    const link = new LocalLink({
+    const transport = new LocalTransport({
       handle: (frame, from) => {
         asked++;
         const { group, request } = readFrameHeader(frame);
@@ -17,7 +17,7 @@ for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
         from.reply(encodeError(error, group, request));
       },
     });
-    const kv = new LinkedKeyValue({ link });
+    const kv = new KeyValueClient({ transport });
     const key = Buffer.from('key');
     await assert.rejects(kv.get(key, { timeoutMs: 60_000 }), { code });
     await assert.rejects(kv.put(key, key, { timeoutMs: 60_000 }), { code });

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setFlagsFromString } from 'node:v8';
 import { runInNewContext } from 'node:vm';
-import { MessageReader, OPCODE, WebSocketViolation } from '../../ts/client/network/message-reader.js';
+import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/network/message-reader.js';
 import { fc } from '../support/fast-check.js';
 
 type Told = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
@@ -26,9 +26,9 @@ function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 
 function listener(): { readonly told: Told[]; readonly reader: MessageReader } {
   const told: Told[] = [];
   const reader = new MessageReader(BYTES_MAX, {
-    message: (payload, binary) => told.push([binary ? 'binary' : 'text', Buffer.from(payload)]),
-    control: (opcode, payload) => told.push([opcode === OPCODE.ping ? 'ping' : 'pong', Buffer.from(payload)]),
-    goodbye: (code) => told.push(['goodbye', code]),
+    onMessage: (payload, binary) => told.push([binary ? 'binary' : 'text', Buffer.from(payload)]),
+    onControlFrame: (opcode, payload) => told.push([opcode === OPCODE.ping ? 'ping' : 'pong', Buffer.from(payload)]),
+    onCloseFrame: (code) => told.push(['goodbye', code]),
   });
   return { told, reader };
 }
@@ -36,11 +36,11 @@ function listener(): { readonly told: Told[]; readonly reader: MessageReader } {
 /** Copies `bytes` into the reader's receive buffer as a socket would, in as many steps as the buffer requires. */
 function feed(reader: MessageReader, bytes: Uint8Array): void {
   for (let at = 0; at < bytes.length; ) {
-    const room = reader.room();
+    const room = reader.freeSpace();
     assert.ok(room.length > 0, 'the receive buffer must have space for at least one byte');
     const count = Math.min(room.length, bytes.length - at);
     room.set(bytes.subarray(at, at + count));
-    reader.received(count);
+    reader.onReceived(count);
     at += count;
   }
 }
@@ -133,7 +133,7 @@ for (const [name, bytes, code] of VIOLATIONS) {
         if (whole) feed(reader, Buffer.concat([good, bytes]));
         else for (const byte of [...good, ...bytes]) feed(reader, Buffer.of(byte));
       };
-      assert.throws(run, (error: unknown) => error instanceof WebSocketViolation && error.code === code);
+      assert.throws(run, (error: unknown) => error instanceof WebSocketProtocolError && error.code === code);
       assert.deepEqual(told, [['binary', Buffer.of(7)]], 'the preceding valid message must be delivered');
     }
   });

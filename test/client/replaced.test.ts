@@ -26,15 +26,15 @@ async function watching() {
     const id = Number(address.at(-1));
     const found = there[id - 1];
     clock.after(1, () => {
-      if (found === 'refuses') events.gone('connection refused');
+      if (found === 'refuses') events.onClosed('connection refused');
       if (found === 'refuses' || found === 'silent') return;
-      if (found === 'ours') hangUp = () => events.gone('the node stopped');
-      events.open();
-      events.message(encodeWelcome(welcomeOf(id, found === 'ours' ? CLUSTER : 'e'.repeat(32))), true);
+      if (found === 'ours') hangUp = () => events.onClosed('the node stopped');
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeOf(id, found === 'ours' ? CLUSTER : 'e'.repeat(32))), true);
     });
     return { send: NOTHING, ping: NOTHING, close: NOTHING, terminate: NOTHING };
   };
-  const environment = { clock, deadlines: clock, random: seededRandom(1), dial };
+  const environment = { clock, keepAliveClock: clock, random: seededRandom(1), dial };
   const connecting = Client.connect('replica:1,replica:2', { silenceMs: 600_000 }, environment);
   await clock.pass(10);
   const client = await connecting;

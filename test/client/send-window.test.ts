@@ -44,15 +44,15 @@ test('when the cluster is slow, large writes queue in the client instead of on t
 
 test('the send window never exceeds 16 MiB, even for a fast cluster', () => {
   const window = new SendWindow();
-  assert.ok(window.admits(0) && !window.admits(INFLIGHT_BYTES_MAX));
-  for (let now = 0; now < 1_000; now++) window.answered(MiB, now, now + 1);
-  assert.ok(window.admits(INFLIGHT_BYTES_MAX - 1) && !window.admits(INFLIGHT_BYTES_MAX));
+  assert.ok(window.canSend(0) && !window.canSend(INFLIGHT_BYTES_MAX));
+  for (let now = 0; now < 1_000; now++) window.onResponse(MiB, now, now + 1);
+  assert.ok(window.canSend(INFLIGHT_BYTES_MAX - 1) && !window.canSend(INFLIGHT_BYTES_MAX));
 });
 
 test('simultaneous rejections shrink the window only once, and one batch is always allowed', () => {
   const window = new SendWindow();
-  for (let n = 0; n < 100; n++) window.tooMuch(0, 10);
-  assert.ok(window.admits(MiB - 1) && !window.admits(MiB));
-  for (let now = 10; now < 100; now++) window.tooMuch(now + 1, now + 1);
-  assert.ok(window.admits(0));
+  for (let n = 0; n < 100; n++) window.onCongestion(0, 10);
+  assert.ok(window.canSend(MiB - 1) && !window.canSend(MiB));
+  for (let now = 10; now < 100; now++) window.onCongestion(now + 1, now + 1);
+  assert.ok(window.canSend(0));
 });

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { ClusterLink } from '../../ts/client/network/cluster-link.js';
+import { NetworkTransport } from '../../ts/client/network/cluster-link.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/control-frames.js';
@@ -32,30 +32,30 @@ async function connected() {
     const id = Number(address.at(-1));
     clock.after(0, () => {
       sockets.set(id, events);
-      events.open();
-      events.message(encodeWelcome(welcomeOf(id)), true);
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeOf(id)), true);
     });
     const send = (frame: Uint8Array): void => {
       if (frame[0] !== FRAME.hello) sent.push(`${id}:${frame[8]}`);
     };
     return {
       send,
-      ping: () => void clock.after(1, () => events.heard()),
+      ping: () => void clock.after(1, () => events.onActivity()),
       close: () => sockets.delete(id),
       terminate: () => sockets.delete(id),
     };
   };
-  const listener = { connected: NOTHING, disconnected: NOTHING, unreached: NOTHING, leader: NOTHING, ended: NOTHING };
+  const listener = { onConnected: NOTHING, onDisconnected: NOTHING, onConnectFailed: NOTHING, onLeader: NOTHING, onEnded: NOTHING };
   const options = { endpoints: ['node:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
-  const link = new ClusterLink({ ...options, clock, random: () => 0.5, dial }, { ...listener, hopeless: NOTHING });
-  const frame = (bytes: Uint8Array): void => void frames.push(bytes[0] ?? 0);
-  link.open({ up: NOTHING, down: NOTHING, ended: NOTHING, frame, lost: (requests) => void lost.push(...requests) });
+  const link = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: NOTHING });
+  const onFrame = (bytes: Uint8Array): void => void frames.push(bytes[0] ?? 0);
+  link.open({ onUp: NOTHING, onDown: NOTHING, onEnded: NOTHING, onFrame, onRequestsLost: (requests) => void lost.push(...requests) });
   await clock.pass(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
     link.send(frameOf(kind, group, request, 0, frameBody(new ReadScratch().frame(0, 0, 0))));
     return sent.splice(0);
   };
-  const answer = (node: number, bytes: Uint8Array): void => sockets.get(node)?.message(bytes, true);
+  const answer = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);
   return { clock, link, sockets, lost, frames, send, answer };
 }
 
@@ -64,26 +64,26 @@ const written = (request: number): Uint8Array => frameOf(FRAME.written, SHARD, r
 test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
   const { clock, link, send } = await connected();
   assert.deepEqual(send(1), ['1:1']);
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   assert.deepEqual(send(2), ['1:2']);
   await clock.pass(200);
   assert.deepEqual(send(3), ['2:3']);
   assert.deepEqual(send(4, FRAME.read), ['2:4']);
   assert.deepEqual(send(5, FRAME.scan), ['1:5']);
   assert.deepEqual(send(6, FRAME.write, 8), ['1:6']);
-  link.lead(SHARD, leaderAt(1));
+  link.setShardLeader(SHARD, leaderAt(1));
   assert.deepEqual(send(7), ['1:7']);
   link.close();
 });
 
 test('when a leader connection breaks, its pending requests are lost and the main connection is used until it is back', async () => {
   const { clock, link, sockets, lost, send, answer } = await connected();
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   for (const request of [2, 3, 4]) send(request);
   answer(2, written(3));
-  sockets.get(2)?.gone('reset');
+  sockets.get(2)?.onClosed('reset');
   assert.deepEqual(lost, [2, 4]);
   assert.deepEqual(send(5), ['1:5']);
   await clock.pass(1_000);
@@ -93,7 +93,7 @@ test('when a leader connection breaks, its pending requests are lost and the mai
 
 test('after a leader connection returns an error, the main connection is used for a while', async () => {
   const { clock, link, frames, send, answer } = await connected();
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   send(2);
@@ -107,7 +107,7 @@ test('after a leader connection returns an error, the main connection is used fo
 
 test('a leader connection ignores leader announcements, but closes if its node was removed', async () => {
   const { clock, link, lost, frames, send, answer } = await connected();
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   send(2);
@@ -121,7 +121,7 @@ test('a leader connection ignores leader announcements, but closes if its node w
 
 test('an idle leader connection is closed, and reopened on demand', async () => {
   const { clock, link, sockets, send, answer } = await connected();
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   send(2);
@@ -136,14 +136,14 @@ test('an idle leader connection is closed, and reopened on demand', async () => 
 
 test('after ERAFT_NOT_LEADER, a node gets no requests for the shard until it is reported as leader again', async () => {
   const { clock, link, send, answer } = await connected();
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   send(1);
   await clock.pass(200);
   send(2);
   answer(2, encodeError(new EraftError('ERAFT_NOT_LEADER', 'there is no leader'), SHARD, 2));
   await clock.pass(10_000);
   assert.deepEqual(send(3), ['1:3']);
-  link.lead(SHARD, leaderAt(2));
+  link.setShardLeader(SHARD, leaderAt(2));
   assert.deepEqual(send(4), ['2:4']);
   link.close();
 });

@@ -2,7 +2,7 @@
 // must fail to type-check.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Client, Condition, Decision, Entry, KeyValue, Operation, Written } from '../../ts/client.js';
+import type { Client, Condition, TransactionResult, Entry, KeyValue, Operation, WriteResult } from '../../ts/client.js';
 
 type Raw = Uint8Array<ArrayBuffer>;
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -22,8 +22,8 @@ export async function uses(kv: KeyValue, client: Client): Promise<void> {
   const many = await text.getMany(['a', new Uint8Array(1)]);
   same<typeof many, (Entry<string, string> | undefined)[]>(true);
   const written = await text.put('k', 'v', { previous: true, timeoutMs: 5, signal: undefined });
-  same<typeof written, Written<Entry<string, string>>>(true);
-  const decision: Decision<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
+  same<typeof written, WriteResult<Entry<string, string>>>(true);
+  const decision: TransactionResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
   if (decision.ok) same<typeof decision.revision, number>(true);
   else same<(typeof decision.failed)[number]['current'], Entry<string, string> | undefined>(true);
   for await (const e of text.scan({ prefix: 'a', snapshot: true })) same<typeof e, Entry<string, string>>(true);

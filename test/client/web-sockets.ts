@@ -40,14 +40,14 @@ export function dial(address: string): Dialled {
   const client = new WebSocketClient(
     { address, path: PATH, messageBytesMax: MESSAGE_BYTES_MAX },
     {
-      open: () => {
+      onOpen: () => {
         dialled.opened = true;
       },
-      message: (payload, binary) => dialled.messages.push({ bytes: Buffer.from(payload), binary }),
-      heard: () => {
+      onMessage: (payload, binary) => dialled.messages.push({ bytes: Buffer.from(payload), binary }),
+      onActivity: () => {
         dialled.heard += 1;
       },
-      gone: (why) => dialled.gone.push(why),
+      onClosed: (why) => dialled.gone.push(why),
     },
   );
   const dialled: Dialled = { client, messages: [], gone: [], heard: 0, opened: false };

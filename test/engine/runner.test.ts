@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
-import { LocalLink } from '../../ts/client/local-link.js';
+import { LocalTransport } from '../../ts/client/local-link.js';
 import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
 import { Rows } from '../../ts/engine/rows.js';
 import { ReplicaNode } from '../../ts/kv/replica.js';
@@ -98,7 +98,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
   }
   await replica.close();
   await using node = await ReplicaNode.open({ dir: place.dir('a'), kind: 'engine', ...QUICK });
-  await using rows = new Rows({ link: new LocalLink(node.service), ...QUICK });
+  await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
   let letters = '';
   for await (const { key } of rows.scan()) letters += String.fromCharCode(key[0] ?? 0);
   assert.equal(letters, 'chjjw');
@@ -116,7 +116,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
 test('a journal append fails if its key would belong to another shard', async () => {
   await using place = new Place();
   await using node = await ReplicaNode.open({ dir: place.dir('a'), ...QUICK });
-  await using rows = new Rows({ link: new LocalLink(node.service), ...QUICK });
+  await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
   assert.equal(await rows.add(new Uint8Array(1), {}), 1);
   await rows.cluster.split('j\0');
   await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });

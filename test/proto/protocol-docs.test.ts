@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { LINKED_DEFAULTS } from '../../ts/client/linked-key-value.js';
+import { CALL_DEFAULTS } from '../../ts/client/linked-key-value.js';
 import { INFLIGHT_BYTES_MAX } from '../../ts/client/writes/send-window.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { FRAME } from '../../ts/proto/frame.js';
@@ -54,7 +54,7 @@ test('the limits in docs/protocol.md equal the limits in the code', () => {
     'keys of one deleteRange': count(LIMITS.deleteRangeKeysMax),
     'pending batches of a session': count(LIMITS.sessionWindow),
     'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
-    'queued calls in a `Client`': `${count(LINKED_DEFAULTS.queueCommandsMax)}, ${LINKED_DEFAULTS.queueBytesMax / MiB} MiB`,
+    'queued calls in a `Client`': `${count(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
     'stored results of one batch': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
   };
   for (const [what, most] of Object.entries(limits)) assert.equal(row(what)[1], most, what);

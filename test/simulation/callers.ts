@@ -231,7 +231,7 @@ class SimulatedClient implements Asker {
       queueCommandsMax: options.clientQueueCommandsMax,
     };
     const { clock } = this;
-    const environment = { clock, deadlines: clock, random: chance.next, dial: network.dialOf(this.id, clock) };
+    const environment = { clock, keepAliveClock: clock, random: chance.next, dial: network.dialOf(this.id, clock) };
     Client.connect(endpoints, clientOptions, environment).then(
       (client) => {
         this.#client = client;

@@ -160,7 +160,7 @@ class Connection extends Wire implements MessageSocket {
     }
     this.#end = new ServerEnd(this, this.#network.options.limits, hub.held);
     this.#end.attach(hub.open(this.#end));
-    this.back(() => this.#events.open());
+    this.back(() => this.#events.onOpen());
   }
 
   // ---- Client side
@@ -179,7 +179,7 @@ class Connection extends Wire implements MessageSocket {
   }
 
   ping(): void {
-    this.toProcess(() => this.back(() => this.#events.heard()));
+    this.toProcess(() => this.back(() => this.#events.onActivity()));
   }
 
   close(): void {
@@ -194,7 +194,7 @@ class Connection extends Wire implements MessageSocket {
   break(why: string): void {
     if (this.over) return;
     this.#forget();
-    this.clock.poll(() => this.#events.gone(why));
+    this.clock.poll(() => this.#events.onClosed(why));
   }
 
   #forget(): void {
@@ -210,7 +210,7 @@ class Connection extends Wire implements MessageSocket {
     this.back(() => {
       this.#network.options.trace.bytes(this.replica.id, -this.client, frame);
       arrived();
-      this.#events.message(frame, true);
+      this.#events.onMessage(frame, true);
     });
   }
 

@@ -1,8 +1,8 @@
 // Connects a simulated node to its clients through the real connection layer and the real HTTP API.
 import type { Clock, Random } from '../../ts/base/clock.js';
 import { SILENT } from '../../ts/base/logger.js';
-import { LinkedKeyValue } from '../../ts/client/linked-key-value.js';
-import { type FrameService, LocalLink } from '../../ts/client/local-link.js';
+import { KeyValueClient } from '../../ts/client/linked-key-value.js';
+import { type FrameService, LocalTransport } from '../../ts/client/local-link.js';
 import type { KvService } from '../../ts/kv/service.js';
 import { ConnectionHub } from '../../ts/server/connection-hub.js';
 import type { FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
@@ -42,10 +42,10 @@ export class Doors {
     this.http = new HttpApi(limits, unread, SILENT, true);
     const settling = settlingClock(clock, onSettle);
     const watched = watchedService(options);
-    const kv = new LinkedKeyValue({
-      link: new LocalLink(watched, () => unread.roomFor(0)),
+    const kv = new KeyValueClient({
+      transport: new LocalTransport(watched, () => unread.roomFor(0)),
       clock: settling,
-      deadlines: settling,
+      keepAliveClock: settling,
       random,
     });
     this.http.serve({

@@ -4,7 +4,7 @@
 // - ExpiredUnseen: a read never returns a key that had expired by the log time of an earlier, completed write.
 // - OneHolder: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
 import { EraftError } from '../../ts/base/errors.js';
-import type { Held } from '../../ts/client/key-value.js';
+import type { Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { Chance } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
@@ -56,7 +56,7 @@ export class Services {
    */
   readonly #reads: { readonly key: string; readonly found: number; readonly after: number }[] = [];
   /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
-  #holder: { readonly held: Held; readonly jumps: number } | undefined;
+  #holder: { readonly held: Lock; readonly jumps: number } | undefined;
 
   constructor(options: ServicesOptions) {
     this.#o = options;

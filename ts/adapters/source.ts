@@ -3,7 +3,7 @@
 // ts/adapters exposes any KeyValue through the interfaces of other libraries: level.ts, keyv.ts and unstorage.ts, each
 // of which is an entry point of the package. The adapters do nothing that an application could not do itself. They may
 // import ts/client and ts/base, and never load the native addon.
-import type { E, Encoding, KeyValue } from '../client/key-value.js';
+import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
 
 type AnyStore = KeyValue<unknown, unknown>;
 
@@ -14,7 +14,7 @@ type AnyStore = KeyValue<unknown, unknown>;
 export type Source = AnyStore | (() => Promise<AnyStore>);
 
 /** Opens an adapter's store on first use, as a typed handle with the adapter's encodings. */
-export class Connection<A extends E, B extends E> {
+export class Connection<A extends EncodingName, B extends EncodingName> {
   readonly #source: Source;
   readonly #encodings: readonly [A, B];
   #opened: Promise<KeyValue<Encoding[A], Encoding[B]>> | undefined;

@@ -1,7 +1,7 @@
 // The entry point `eraft/unstorage`: a driver for unstorage.
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
-import { isHistoryLost, mayPass } from '../client/watches/history.js';
+import { isHistoryLost, isTransientError } from '../client/watches/history.js';
 import { deleteAll, putFor } from './many.js';
 import { Connection, type Source } from './source.js';
 
@@ -108,8 +108,8 @@ function follow(
     const again = (error: Error): void => {
       if (!hasBegun) failed(error);
       if (!hasBegun || range.signal.aborted) return;
-      if (!mayPass(error)) onError(error);
-      if (isHistoryLost(error) || mayPass(error)) run().catch(again);
+      if (!isTransientError(error)) onError(error);
+      if (isHistoryLost(error) || isTransientError(error)) run().catch(again);
     };
     run().then(begun, again);
   });

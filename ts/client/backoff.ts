@@ -2,9 +2,9 @@ import type { Clock, Random, Timer } from '../base/clock.js';
 
 export interface BackoffOptions {
   /** The first delay, before jitter is applied. */
-  readonly firstMs: number;
+  readonly initialMs: number;
   /** The upper bound for any delay. */
-  readonly mostMs: number;
+  readonly maxMs: number;
 }
 
 /**
@@ -24,7 +24,7 @@ export class Backoff {
     this.#options = options;
   }
 
-  get waiting(): boolean {
+  get isWaiting(): boolean {
     return this.#timer !== undefined;
   }
 
@@ -32,13 +32,13 @@ export class Backoff {
    * Calls `callback` after the next delay. Does nothing if a wait is already in progress, so simultaneous failures
    * count as one.
    */
-  wait(run: () => void): void {
+  wait(callback: () => void): void {
     if (this.#timer !== undefined) return;
-    const full = Math.min(this.#options.mostMs, this.#options.firstMs * 2 ** Math.min(this.#attempts, 30));
+    const delayMs = Math.min(this.#options.maxMs, this.#options.initialMs * 2 ** Math.min(this.#attempts, 30));
     this.#attempts++;
-    this.#timer = this.#clock.after(full * (1 - this.#random() / 2), () => {
+    this.#timer = this.#clock.after(delayMs * (1 - this.#random() / 2), () => {
       this.#timer = undefined;
-      run();
+      callback();
     });
   }
 

@@ -8,7 +8,7 @@ import { EraftError, type Outcome } from '../base/errors.js';
 export abstract class Call {
   /** The time at which the call times out, on the clock of `PendingCalls`. */
   readonly deadline: number;
-  done = false;
+  isSettled = false;
   /** Links in the doubly linked list of pending calls. */
   previous: Call | undefined;
   next: Call | undefined;
@@ -28,7 +28,7 @@ export abstract class Call {
   abstract withdraw(): Outcome | undefined;
 
   /** Creates the error with which the call is rejected at its deadline. */
-  abstract expired(outcome: Outcome | undefined): EraftError;
+  abstract timeoutError(outcome: Outcome | undefined): EraftError;
 
   /** Rejects the promise. Only `PendingCalls` calls this; other code must use `PendingCalls.reject`. */
   rejectNow(error: unknown): void {
@@ -40,7 +40,7 @@ export abstract class Call {
  * The calls that use one abort signal. They share one listener, because Node warns of a leak when a signal has more
  * than ten.
  */
-class SignalWatch {
+class SignalSubscription {
   readonly calls = new Set<Call>();
   readonly signal: AbortSignal;
   readonly #onAbort: () => void;
@@ -65,19 +65,19 @@ export class PendingCalls {
   #first: Call | undefined;
   #last: Call | undefined;
   #count = 0;
-  readonly #signals = new Map<AbortSignal, SignalWatch>();
+  readonly #signals = new Map<AbortSignal, SignalSubscription>();
   #timer: Timer | undefined;
   #timerAt = Number.POSITIVE_INFINITY;
   #onIdle: (() => void) | undefined;
-  readonly #wantTurn: () => void;
+  readonly #requestEndOfTurn: () => void;
 
   /**
    * @param clock - A clock whose timers keep the process alive.
    * @param requestEndOfTurn - Schedules a call to `endTurn` at the end of the current turn.
    */
-  constructor(clock: Clock, wantTurn: () => void) {
+  constructor(clock: Clock, requestEndOfTurn: () => void) {
     this.#clock = clock;
-    this.#wantTurn = wantTurn;
+    this.#requestEndOfTurn = requestEndOfTurn;
   }
 
   get count(): number {
@@ -85,7 +85,7 @@ export class PendingCalls {
   }
 
   /** A lower bound on the deadlines of all pending calls. */
-  get firstDeadline(): number {
+  get earliestDeadline(): number {
     return this.#timerAt;
   }
 
@@ -96,27 +96,27 @@ export class PendingCalls {
     else this.#last.next = call;
     this.#last = call;
     this.#count++;
-    if (call.deadline < this.#timerAt) this.#arm(call.deadline);
-    if (signal !== undefined) this.#watchSignal(call, signal);
+    if (call.deadline < this.#timerAt) this.#armTimer(call.deadline);
+    if (signal !== undefined) this.#subscribeToSignal(call, signal);
   }
 
-  #watchSignal(call: Call, signal: AbortSignal): void {
+  #subscribeToSignal(call: Call, signal: AbortSignal): void {
     call.signal = signal;
-    let watch = this.#signals.get(signal);
-    if (watch === undefined) {
-      watch = new SignalWatch(signal, (calls) => {
-        for (const each of calls) this.giveUp(each, (outcome) => aborted(signal, outcome));
+    let subscription = this.#signals.get(signal);
+    if (subscription === undefined) {
+      subscription = new SignalSubscription(signal, (calls) => {
+        for (const abortedCall of calls) this.cancel(abortedCall, (outcome) => abortError(signal, outcome));
       });
-      this.#signals.set(signal, watch);
+      this.#signals.set(signal, subscription);
     }
-    watch.calls.add(call);
+    subscription.calls.add(call);
   }
 
-  #forgetSignal(call: Call, signal: AbortSignal): void {
-    const watch = this.#signals.get(signal);
-    watch?.calls.delete(call);
-    if (watch === undefined || watch.calls.size > 0) return;
-    watch.stop();
+  #unsubscribeFromSignal(call: Call, signal: AbortSignal): void {
+    const subscription = this.#signals.get(signal);
+    subscription?.calls.delete(call);
+    if (subscription === undefined || subscription.calls.size > 0) return;
+    subscription.stop();
     this.#signals.delete(signal);
   }
 
@@ -126,17 +126,17 @@ export class PendingCalls {
    * @returns False if it was already settled, in which case the caller must not resolve or reject it.
    */
   settle(call: Call): boolean {
-    if (call.done) return false;
-    call.done = true;
+    if (call.isSettled) return false;
+    call.isSettled = true;
     if (call.previous === undefined) this.#first = call.next;
     else call.previous.next = call.next;
     if (call.next === undefined) this.#last = call.previous;
     else call.next.previous = call.previous;
     call.previous = undefined;
     call.next = undefined;
-    if (call.signal !== undefined) this.#forgetSignal(call, call.signal);
+    if (call.signal !== undefined) this.#unsubscribeFromSignal(call, call.signal);
     this.#count--;
-    if (this.#count === 0) this.#nowIdle();
+    if (this.#count === 0) this.#handleIdle();
     return true;
   }
 
@@ -145,21 +145,21 @@ export class PendingCalls {
   }
 
   /** Withdraws a call and rejects it with the error that `createError` returns for its outcome. */
-  giveUp(call: Call, errorFor: (outcome: Outcome | undefined) => EraftError): void {
-    if (call.done) return;
+  cancel(call: Call, createError: (outcome: Outcome | undefined) => EraftError): void {
+    if (call.isSettled) return;
     const outcome = call.withdraw();
-    this.reject(call, errorFor(outcome));
-    this.#wantTurn(); // Other calls may have been blocked by this one.
+    this.reject(call, createError(outcome));
+    this.#requestEndOfTurn(); // Other calls may have been blocked by this one.
   }
 
-  giveUpAll(errorFor: (outcome: Outcome | undefined) => EraftError): void {
-    while (this.#first !== undefined) this.giveUp(this.#first, errorFor);
+  cancelAll(createError: (outcome: Outcome | undefined) => EraftError): void {
+    while (this.#first !== undefined) this.cancel(this.#first, createError);
   }
 
   /** Calls `callback` as soon as no call is pending, which may be immediately. */
-  whenIdle(run: () => void): void {
-    this.#onIdle = run;
-    if (this.#count === 0) this.#nowIdle();
+  whenIdle(callback: () => void): void {
+    this.#onIdle = callback;
+    if (this.#count === 0) this.#handleIdle();
   }
 
   /**
@@ -173,24 +173,24 @@ export class PendingCalls {
     this.#timerAt = Number.POSITIVE_INFINITY;
   }
 
-  #nowIdle(): void {
-    if (this.#timer !== undefined) this.#wantTurn();
-    const run = this.#onIdle;
+  #handleIdle(): void {
+    if (this.#timer !== undefined) this.#requestEndOfTurn();
+    const callback = this.#onIdle;
     this.#onIdle = undefined;
-    run?.();
+    callback?.();
   }
 
-  #arm(at: number): void {
+  #armTimer(deadline: number): void {
     this.#timer?.cancel();
-    this.#timerAt = at;
-    this.#timer = this.#clock.after(Math.max(1, Math.ceil(at - this.#clock.now())), () => this.#expire());
+    this.#timerAt = deadline;
+    this.#timer = this.#clock.after(Math.max(1, Math.ceil(deadline - this.#clock.now())), () => this.#expireCalls());
   }
 
   /**
    * Rejects all calls that are past their deadline, and sets the timer for the earliest remaining one. This scans every
    * call, but with the default timeout it runs only once in 5 s.
    */
-  #expire(): void {
+  #expireCalls(): void {
     this.#timer = undefined;
     this.#timerAt = Number.POSITIVE_INFINITY;
     const now = this.#clock.now();
@@ -200,13 +200,13 @@ export class PendingCalls {
       if (call.deadline <= now) due.push(call);
       else if (call.deadline < earliest) earliest = call.deadline;
     }
-    for (const call of due) this.giveUp(call, (outcome) => call.expired(outcome));
-    if (this.#count > 0 && earliest < this.#timerAt) this.#arm(earliest);
+    for (const call of due) this.cancel(call, (outcome) => call.timeoutError(outcome));
+    if (this.#count > 0 && earliest < this.#timerAt) this.#armTimer(earliest);
   }
 }
 
 /** Creates the error for a call whose signal was aborted. */
-export function aborted(signal: AbortSignal, outcome: Outcome | undefined): EraftError {
-  const told = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
-  return new EraftError('ERAFT_ABORTED', `the call was aborted; ${told}`, { cause: signal.reason, outcome });
+export function abortError(signal: AbortSignal, outcome: Outcome | undefined): EraftError {
+  const effect = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
+  return new EraftError('ERAFT_ABORTED', `the call was aborted; ${effect}`, { cause: signal.reason, outcome });
 }

@@ -3,21 +3,21 @@ import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbour, writeFrameHeader } from '../proto/frame.js';
-import type { Link, LinkEvents, LinkLimits } from './link.js';
+import type { ClientTransport, TransportEvents, TransportLimits } from './link.js';
 
 /**
  * Handles the response to one request. Exactly one of the three methods is called, unless the transport stays up and
  * the node never responds.
  */
-export interface Awaiting {
+export interface ResponseHandler {
   /** The frame kind of the expected response. */
-  readonly answerKind: number;
+  readonly responseKind: number;
   /**
    * Handles the response. `body` is valid only during the call. If it is malformed, the method must throw
    * ERAFT_BAD_REQUEST before it changes any state.
    */
-  onAnswer(body: Uint8Array): void;
-  onRefused(error: EraftError): void;
+  onResponse(body: Uint8Array): void;
+  onRejected(error: EraftError): void;
   /** Called if the connection was lost before the response arrived. */
   onLost(reason: EraftError): void;
 }
@@ -25,43 +25,43 @@ export interface Awaiting {
 /**
  * Receives changes of the transport's state. A lost connection is reported to each request's `ResponseHandler` instead.
  */
-export interface ChannelUser {
+export interface ChannelListener {
   /** Called when requests may be sent, including retries of lost ones. */
   onUp(): void;
-  onDenied?(reason: EraftError): void;
-  onDisplaced?(reason: EraftError): void;
+  onAuthFailed?(reason: EraftError): void;
+  onForeignCluster?(reason: EraftError): void;
   onEnded(reason: EraftError): void;
 }
 
-const REQUEST_MAX = 0xffff_ffff;
+const REQUEST_ID_MAX = 0xffff_ffff;
 
 /** The node's timeout is up to this much shorter than the caller's, so that the node's error arrives in time. */
-const REASON_MS = 250;
+const ERROR_MARGIN_MS = 250;
 
 /** Multiplexes all requests of a client over one transport, and passes leader hints from responses to the transport. */
-export class Channel implements LinkEvents {
-  readonly #link: Link;
-  readonly #awaiting = new NumberMap<Awaiting>();
-  #users: readonly ChannelUser[] = [];
-  #request = 0;
-  #up = false;
+export class Channel implements TransportEvents {
+  readonly #transport: ClientTransport;
+  readonly #handlers = new NumberMap<ResponseHandler>();
+  #listeners: readonly ChannelListener[] = [];
+  #lastRequestId = 0;
+  #isUp = false;
   #generation = 0;
-  #limits: LinkLimits;
-  #lastReason: EraftError | undefined;
+  #limits: TransportLimits;
+  #lastDownReason: EraftError | undefined;
 
   /** @param limits - Used until the transport connects and reports the node's limits. */
-  constructor(link: Link, limits: LinkLimits) {
-    this.#link = link;
+  constructor(transport: ClientTransport, limits: TransportLimits) {
+    this.#transport = transport;
     this.#limits = limits;
   }
 
-  open(users: readonly ChannelUser[]): void {
-    this.#users = users;
-    this.#link.open(this);
+  open(listeners: readonly ChannelListener[]): void {
+    this.#listeners = listeners;
+    this.#transport.open(this);
   }
 
   get isUp(): boolean {
-    return this.#up;
+    return this.#isUp;
   }
 
   /**
@@ -72,13 +72,13 @@ export class Channel implements LinkEvents {
     return this.#generation;
   }
 
-  get limits(): LinkLimits {
+  get limits(): TransportLimits {
     return this.#limits;
   }
 
   /** The error with which the transport last went down. */
-  get lastReason(): EraftError | undefined {
-    return this.#lastReason;
+  get lastDownReason(): EraftError | undefined {
+    return this.#lastDownReason;
   }
 
   /**
@@ -88,120 +88,120 @@ export class Channel implements LinkEvents {
    * @param neighbour - The `Shard.neighbour` with which the request was routed. It lets any node reject the request if
    *   the shard has split since. Zero disables the check.
    */
-  send(frame: Uint8Array, kind: number, group: number, deadlineMs: number, awaiting: Awaiting, neighbour = 0): void {
+  send(frame: Uint8Array, kind: number, group: number, timeoutMs: number, handler: ResponseHandler, neighbour = 0): void {
     do {
-      this.#request = this.#request === REQUEST_MAX ? 1 : this.#request + 1;
-    } while (this.#awaiting.has(this.#request));
+      this.#lastRequestId = this.#lastRequestId === REQUEST_ID_MAX ? 1 : this.#lastRequestId + 1;
+    } while (this.#handlers.has(this.#lastRequestId));
     // Give the node a shorter timeout, so that it can report the cause while the caller is still waiting.
-    const patienceMs = deadlineMs - Math.min(deadlineMs / 10, REASON_MS);
-    const stamped = Math.max(1, Math.min(Math.ceil(patienceMs), REQUEST_MAX));
-    writeFrameHeader(frame, 0, kind, group, this.#request, stamped);
+    const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
+    const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), REQUEST_ID_MAX));
+    writeFrameHeader(frame, 0, kind, group, this.#lastRequestId, headerTimeoutMs);
     stampNeighbour(frame, neighbour);
-    this.#awaiting.add(this.#request, awaiting);
-    this.#link.send(frame);
+    this.#handlers.add(this.#lastRequestId, handler);
+    this.#transport.send(frame);
   }
 
   /** See `ClientTransport.pinConnection`. */
-  stay(): () => void {
-    return this.#link.stay();
+  pinConnection(): () => void {
+    return this.#transport.pinConnection();
   }
 
   /** Disconnects from a node that has failed or violated the protocol. */
   fail(reason: EraftError): void {
-    this.#link.fail(reason);
+    this.#transport.fail(reason);
   }
 
   close(): void {
-    this.#up = false;
-    this.#awaiting.clear();
-    this.#link.close();
+    this.#isUp = false;
+    this.#handlers.clear();
+    this.#transport.close();
   }
 
-  up(limits: LinkLimits): void {
-    this.#up = true;
+  onUp(limits: TransportLimits): void {
+    this.#isUp = true;
     this.#generation++;
     this.#limits = limits;
-    for (const user of this.#users) user.onUp();
+    for (const listener of this.#listeners) listener.onUp();
   }
 
-  down(reason: EraftError): void {
-    this.#up = false;
-    this.#lastReason = reason;
-    const lost = this.#awaiting.entries();
-    this.#awaiting.clear();
-    for (const [, awaiting] of lost) awaiting.onLost(reason);
+  onDown(reason: EraftError): void {
+    this.#isUp = false;
+    this.#lastDownReason = reason;
+    const unanswered = this.#handlers.entries();
+    this.#handlers.clear();
+    for (const [, handler] of unanswered) handler.onLost(reason);
   }
 
-  lost(requests: readonly number[], reason: EraftError): void {
+  onRequestsLost(requests: readonly number[], reason: EraftError): void {
     if (requests.length === 0) return;
-    for (const request of requests) this.#awaiting.remove(request)?.onLost(reason);
-    if (this.#up) for (const user of this.#users) user.onUp();
+    for (const request of requests) this.#handlers.remove(request)?.onLost(reason);
+    if (this.#isUp) for (const listener of this.#listeners) listener.onUp();
   }
 
-  denied(reason: EraftError): void {
-    for (const user of this.#users) user.onDenied?.(reason);
+  onAuthFailed(reason: EraftError): void {
+    for (const listener of this.#listeners) listener.onAuthFailed?.(reason);
   }
 
-  displaced(reason: EraftError): void {
-    for (const user of this.#users) user.onDisplaced?.(reason);
+  onForeignCluster(reason: EraftError): void {
+    for (const listener of this.#listeners) listener.onForeignCluster?.(reason);
   }
 
-  ended(reason: EraftError): void {
-    this.down(reason);
-    for (const user of this.#users) user.onEnded(reason);
+  onEnded(reason: EraftError): void {
+    this.onDown(reason);
+    for (const listener of this.#listeners) listener.onEnded(reason);
   }
 
-  frame(frame: Uint8Array): void {
+  onFrame(frame: Uint8Array): void {
     try {
-      this.#take(frame);
+      this.#dispatch(frame);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#link.fail(error);
+      this.#transport.fail(error);
     }
   }
 
-  #take(frame: Uint8Array): void {
+  #dispatch(frame: Uint8Array): void {
     const { kind, group, request } = readFrameHeader(frame);
     if (kind === FRAME.leader) {
       const leader = decodeLeader(frameBody(frame));
       if (group !== DEFAULT_GROUP) {
-        this.#link.lead(group, leader);
+        this.#transport.setShardLeader(group, leader);
         return;
       }
-      this.#link.learn(leader.endpoints, leader.id !== 0);
-      if (leader.id === 0) this.#link.leaderless();
-      else this.#link.follow(leader);
+      this.#transport.updateEndpoints(leader.endpoints, leader.id !== 0);
+      if (leader.id === 0) this.#transport.reportNoLeader();
+      else this.#transport.followLeader(leader);
       return;
     }
-    const awaiting = this.#awaiting.get(request);
+    const handler = this.#handlers.get(request);
     if (kind === FRAME.error) {
       const error = decodeError(frameBody(frame));
       if (request === 0) throw error;
-      this.#awaiting.remove(request);
-      awaiting?.onRefused(error);
+      this.#handlers.remove(request);
+      handler?.onRejected(error);
       if (error.leader === undefined) return;
-      if (group === DEFAULT_GROUP) this.#link.follow(error.leader);
-      else this.#link.lead(group, error.leader);
-    } else if (awaiting !== undefined) {
-      if (kind !== awaiting.answerKind) {
+      if (group === DEFAULT_GROUP) this.#transport.followLeader(error.leader);
+      else this.#transport.setShardLeader(group, error.leader);
+    } else if (handler !== undefined) {
+      if (kind !== handler.responseKind) {
         throw new EraftError(
           'ERAFT_BAD_REQUEST',
-          `protocol violation: the node responded with frame kind ${kind} instead of ${awaiting.answerKind}`,
+          `protocol violation: the node responded with frame kind ${kind} instead of ${handler.responseKind}`,
         );
       }
       // If this throws, the handler is still registered, so `onDown` reports the request as lost.
-      awaiting.onAnswer(frameBody(frame));
-      this.#awaiting.remove(request);
+      handler.onResponse(frameBody(frame));
+      this.#handlers.remove(request);
     }
   }
 }
 
 /** Returns true if the node has failed or is shutting down, so that another node may succeed. */
-export function isAboutReplica(error: EraftError): boolean {
+export function isNodeFailure(error: EraftError): boolean {
   return error.code === 'ERAFT_FAILED' || error.code === 'ERAFT_CLOSED';
 }
 
 /** Returns a handler that discards the response. */
-export function deafTo(answerKind: number): Awaiting {
-  return { answerKind, onAnswer: () => undefined, onRefused: () => undefined, onLost: () => undefined };
+export function ignoreResponse(responseKind: number): ResponseHandler {
+  return { responseKind, onResponse: () => undefined, onRejected: () => undefined, onLost: () => undefined };
 }

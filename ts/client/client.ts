@@ -7,11 +7,11 @@ import { demandKnownOptions } from '../base/known-options.js';
 import type { TokenSource } from '../base/token.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, checkClientTls } from '../tls/options.js';
-import { LINKED_DEFAULTS, LinkedKeyValue } from './linked-key-value.js';
-import { ClusterLink } from './network/cluster-link.js';
+import { CALL_DEFAULTS, KeyValueClient } from './linked-key-value.js';
+import { NetworkTransport } from './network/cluster-link.js';
 import { parseEndpoints } from './network/endpoints.js';
 import { type Dial, dialWebSocket, withToken } from './network/replica-socket.js';
-import { demandInteger, demandOptions, timeoutOf } from './options.js';
+import { validateInteger, assertOptionsObject, parseTimeout } from './options.js';
 
 /** Options for {@link Client.connect}. */
 export interface ClientOptions {
@@ -50,7 +50,7 @@ export interface ClientOptions {
 /** Replacements for the clocks, the random source and the network. Used by tests. */
 export interface ClientEnvironment {
   readonly clock?: Clock;
-  readonly deadlines?: Clock;
+  readonly keepAliveClock?: Clock;
   readonly random?: Random;
   readonly dial?: Dial;
 }
@@ -73,7 +73,7 @@ export type ClientEvents = {
 };
 
 const CLIENT_DEFAULTS = {
-  ...LINKED_DEFAULTS,
+  ...CALL_DEFAULTS,
   connectTimeoutMs: 2_000,
   silenceMs: 1_000,
 } as const;
@@ -89,19 +89,19 @@ const CLIENT_DEFAULTS = {
  * await using client = await Client.connect('10.0.0.1:2460,10.0.0.2:2460');
  * await client.put('user/1', 'Ada');
  */
-export class Client extends LinkedKeyValue {
-  readonly #doings: Doings;
+export class Client extends KeyValueClient {
+  readonly #connection: ConnectionState;
 
-  private constructor(link: ClusterLink, options: ClientOptions, environment: ClientEnvironment, doings: Doings) {
+  private constructor(transport: NetworkTransport, options: ClientOptions, environment: ClientEnvironment, connection: ConnectionState) {
     super({
-      link,
+      transport,
       source: 'Client',
       timeoutMs: options.timeoutMs ?? CLIENT_DEFAULTS.timeoutMs,
       queueCommandsMax: options.queueCommandsMax ?? CLIENT_DEFAULTS.queueCommandsMax,
       queueBytesMax: options.queueBytesMax ?? CLIENT_DEFAULTS.queueBytesMax,
       ...environment,
     });
-    this.#doings = doings;
+    this.#connection = connection;
   }
 
   /**
@@ -122,26 +122,26 @@ export class Client extends LinkedKeyValue {
     options: ClientOptions = {},
     environment: ClientEnvironment = {},
   ): Promise<Client> {
-    checkOptions(options);
-    const timeoutMs = timeoutOf(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
-    const doings = new Doings();
-    const link = new ClusterLink(
+    validateClientOptions(options);
+    const timeoutMs = parseTimeout(options.timeoutMs, CLIENT_DEFAULTS.timeoutMs);
+    const connection = new ConnectionState();
+    const transport = new NetworkTransport(
       {
         endpoints: parseEndpoints(endpoints),
         cluster: options.cluster ?? '',
         name: options.name ?? '',
-        connectTimeoutMs: timeoutOf(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs),
-        silenceMs: timeoutOf(options.silenceMs, CLIENT_DEFAULTS.silenceMs),
+        connectTimeoutMs: parseTimeout(options.connectTimeoutMs, CLIENT_DEFAULTS.connectTimeoutMs),
+        silenceMs: parseTimeout(options.silenceMs, CLIENT_DEFAULTS.silenceMs),
         clock: environment.clock ?? systemClock({ keepAlive: false }),
         random: environment.random ?? Math.random,
         tls: options.tls && (await loadTls(options.tls)),
         dial: withToken(environment.dial ?? dialWebSocket, options.token),
       },
-      doings,
+      connection,
     );
-    const client = new Client(link, options, environment, doings);
+    const client = new Client(transport, options, environment, connection);
     try {
-      await doings.firstWelcome(environment.deadlines ?? systemClock({ keepAlive: true }), timeoutMs);
+      await connection.waitUntilConnected(environment.keepAliveClock ?? systemClock({ keepAlive: true }), timeoutMs);
     } catch (error) {
       await client.close();
       throw error;
@@ -151,17 +151,17 @@ export class Client extends LinkedKeyValue {
 
   /** The id and address of the last known leader, or `undefined` if none has been reported yet. */
   get leader(): { readonly id: number; readonly address: string } | undefined {
-    return this.#doings.lastLeader;
+    return this.#connection.lastLeader;
   }
 
   /** The current connection state. The `state` event reports changes. */
   get state(): ClientState {
-    return this.#doings.state;
+    return this.#connection.state;
   }
 
   /** The cluster's id: 32 hexadecimal digits. */
   get clusterId(): string {
-    return this.#doings.cluster;
+    return this.#connection.cluster;
   }
 
   /**
@@ -171,8 +171,8 @@ export class Client extends LinkedKeyValue {
    * @example
    * client.on('state', (state) => console.log(state));
    */
-  on<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
-    this.#doings.events.on(name, listener as (...args: unknown[]) => void);
+  on<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+    this.#connection.events.on(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
@@ -183,8 +183,8 @@ export class Client extends LinkedKeyValue {
    * @example
    * client.once('leader', ({ id, address }) => console.log(id, address));
    */
-  once<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
-    this.#doings.events.once(name, listener as (...args: unknown[]) => void);
+  once<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+    this.#connection.events.once(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
@@ -195,8 +195,8 @@ export class Client extends LinkedKeyValue {
    * @example
    * client.off('state', listener);
    */
-  off<N extends keyof ClientEvents>(name: N, listener: (...args: ClientEvents[N]) => void): this {
-    this.#doings.events.off(name, listener as (...args: unknown[]) => void);
+  off<EventName extends keyof ClientEvents>(name: EventName, listener: (...args: ClientEvents[EventName]) => void): this {
+    this.#connection.events.off(name, listener as (...args: unknown[]) => void);
     return this;
   }
 
@@ -208,70 +208,70 @@ export class Client extends LinkedKeyValue {
    * @example
    * await client.close({ timeoutMs: 1_000 });
    */
-  override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
-    await super.close(o);
-    this.#doings.enter('closed');
+  override async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    await super.close(options);
+    this.#connection.setState('closed');
   }
 }
 
 /** Turns the transport's notifications into the client's public state and events. */
-class Doings {
+class ConnectionState {
   readonly events = new EventEmitter();
   state: ClientState = 'connecting';
   cluster = '';
   lastLeader: { readonly id: number; readonly address: string } | undefined;
-  readonly #reasons = new Map<string, EraftError>();
-  #onWelcome: (() => void) | undefined;
-  #onHopeless: ((reason: EraftError) => void) | undefined;
+  readonly #connectErrors = new Map<string, EraftError>();
+  #onConnected: (() => void) | undefined;
+  #onPermanentFailure: ((reason: EraftError) => void) | undefined;
 
-  connected(welcome: { readonly cluster: string }): void {
+  onConnected(welcome: { readonly cluster: string }): void {
     this.cluster = welcome.cluster;
-    this.enter('connected');
-    this.#onWelcome?.();
+    this.setState('connected');
+    this.#onConnected?.();
   }
 
-  disconnected(): void {
-    this.enter('connecting');
+  onDisconnected(): void {
+    this.setState('connecting');
   }
 
-  ended(): void {
-    this.enter('closed');
+  onEnded(): void {
+    this.setState('closed');
   }
 
-  unreached(reason: EraftError, address: string): void {
-    this.#reasons.set(address, reason);
+  onConnectFailed(reason: EraftError, address: string): void {
+    this.#connectErrors.set(address, reason);
   }
 
-  leader(leader: { readonly id: number; readonly address: string }): void {
+  onLeader(leader: { readonly id: number; readonly address: string }): void {
     this.lastLeader = leader;
     emitSafely(this.events, 'leader', leader);
   }
 
-  hopeless(reason: EraftError): void {
-    this.#onHopeless?.(reason);
+  onPermanentFailure(reason: EraftError): void {
+    this.#onPermanentFailure?.(reason);
   }
 
-  enter(state: ClientState): void {
+  setState(state: ClientState): void {
     if (this.state === state || this.state === 'closed') return;
     this.state = state;
     emitSafely(this.events, 'state', state);
   }
 
   /** Resolves on the first successful handshake. Keeps the process alive while it waits. */
-  async firstWelcome(clock: Clock, timeoutMs: number): Promise<void> {
+  async waitUntilConnected(clock: Clock, timeoutMs: number): Promise<void> {
     if (this.state === 'connected') return;
     await new Promise<void>((resolve, reject) => {
       const timer = clock.after(timeoutMs, () => {
-        const reasons = [...this.#reasons.values()];
-        const why = reasons.map(({ message }) => message).join('; ') || 'no node has responded yet';
-        const cause = reasons.at(-1);
-        reject(new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${why}`, { cause }));
+        const errors = [...this.#connectErrors.values()];
+        const details = errors.map(({ message }) => message).join('; ') || 'no node has responded yet';
+        const cause = errors.at(-1);
+        reject(new EraftError('ERAFT_UNAVAILABLE', `cannot connect to any node within ${timeoutMs} ms: ${details}`, { cause }));
       });
-      this.#onWelcome = () => {
+      this.#onConnected = () => {
         timer.cancel();
         resolve();
       };
-      this.#onHopeless = (reason) => {
+      this.#onPermanentFailure = (reason) => {
         timer.cancel();
         reject(reason);
       };
@@ -279,7 +279,7 @@ class Doings {
   }
 }
 
-const NAMES = {
+const OPTION_NAMES = {
   cluster: true,
   timeoutMs: true,
   tls: true,
@@ -291,15 +291,15 @@ const NAMES = {
   token: true,
 } satisfies Record<keyof ClientOptions, true>;
 
-function checkOptions(options: ClientOptions): void {
-  demandOptions(options);
-  demandKnownOptions('Client.connect', options, '', { '': Object.keys(NAMES) });
+function validateClientOptions(options: ClientOptions): void {
+  assertOptionsObject(options);
+  demandKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
   for (const name of ['cluster', 'name'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'string')
       throw new TypeError(`${name} must be a string`);
   }
   if (options.tls !== undefined) checkClientTls('Client.connect', options.tls);
   for (const name of ['queueCommandsMax', 'queueBytesMax'] as const) {
-    if (options[name] !== undefined) demandInteger(options[name], name, 1);
+    if (options[name] !== undefined) validateInteger(options[name], name, 1);
   }
 }

@@ -1,15 +1,15 @@
 // Decodes stored bytes into the key and value types that the caller selected with `as()`.
 import { type Bytes, copyBytes, type OwnBytes } from '../base/bytes.js';
-import type { E, Encoding } from './key-value.js';
+import type { EncodingName, Encoding } from './key-value.js';
 
-const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /**
  * Decoders for keys and values. `key` and `value` take ownership of their argument, and may return it without copying.
  */
 export interface Codec<K, V> {
   /** Copies a key that the caller passed in, and converts it to the result type. */
-  keyOf(given: Bytes): K;
+  fromCallerKey(callerKey: Bytes): K;
   key(bytes: OwnBytes): K;
   value(bytes: OwnBytes): V;
 }
@@ -19,7 +19,7 @@ const asBytes = (bytes: OwnBytes): OwnBytes => bytes;
 /** @throws TypeError if the bytes are not valid UTF-8. */
 function asText(bytes: Uint8Array): string {
   try {
-    return STRICT_TEXT.decode(bytes);
+    return STRICT_UTF8.decode(bytes);
   } catch (cause) {
     throw new TypeError(`cannot decode ${bytes.length} bytes as UTF-8; read them with as('bytes', 'bytes')`, {
       cause,
@@ -27,15 +27,15 @@ function asText(bytes: Uint8Array): string {
   }
 }
 
-const OF: { readonly [A in E]: (bytes: OwnBytes) => Encoding[A] } = { bytes: asBytes, utf8: asText };
+const DECODERS: { readonly [Name in EncodingName]: (bytes: OwnBytes) => Encoding[Name] } = { bytes: asBytes, utf8: asText };
 
-export function codecOf<A extends E, B extends E>(key: A, value: B): Codec<Encoding[A], Encoding[B]> {
-  const decodeKey = demandEncoding(key);
-  const decodeValue = demandEncoding(value);
-  return { keyOf: (given) => decodeKey(copyBytes(given)), key: decodeKey, value: decodeValue };
+export function createCodec<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(keyEncoding: KeyEncoding, valueEncoding: ValueEncoding): Codec<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
+  const decodeKey = getDecoder(keyEncoding);
+  const decodeValue = getDecoder(valueEncoding);
+  return { fromCallerKey: (callerKey) => decodeKey(copyBytes(callerKey)), key: decodeKey, value: decodeValue };
 }
 
-function demandEncoding<A extends E>(name: A): (bytes: OwnBytes) => Encoding[A] {
-  if (!Object.hasOwn(OF, name)) throw new TypeError(`encoding must be 'utf8' or 'bytes', got ${String(name)}`);
-  return OF[name];
+function getDecoder<Name extends EncodingName>(name: Name): (bytes: OwnBytes) => Encoding[Name] {
+  if (!Object.hasOwn(DECODERS, name)) throw new TypeError(`encoding must be 'utf8' or 'bytes', got ${String(name)}`);
+  return DECODERS[name];
 }

@@ -15,7 +15,7 @@ export type { ClusterStatus, PeerStatus, ReplicaRole, ReplicaStatus } from '../p
  */
 export type Encoding = { utf8: string; bytes: OwnBytes };
 /** The name of an encoding: `'utf8'` or `'bytes'`. See {@link KeyValue.as}. */
-export type E = keyof Encoding;
+export type EncodingName = keyof Encoding;
 
 /** A key with its value and revision. */
 export interface Entry<K, V> {
@@ -98,7 +98,7 @@ export interface WriteOptions extends CallOptions {
 }
 
 /** The option for writes that make a key expire. */
-export interface Expiring {
+export interface TtlOptions {
   /**
    * The time to live in milliseconds; an integer of at least 1. A key never expires early, but may expire late: time
    * during which its shard has no leader does not count.
@@ -181,7 +181,7 @@ export interface LockOptions {
  * A held lock. It is renewed in the background and keeps the process alive until it is released. Supports `await
  * using`.
  */
-export interface Held extends AsyncDisposable {
+export interface Lock extends AsyncDisposable {
   /**
    * The fencing token, which is greater than that of every earlier holder. Have the protected resource check it,
    * because a paused process can lose the lock without noticing.
@@ -212,13 +212,13 @@ export type Condition = { key: Bytes } & ({ revision: number } | { value: Bytes 
  * behaves like the {@link KeyValue} method of that name.
  */
 export type Operation =
-  | ({ put: Bytes; value: Bytes } & Expiring)
+  | ({ put: Bytes; value: Bytes } & TtlOptions)
   | { append: Bytes; value: Bytes }
   | { delete: Bytes }
-  | ({ increment: Bytes; by: number } & Expiring);
+  | ({ increment: Bytes; by: number } & TtlOptions);
 
 /** The result of `put` or `delete`. */
-export interface Written<T> {
+export interface WriteResult<T> {
   /** The revision of this write. */
   readonly revision: number;
   /** The entry before the write. Present only if the option `previous` was set and the key existed. */
@@ -229,7 +229,7 @@ export interface Written<T> {
  * The result of `compareAndSwap` or `transact`. A failed condition is not an error: `ok` is false, nothing was written,
  * and `failed` lists each failed condition with its `index` and the key's `current` entry.
  */
-export type Decision<T> =
+export type TransactionResult<T> =
   | { ok: true; revision: number }
   | { ok: false; failed: readonly { index: number; current: T | undefined }[] };
 
@@ -262,7 +262,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const name = await kv.get('user/1');
    */
-  get(key: Bytes, o?: ReadOptions): Promise<V | undefined>;
+  get(key: Bytes, options?: ReadOptions): Promise<V | undefined>;
   /**
    * Reads the value of `key` together with its revision, which can be used in a condition.
    *
@@ -271,7 +271,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const entry = await kv.getEntry('user/1');
    * console.log(entry?.value, entry?.revision);
    */
-  getEntry(key: Bytes, o?: ReadOptions): Promise<T | undefined>;
+  getEntry(key: Bytes, options?: ReadOptions): Promise<T | undefined>;
   /**
    * Reads several keys atomically, at one point in time. If they are in several shards, the read is linearizable even
    * with `consistency: 'stale'`.
@@ -283,14 +283,14 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const [ada, grace] = await kv.getMany(['user/1', 'user/2']);
    */
-  getMany(keys: readonly Bytes[], o?: ReadOptions): Promise<(T | undefined)[]>;
+  getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(T | undefined)[]>;
   /**
    * Checks whether `key` exists, without transferring its value.
    *
    * @example
    * if (await kv.has('user/1')) console.log('found');
    */
-  has(key: Bytes, o?: ReadOptions): Promise<boolean>;
+  has(key: Bytes, options?: ReadOptions): Promise<boolean>;
   /**
    * Iterates over a range of keys in order, fetching one page at a time. Each iteration starts a new scan. Errors,
    * including invalid options, are thrown by the iteration.
@@ -302,7 +302,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * for await (const { key, value } of kv.scan({ prefix: 'user/' })) console.log(key, value);
    */
-  scan(o?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
+  scan(options?: ScanOptions): AsyncIterable<T> & { pages(): AsyncIterable<readonly T[]> };
   /**
    * Watches a key or a range for changes, starting at this call or after `options.cursor`. Every change is delivered
    * once, and the changes of one key are delivered in order.
@@ -318,7 +318,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   if (change.type === 'put') console.log(change.key, change.value);
    * }
    */
-  watch(o?: WatchOptions): Watch<K, V>;
+  watch(options?: WatchOptions): Watch<K, V>;
   /**
    * Stores `value` under `key`, replacing any existing value.
    *
@@ -329,7 +329,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { revision } = await kv.put('session/7', 'ada', { ttlMs: 60_000 });
    */
-  put(key: Bytes, value: Bytes, o?: WriteOptions & Expiring): Promise<Written<T>>;
+  put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<T>>;
   /**
    * Sets or removes the time to live of `key`, without changing its value or revision.
    *
@@ -338,7 +338,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const exists = await kv.touch('session/7', 60_000);
    */
-  touch(key: Bytes, ttlMs: number | null, o?: CallOptions): Promise<boolean>;
+  touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean>;
   /**
    * Atomically appends `suffix` to the value of `key`. A missing key is created. An existing TTL is kept.
    *
@@ -347,7 +347,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { length } = await kv.append('log', 'one more line\n');
    */
-  append(key: Bytes, suffix: Bytes, o?: CallOptions): Promise<{ revision: number; length: number }>;
+  append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }>;
   /**
    * Atomically adds `by` to the decimal integer stored at `key`. A missing key counts as 0.
    *
@@ -359,7 +359,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { value } = await kv.increment('visits');
    */
-  increment(key: Bytes, by?: number, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }>;
+  increment(key: Bytes, by?: number, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }>;
   /**
    * Deletes `key`. Deleting a key that does not exist is not an error.
    *
@@ -368,7 +368,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { previous } = await kv.delete('user/1', { previous: true });
    */
-  delete(key: Bytes, o?: WriteOptions): Promise<Written<T>>;
+  delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<T>>;
   /**
    * Deletes the keys in a range. One call deletes at most 100,000 keys in each shard; for a larger range, set `limit`
    * and call it repeatedly.
@@ -385,7 +385,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const { count } = await kv.deleteRange({ prefix: 'tmp/', limit: 10_000 });
    */
   deleteRange(
-    o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
+    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
   ): Promise<{ revision: number; count: number }>;
   /**
    * Atomically stores `value` under `when.key` if the condition holds.
@@ -397,7 +397,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * const result = await kv.compareAndSwap({ key: 'owner', exists: false }, 'me');
    * if (!result.ok) console.log('owned by', result.failed[0]?.current?.value);
    */
-  compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<T>>;
+  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<T>>;
   /**
    * Applies all operations atomically if all conditions hold, and otherwise applies none. The keys may be in different
    * shards; such a transaction takes two to three times as long.
@@ -414,7 +414,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    *   { when: [{ key: 'account/1', value: '100' }] },
    * );
    */
-  transact(ops: readonly Operation[], o?: CallOptions & { when?: readonly Condition[] }): Promise<Decision<T>>;
+  transact(operations: readonly Operation[], options?: CallOptions & { when?: readonly Condition[] }): Promise<TransactionResult<T>>;
   /**
    * Acquires the distributed lock `name`. Waiters are served in FIFO order. Locks are not re-entrant.
    *
@@ -427,7 +427,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * await using lock = await kv.lock('report/lock');
    * await kv.transact([{ put: 'report/text', value: 'done' }], { when: [{ key: 'report/lock', revision: lock.token }] });
    */
-  lock(name: Bytes, o?: LockOptions): Promise<Held>;
+  lock(name: Bytes, options?: LockOptions): Promise<Lock>;
   /**
    * Looks up the current holder of the lock `name`.
    *
@@ -435,7 +435,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const leader = await kv.holder('leader');
    */
-  holder(name: Bytes, o?: ReadOptions): Promise<{ value: V; token: number } | undefined>;
+  holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined>;
   /**
    * Returns a typed handle on the same store, which returns keys and values in the given encodings. All handles share
    * one connection, so closing one closes them all.
@@ -446,7 +446,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const kv = client.as('utf8', 'utf8');
    */
-  as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]>;
+  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(key: KeyEncoding, value: ValueEncoding): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>;
   /**
    * Returns the status of the cluster and of its nodes.
    *
@@ -454,7 +454,7 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * const { leader, nodes } = await kv.status();
    */
-  status(o?: CallOptions): Promise<ClusterStatus>;
+  status(options?: CallOptions): Promise<ClusterStatus>;
   /**
    * Releases held locks, ends watches, waits for pending calls and closes the store. Later calls reject with
    * `ERAFT_CLOSED`. Idempotent.
@@ -464,5 +464,5 @@ export interface KeyValue<K = Encoding['bytes'], V = Encoding['bytes'], T = Entr
    * @example
    * await kv.close({ timeoutMs: 1_000 });
    */
-  close(o?: { timeoutMs?: number | undefined }): Promise<void>;
+  close(options?: { timeoutMs?: number | undefined }): Promise<void>;
 }

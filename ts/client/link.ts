@@ -17,7 +17,7 @@ import type { EraftError } from '../base/errors.js';
 import type { Leader } from '../proto/control-frames.js';
 
 /** The limits of the connected node, as reported in its handshake response (`Welcome`). */
-export interface LinkLimits {
+export interface TransportLimits {
   readonly keyBytesMax: number;
   readonly valueBytesMax: number;
   readonly frameBytesMax: number;
@@ -30,40 +30,40 @@ export interface LinkLimits {
  * Notifications from a transport. Frames arrive only between `onUp` and `onDown`, and a request that was sent before
  * the latest `onUp` never receives a response.
  */
-export interface LinkEvents {
-  up(limits: LinkLimits): void;
+export interface TransportEvents {
+  onUp(limits: TransportLimits): void;
   /**
    * The connection was lost or an attempt to connect failed. Unanswered requests may or may not have reached the node.
    * `onUp` or `onEnded` follows, possibly much later.
    */
-  down(reason: EraftError): void;
+  onDown(reason: EraftError): void;
   /**
    * The given requests will receive no response, and may or may not have reached the node. The transport is still up.
    */
-  lost(requests: readonly number[], reason: EraftError): void;
+  onRequestsLost(requests: readonly number[], reason: EraftError): void;
   /** Delivers one complete frame, which is valid only during the call. */
-  frame(frame: Uint8Array): void;
+  onFrame(bytes: Uint8Array): void;
   /**
    * The transport is down because its credentials were rejected. Pending calls reject with `reason`; the transport
    * keeps retrying.
    */
-  denied?(reason: EraftError): void;
+  onAuthFailed?(reason: EraftError): void;
   /**
    * The transport has been down for a long time, and one endpoint belongs to another cluster. Watches reject with
    * `reason`; the transport keeps retrying.
    */
-  displaced?(reason: EraftError): void;
+  onForeignCluster?(reason: EraftError): void;
   /** The transport has ended permanently. All pending and future calls reject with `reason`. */
-  ended(reason: EraftError): void;
+  onEnded(reason: EraftError): void;
 }
 
 /**
  * Carries frames between a client and the cluster: over a WebSocket that can switch nodes, or to a node in the same
  * process. The in-process transport ignores all routing hints.
  */
-export interface Link {
+export interface ClientTransport {
   /** Starts connecting. Called once. May call `events.onUp` before it returns. */
-  open(events: LinkEvents): void;
+  open(events: TransportEvents): void;
   /**
    * Sends one complete frame. Allowed only between `onUp` and `onDown`. The transport never modifies the frame. The
    * sender rewrites its header only to resend it, after a response or a disconnect.
@@ -75,18 +75,18 @@ export interface Link {
    * @param endpoints - A comma-separated list of host:port.
    * @param isComplete - False if the list may lack nodes that the responding node has not contacted since it started.
    */
-  learn(endpoints: string, all: boolean): void;
+  updateEndpoints(endpoints: string, isComplete: boolean): void;
   /** Reports the leader of the meta group. The transport may reconnect to it, which causes `onDown` and then `onUp`. */
-  follow(leader: Leader): void;
+  followLeader(leader: Leader): void;
   /** Reports the leader of a shard. The transport may send that shard's requests directly to it. */
-  lead(group: number, leader: Leader): void;
+  setShardLeader(group: number, leader: Leader): void;
   /**
    * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the
    * node holds state for this connection, such as a read snapshot.
    */
-  stay(): () => void;
+  pinConnection(): () => void;
   /** Reports that the connected node has no leader. If that lasts, the transport tries another node. */
-  leaderless(): void;
+  reportNoLeader(): void;
   /** Disconnects from a node that has failed or violated the protocol, and reconnects: `onDown`, and later `onUp`. */
   fail(reason: EraftError): void;
   /** Closes the transport. No events are delivered afterwards. */

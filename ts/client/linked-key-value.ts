@@ -5,27 +5,27 @@ import { ERRORS, EraftError, type Outcome } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { TraceSource } from '../base/tracing.js';
 import type { Compaction } from '../proto/backup-frames.js';
-import { LinkedCluster } from './admin/cluster.js';
-import { backupStream, type CopyParts, compactEverywhere } from './admin/copies.js';
-import { LinkedUsers, type Users } from './admin/users.js';
+import { ClusterAdmin } from './admin/cluster.js';
+import { backupStream, type AdminDeps, compactAllNodes } from './admin/copies.js';
+import { UserAdmin, type Users } from './admin/users.js';
 import { PendingCalls } from './call.js';
 import { Channel } from './channel.js';
-import { codecOf } from './codec.js';
+import { createCodec } from './codec.js';
 import type { CallOptions, Encoding } from './key-value.js';
-import type { Link, LinkLimits } from './link.js';
-import type { PipelineParts } from './pipeline-parts.js';
-import { DirectReads, type ReadAtOnce } from './reads/direct.js';
+import type { ClientTransport, TransportLimits } from './link.js';
+import type { PipelineDeps } from './pipeline-parts.js';
+import { CachedReads, type ReadCached } from './reads/direct.js';
 import { ReadRouter } from './reads/router.js';
-import { Shards } from './shards.js';
+import { ClientShardMap } from './shards.js';
 import { SingleRequests } from './single-request.js';
 import { Turn } from './turn.js';
-import { closedError, View, type ViewParts } from './view.js';
+import { closedError, TypedHandle, type TypedHandleDeps } from './view.js';
 import { WriteRouter } from './writes/router.js';
 
-export interface LinkedOptions {
-  readonly link: Link;
+export interface KeyValueClientOptions {
+  readonly transport: ClientTransport;
   /** Reads synchronously from the memory of a node in this process. Absent for a network client. */
-  readonly readAtOnce?: ReadAtOnce;
+  readonly readCached?: ReadCached;
   /** The source that is reported in trace events. Default: calls are not traced. */
   readonly source?: TraceSource;
   /** The clock for turns and retry delays. Its timers must not keep the process alive. */
@@ -34,7 +34,7 @@ export interface LinkedOptions {
    * The clock for the deadlines of pending calls. It shows the same time as `clock`, but its timers keep the process
    * alive.
    */
-  readonly deadlines?: Clock;
+  readonly keepAliveClock?: Clock;
   readonly random?: Random;
   /** The timeout for calls that do not set their own. Default: 5,000. */
   readonly timeoutMs?: number;
@@ -47,14 +47,14 @@ export interface LinkedOptions {
   readonly queueBytesMax?: number;
 }
 
-export const LINKED_DEFAULTS = {
+export const CALL_DEFAULTS = {
   timeoutMs: 5_000,
   queueCommandsMax: 131_072,
   queueBytesMax: 64 * 1024 * 1024,
 } as const;
 
 /** The limits that apply until the transport connects and reports those of the node. */
-const LIMITS_UNTIL_UP: LinkLimits = {
+const INITIAL_LIMITS: TransportLimits = {
   keyBytesMax: LIMITS.keyBytesMax,
   valueBytesMax: LIMITS.valueBytesMax,
   frameBytesMax: LIMITS.clientFrameBytesMax,
@@ -63,25 +63,25 @@ const LIMITS_UNTIL_UP: LinkLimits = {
 };
 
 /** The common base of `Client` and `Store`: the KeyValue methods, plus administration, backups and compaction. */
-export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
+export class KeyValueClient extends TypedHandle<Encoding['bytes'], Encoding['bytes']> {
   /** Lists and changes the cluster's nodes and shards. See `Cluster`. */
-  readonly cluster: LinkedCluster;
+  readonly cluster: ClusterAdmin;
   /** Manages users and their tokens. See {@link Users}. */
   readonly users: Users;
-  readonly #core: Core;
+  readonly #core: ClientCore;
 
-  constructor(options: LinkedOptions) {
-    const core = new Core(options);
-    super(core, codecOf('bytes', 'bytes'));
+  constructor(options: KeyValueClientOptions) {
+    const core = new ClientCore(options);
+    super(core, createCodec('bytes', 'bytes'));
     this.#core = core;
-    this.cluster = new LinkedCluster(core);
-    this.users = new LinkedUsers(core);
+    this.cluster = new ClusterAdmin(core);
+    this.users = new UserAdmin(core);
   }
 
   /**
    * Gives a subclass access to the client's internals. The Redis server uses it to submit its own kinds of commands.
    */
-  protected static partsOf(store: LinkedKeyValue): ViewParts {
+  protected static depsOf(store: KeyValueClient): TypedHandleDeps {
     return store.#core;
   }
 
@@ -96,8 +96,8 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
    * @example
    * await pipeline(Readable.fromWeb(client.backup()), createWriteStream('all.snap'));
    */
-  backup(o?: CallOptions): ReadableStream<Uint8Array> {
-    return backupStream(this.#core, o);
+  backup(options?: CallOptions): ReadableStream<Uint8Array> {
+    return backupStream(this.#core, options);
   }
 
   /**
@@ -108,75 +108,75 @@ export class LinkedKeyValue extends View<Encoding['bytes'], Encoding['bytes']> {
    * @example
    * for (const { state } of await client.compact()) console.log(state);
    */
-  async compact(o?: CallOptions): Promise<readonly Compaction[]> {
-    return await compactEverywhere(this.#core, o);
+  async compact(options?: CallOptions): Promise<readonly Compaction[]> {
+    return await compactAllNodes(this.#core, options);
   }
 }
 
 /** Creates and owns the components that all typed handles of one client share, and shuts them down on close. */
-class Core implements ViewParts, CopyParts {
+class ClientCore implements TypedHandleDeps, AdminDeps {
   readonly source: TraceSource;
   readonly channel: Channel;
   readonly pending: PendingCalls;
-  readonly shards: Shards;
+  readonly shardMap: ClientShardMap;
   readonly writes: WriteRouter;
   readonly reads: ReadRouter;
-  readonly direct: DirectReads | undefined;
-  readonly singles: SingleRequests;
+  readonly cachedReads: CachedReads | undefined;
+  readonly singleRequests: SingleRequests;
   readonly turn: Turn;
   readonly clock: Clock;
   readonly timeoutMs: number;
-  readonly deadlines: Clock;
+  readonly keepAliveClock: Clock;
   readonly random: Random;
   readonly secretRandom: Random | undefined;
-  readonly atClose = new Set<() => void>();
+  readonly closeHooks = new Set<() => void>();
   /** The error for new calls, once the client is closed or its transport has ended. */
-  #over: EraftError | undefined;
+  #closedReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
-  constructor(options: LinkedOptions) {
+  constructor(options: KeyValueClientOptions) {
     this.source = options.source;
-    this.deadlines = options.deadlines ?? systemClock({ keepAlive: true });
+    this.keepAliveClock = options.keepAliveClock ?? systemClock({ keepAlive: true });
     this.clock = options.clock ?? systemClock({ keepAlive: false });
     this.random = options.random ?? Math.random;
     this.secretRandom = options.random;
-    this.timeoutMs = options.timeoutMs ?? LINKED_DEFAULTS.timeoutMs;
-    this.channel = new Channel(options.link, LIMITS_UNTIL_UP);
-    this.pending = new PendingCalls(this.deadlines, () => this.turn.touch());
+    this.timeoutMs = options.timeoutMs ?? CALL_DEFAULTS.timeoutMs;
+    this.channel = new Channel(options.transport, INITIAL_LIMITS);
+    this.pending = new PendingCalls(this.keepAliveClock, () => this.turn.scheduleEnd());
     this.turn = new Turn(this.clock, () => this.#endTurn());
     const { channel, pending, turn, clock, timeoutMs } = this;
     const { random } = this;
-    const parts: PipelineParts = { channel, pending, turn, clock, timeoutMs, random, secretRandom: options.random };
-    const queueCommandsMax = options.queueCommandsMax ?? LINKED_DEFAULTS.queueCommandsMax;
-    const queueBytesMax = options.queueBytesMax ?? LINKED_DEFAULTS.queueBytesMax;
-    this.shards = new Shards(parts);
-    this.writes = new WriteRouter(parts, this.shards, { queueCommandsMax, queueBytesMax });
-    this.singles = new SingleRequests(parts);
-    this.reads = new ReadRouter(parts, this.shards, this.singles, { queueKeysMax: queueCommandsMax, queueBytesMax });
-    this.direct = options.readAtOnce && new DirectReads(options.readAtOnce);
-    const ending = {
+    const deps: PipelineDeps = { channel, pending, turn, clock, timeoutMs, random, secretRandom: options.random };
+    const queueCommandsMax = options.queueCommandsMax ?? CALL_DEFAULTS.queueCommandsMax;
+    const queueBytesMax = options.queueBytesMax ?? CALL_DEFAULTS.queueBytesMax;
+    this.shardMap = new ClientShardMap(deps);
+    this.writes = new WriteRouter(deps, this.shardMap, { queueCommandsMax, queueBytesMax });
+    this.singleRequests = new SingleRequests(deps);
+    this.reads = new ReadRouter(deps, this.shardMap, this.singleRequests, { queueKeysMax: queueCommandsMax, queueBytesMax });
+    this.cachedReads = options.readCached && new CachedReads(options.readCached);
+    const lifecycleListener = {
       onUp: () => undefined,
       onEnded: (reason: EraftError) => this.#end(reason),
-      onDenied: (reason: EraftError) => pending.giveUpAll((outcome) => withOutcome(reason, outcome)),
+      onAuthFailed: (reason: EraftError) => pending.cancelAll((outcome) => withOutcome(reason, outcome)),
     };
-    channel.open([this.shards, this.writes, this.reads, this.singles, ending]);
+    channel.open([this.shardMap, this.writes, this.reads, this.singleRequests, lifecycleListener]);
   }
 
   #endTurn(): void {
     this.writes.flush();
     this.reads.flush();
-    this.direct?.endTurn();
+    this.cachedReads?.endTurn();
     this.pending.endTurn();
   }
 
-  demandOpen(): void {
-    if (this.#over !== undefined) throw withOutcome(this.#over, 'not-applied');
+  assertOpen(): void {
+    if (this.#closedReason !== undefined) throw withOutcome(this.#closedReason, 'not-applied');
   }
 
   /** Rejects all pending and future calls, because the transport has ended permanently. */
   #end(reason: EraftError): void {
-    this.#over ??= reason;
-    this.pending.giveUpAll((outcome) => withOutcome(reason, outcome));
+    this.#closedReason ??= reason;
+    this.pending.cancelAll((outcome) => withOutcome(reason, outcome));
   }
 
   close(timeoutMs: number): Promise<void> {
@@ -185,27 +185,27 @@ class Core implements ViewParts, CopyParts {
   }
 
   async #close(timeoutMs: number): Promise<void> {
-    for (const end of this.atClose) end();
-    this.#over ??= closedError();
+    for (const hook of this.closeHooks) hook();
+    this.#closedReason ??= closedError();
     await new Promise<void>((resolve) => {
-      const timer = this.deadlines.after(timeoutMs, resolve);
+      const timer = this.keepAliveClock.after(timeoutMs, resolve);
       this.pending.whenIdle(() => {
         timer.cancel();
         resolve();
       });
     });
-    this.pending.giveUpAll((outcome) => closedWith(outcome));
+    this.pending.cancelAll((outcome) => closedWhilePendingError(outcome));
     this.pending.endTurn();
-    this.shards.onEnded();
+    this.shardMap.onEnded();
     this.writes.onEnded();
     this.reads.onEnded();
     this.channel.close();
   }
 }
 
-function closedWith(outcome: Outcome | undefined): EraftError {
-  const told = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
-  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${told}`, { outcome });
+function closedWhilePendingError(outcome: Outcome | undefined): EraftError {
+  const effect = outcome === 'unknown' ? 'the write may still be applied' : 'nothing was changed';
+  return new EraftError('ERAFT_CLOSED', `the store was closed before the call completed; ${effect}`, { outcome });
 }
 
 /**
@@ -213,9 +213,9 @@ function closedWith(outcome: Outcome | undefined): EraftError {
  * applied.
  */
 function withOutcome(error: EraftError, outcome: Outcome | undefined): EraftError {
-  const fact = ERRORS[error.code].outcome;
-  if (fact === 'varies') return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
-  if (outcome === 'unknown' && fact !== 'unknown') {
+  const codeOutcome = ERRORS[error.code].outcome;
+  if (codeOutcome === 'varies') return new EraftError(error.code, error.message, { cause: error.cause ?? error, outcome });
+  if (outcome === 'unknown' && codeOutcome !== 'unknown') {
     return new EraftError('ERAFT_OUTCOME_UNKNOWN', `the write was sent and may have been applied: ${error.message}`, {
       cause: error,
     });

@@ -3,8 +3,8 @@ import type { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import type { Room } from '../base/room.js';
 import { setImmediate } from '../base/timers.js';
-import { isAboutReplica } from './channel.js';
-import type { Link, LinkEvents, LinkLimits } from './link.js';
+import { isNodeFailure } from './channel.js';
+import type { ClientTransport, TransportEvents, TransportLimits } from './link.js';
 
 /** The part of a node's key-value service that the transport uses. */
 export interface FrameService {
@@ -14,12 +14,12 @@ export interface FrameService {
    */
   handle(
     frame: Uint8Array,
-    from: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly room: Room },
+    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly room: Room },
   ): void;
 }
 
 /** The limits that a network client would receive in the handshake. */
-const LOCAL_LIMITS: LinkLimits = {
+const LOCAL_LIMITS: TransportLimits = {
   keyBytesMax: LIMITS.keyBytesMax,
   valueBytesMax: LIMITS.valueBytesMax,
   frameBytesMax: LIMITS.clientFrameBytesMax,
@@ -31,74 +31,74 @@ const LOCAL_LIMITS: LinkLimits = {
  * Needs no handshake and does not follow the leader, because the local node forwards requests. It goes down only after
  * a malformed response, or while its service is detached.
  */
-export class LocalLink implements Link {
+export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
-  #end: LocalEnd | undefined;
-  readonly #room: () => Room;
-  #events: LinkEvents | undefined;
+  #connection: LocalConnection | undefined;
+  readonly #sendCapacity: () => Room;
+  #events: TransportEvents | undefined;
 
   /**
    * @param sendCapacity - Returns how large a response may be. Default: unlimited, because responses go directly to the
    *   caller.
    */
-  constructor(service: FrameService | undefined, room: () => Room = () => 'any') {
+  constructor(service: FrameService | undefined, sendCapacity: () => Room = () => 'any') {
     this.#service = service;
-    this.#room = room;
+    this.#sendCapacity = sendCapacity;
   }
 
-  open(events: LinkEvents): void {
+  open(events: TransportEvents): void {
     this.#events = events;
-    if (this.#service === undefined || this.#end !== undefined) return;
-    this.#end = new LocalEnd(events, this.#room);
-    events.up(LOCAL_LIMITS);
+    if (this.#service === undefined || this.#connection !== undefined) return;
+    this.#connection = new LocalConnection(events, this.#sendCapacity);
+    events.onUp(LOCAL_LIMITS);
   }
 
   /** Detaches the service. The transport is down until `attach` is called. */
-  leave(reason: EraftError): void {
+  detach(reason: EraftError): void {
     this.#service = undefined;
-    this.#drop();
-    this.#events?.down(reason);
+    this.#dropConnection();
+    this.#events?.onDown(reason);
   }
 
   /** Attaches a new service for the same node, and brings the transport up. */
-  arrive(service: FrameService): void {
+  attach(service: FrameService): void {
     this.#service = service;
     if (this.#events !== undefined) this.open(this.#events);
   }
 
   send(frame: Uint8Array): void {
-    if (this.#end !== undefined) this.#service?.handle(frame, this.#end);
+    if (this.#connection !== undefined) this.#service?.handle(frame, this.#connection);
   }
 
-  learn(): void {
+  updateEndpoints(): void {
     // There is no other node to connect to.
   }
 
-  follow(): void {
+  followLeader(): void {
     // The local node forwards requests to the leader.
   }
 
-  lead(): void {
+  setShardLeader(): void {
     // The local node forwards requests to the shard's leader.
   }
 
-  stay(): () => void {
+  pinConnection(): () => void {
     return () => undefined; // This transport never switches nodes.
   }
 
-  leaderless(): void {
+  reportNoLeader(): void {
     // There is no other node to connect to.
   }
 
   fail(reason: EraftError): void {
     const events = this.#events;
     if (events === undefined) return;
-    if (isAboutReplica(reason)) {
+    if (isNodeFailure(reason)) {
       this.end(reason); // The only node has stopped serving, so reconnecting cannot help.
       return;
     }
-    this.#drop();
-    events.down(reason);
+    this.#dropConnection();
+    events.onDown(reason);
     setImmediate(() => {
       if (this.#events === events) this.open(events);
     });
@@ -108,17 +108,17 @@ export class LocalLink implements Link {
   end(reason: EraftError): void {
     const events = this.#events;
     this.close();
-    events?.ended(reason);
+    events?.onEnded(reason);
   }
 
   close(): void {
-    this.#drop();
+    this.#dropConnection();
     this.#events = undefined;
   }
 
-  #drop(): void {
-    if (this.#end !== undefined) this.#end.alive = false;
-    this.#end = undefined;
+  #dropConnection(): void {
+    if (this.#connection !== undefined) this.#connection.alive = false;
+    this.#connection = undefined;
   }
 }
 
@@ -126,21 +126,21 @@ export class LocalLink implements Link {
  * Receives the service's responses. A new one is created each time the transport comes up, so that late responses to an
  * earlier connection are dropped.
  */
-class LocalEnd {
+class LocalConnection {
   alive = true;
-  readonly #events: LinkEvents;
-  readonly #room: () => Room;
+  readonly #events: TransportEvents;
+  readonly #sendCapacity: () => Room;
 
-  constructor(events: LinkEvents, room: () => Room) {
+  constructor(events: TransportEvents, room: () => Room) {
     this.#events = events;
-    this.#room = room;
+    this.#sendCapacity = room;
   }
 
   get room(): Room {
-    return this.#room();
+    return this.#sendCapacity();
   }
 
   reply(frame: Uint8Array): void {
-    if (this.alive) this.#events.frame(frame);
+    if (this.alive) this.#events.onFrame(frame);
   }
 }

@@ -13,18 +13,18 @@ import { EraftError } from '../base/errors.js';
 import { CHANGE, type HistoryPlace } from '../proto/change-frames.js';
 import { COMMAND, drawSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
-import { aborted } from './call.js';
-import type { Held, LockOptions } from './key-value.js';
-import { command, demandInteger, demandNames, flagOf, signalOf, TIMEOUT_MS_MAX, timeoutOf } from './options.js';
-import { rangeOf } from './range.js';
-import { shown } from './shown.js';
-import { askHistory, type HistoryParts, isHistoryLost, mayPass, pause, type Told, tell } from './watches/history.js';
+import { abortError } from './call.js';
+import type { Lock, LockOptions } from './key-value.js';
+import { createCommand, validateInteger, validateOptionNames, parseFlag, parseSignal, TIMEOUT_MS_MAX, parseTimeout } from './options.js';
+import { parseRange } from './range.js';
+import { formatKey } from './shown.js';
+import { fetchChanges, type WatchDeps, isHistoryLost, isTransientError, sleepWithJitter, type CommandResult, submitCommand } from './watches/history.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** Fractions of the TTL: the holder renews after the first, and considers the lock lost after the second. */
-const RENEW_AFTER = 0.25;
-const RELY_FOR = 0.8;
-const PAUSE_MS = 50;
+const RENEW_FRACTION = 0.25;
+const VALID_FRACTION = 0.8;
+const RETRY_DELAY_MS = 50;
 /**
  * A grant that arrives after half of its TTL has passed is requested again. Such retries block other clients, so their
  * number is limited.
@@ -32,55 +32,55 @@ const PAUSE_MS = 50;
 const LATE_GRANTS_MAX = 3;
 /** The longest timeout of one long-poll request. A request that the client abandons stays on the node until then. */
 const WAIT_MS_MAX = 20_000;
-const NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
+const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the change-log request that waits for a notification that this waiter is next. */
-const TURNS = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0, keysOnly: true, waits: true };
+const GRANT_WATCH = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0, keysOnly: true, waits: true };
 
 /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
-export async function lock(parts: HistoryParts, name: Bytes, o: LockOptions = {}): Promise<Held> {
+export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOptions = {}): Promise<Lock> {
   demandBytes(name, 'name');
-  demandNames('lock', o, NAMES);
-  const { ttlMs = TTL_MS.default, value = '' } = o;
-  demandInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
+  validateOptionNames('lock', options, OPTION_NAMES);
+  const { ttlMs = TTL_MS.default, value = '' } = options;
+  validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
   demandBytes(value, 'value');
-  const waits = flagOf(o.wait ?? true, 'wait');
-  const deadline = parts.clock.now() + timeoutOf(o.timeoutMs, waits ? Number.POSITIVE_INFINITY : parts.timeoutMs);
-  const signal = signalOf(o);
-  if (signal?.aborted) throw aborted(signal, 'not-applied');
-  return await new Claim(parts, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, waits);
+  const shouldWait = parseFlag(options.wait ?? true, 'wait');
+  const deadline = deps.clock.now() + parseTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
+  const signal = parseSignal(options);
+  if (signal?.aborted) throw abortError(signal, 'not-applied');
+  return await new LockRequest(deps, copyBytes(name), ttlMs, signal).acquire(copyBytes(value), deadline, shouldWait);
 }
 
 /** One attempt to acquire a lock, from queueing until release. A random id identifies it to the cluster. */
-class Claim {
-  readonly #parts: HistoryParts;
+class LockRequest {
+  readonly #deps: WatchDeps;
   readonly #name: Uint8Array;
   readonly #ttlMs: number;
   readonly #id: Uint8Array;
-  readonly #over = new AbortController();
-  readonly #stopListening: () => void;
+  readonly #ended = new AbortController();
+  readonly #removeAbortListener: () => void;
   readonly #onClose = (): void =>
     void this.#end(
       new EraftError('ERAFT_CLOSED', 'the store was closed, which released its locks', { outcome: 'not-applied' }),
     );
-  #reliedOnUntil = 0;
+  #validUntil = 0;
   #timers: readonly Timer[] = [];
   #released: Promise<unknown> | undefined;
 
-  constructor(parts: HistoryParts, name: Uint8Array, ttlMs: number, signal: AbortSignal | undefined) {
-    this.#parts = parts;
+  constructor(deps: WatchDeps, name: Uint8Array, ttlMs: number, signal: AbortSignal | undefined) {
+    this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
-    this.#id = Buffer.concat([drawSecret(parts.secretRandom), drawSecret(parts.secretRandom)]);
-    this.#stopListening = onAbort(signal, () => void (signal && this.#end(aborted(signal, 'not-applied'))));
-    parts.atClose.add(this.#onClose);
+    this.#id = Buffer.concat([drawSecret(deps.secretRandom), drawSecret(deps.secretRandom)]);
+    this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
+    deps.closeHooks.add(this.#onClose);
   }
 
-  async acquire(value: Uint8Array, deadline: number, waits: boolean): Promise<Held> {
+  async acquire(value: Uint8Array, deadline: number, shouldWait: boolean): Promise<Lock> {
     try {
-      return this.#held(await this.#wait(Buffer.concat([this.#id, value]), deadline, waits));
+      return this.#createHandle(await this.#waitForGrant(Buffer.concat([this.#id, value]), deadline, shouldWait));
     } catch (error) {
       void this.#end(error);
-      throw this.#over.signal.reason;
+      throw this.#ended.signal.reason;
     }
   }
 
@@ -88,27 +88,27 @@ class Claim {
    * Repeats the lock command until the lock is granted, and returns the fencing token. Each repetition renews this
    * request's place in the queue.
    */
-  async #wait(request: Uint8Array, deadline: number, waits: boolean): Promise<number> {
-    const { clock } = this.#parts;
+  async #waitForGrant(request: Uint8Array, deadline: number, shouldWait: boolean): Promise<number> {
+    const { clock } = this.#deps;
     let isTaken = false;
     let lateGrants = 0;
-    let failure: EraftError | undefined;
+    let lastError: EraftError | undefined;
     for (let sentAt = clock.now(); sentAt < deadline; sentAt = clock.now()) {
-      const told = await this.#ask(
+      const result = await this.#trySubmit(
         COMMAND.lock,
         request,
-        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#parts.timeoutMs)),
+        Math.min(deadline, sentAt + Math.max(this.#ttlMs, this.#deps.timeoutMs)),
       );
-      if (EraftError.is(told)) failure = told;
-      else if (told.place !== undefined) {
+      if (EraftError.is(result)) lastError = result;
+      else if (result.logEnd !== undefined) {
         isTaken = true;
-        if (!waits) break;
-        await this.#turn(told.place, Math.min(deadline, sentAt + RENEW_AFTER * this.#ttlMs));
-      } else if (told.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
-        this.#rely(sentAt);
-        return told.number;
+        if (!shouldWait) break;
+        await this.#waitForNotification(result.logEnd, Math.min(deadline, sentAt + RENEW_FRACTION * this.#ttlMs));
+      } else if (result.number > 0 && clock.now() - sentAt < this.#ttlMs / 2) {
+        this.#extendValidity(sentAt);
+        return result.number;
       } else if (++lateGrants === LATE_GRANTS_MAX) {
-        throw this.#notTaken(
+        throw this.#unavailableError(
           `the cluster took ${Math.round(clock.now() - sentAt)} ms to respond. Use a ttlMs that is many times longer`,
         );
       }
@@ -116,48 +116,48 @@ class Claim {
     if (isTaken)
       throw new EraftError(
         'ERAFT_LOCK_TAKEN',
-        `cannot acquire lock ${shown(this.#name)}: it is held or has earlier waiters, or an ordinary key with this name exists`,
+        `cannot acquire lock ${formatKey(this.#name)}: it is held or has earlier waiters, or an ordinary key with this name exists`,
       );
-    const why = failure?.retryable === true ? failure.message : 'the cluster did not respond in time';
-    throw this.#notTaken(why, failure);
+    const reason = lastError?.retryable === true ? lastError.message : 'the cluster did not respond in time';
+    throw this.#unavailableError(reason, lastError);
   }
 
-  #notTaken(why: string, cause?: unknown): EraftError {
-    return new EraftError('ERAFT_UNAVAILABLE', `cannot acquire lock ${shown(this.#name)}: ${why}`, { cause });
+  #unavailableError(reason: string, cause?: unknown): EraftError {
+    return new EraftError('ERAFT_UNAVAILABLE', `cannot acquire lock ${formatKey(this.#name)}: ${reason}`, { cause });
   }
 
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `until` is reached.
    */
-  async #turn(place: HistoryPlace, until: number): Promise<void> {
-    const { clock, deadlines } = this.#parts;
-    const request = { ...place, ...rangeOf({ gte: this.#id, lte: this.#id }), ...TURNS };
-    const enough = new AbortController();
-    const stop = onAbort(this.#over.signal, () => enough.abort());
-    const timer = deadlines.after(Math.max(1, Math.ceil(until - clock.now())), () => enough.abort());
+  async #waitForNotification(position: HistoryPlace, until: number): Promise<void> {
+    const { clock, keepAliveClock } = this.#deps;
+    const request = { ...position, ...parseRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
+    const waitController = new AbortController();
+    const removeListener = onAbort(this.#ended.signal, () => waitController.abort());
+    const timer = keepAliveClock.after(Math.max(1, Math.ceil(until - clock.now())), () => waitController.abort());
     try {
-      await askHistory(
-        this.#parts,
+      await fetchChanges(
+        this.#deps,
         request,
         Math.min(until + WAIT_MS_MAX / 5, clock.now() + WAIT_MS_MAX),
-        enough.signal,
+        waitController.signal,
       );
     } catch (error) {
-      if (!enough.signal.aborted && !mayPass(error) && !isHistoryLost(error)) throw error;
+      if (!waitController.signal.aborted && !isTransientError(error) && !isHistoryLost(error)) throw error;
     } finally {
       timer.cancel();
-      stop();
+      removeListener();
     }
   }
 
   /** Submits a lock command. After a transient error, waits briefly and returns the error instead of throwing it. */
-  async #ask(kind: number, value: Uint8Array, deadline: number): Promise<Told | EraftError> {
-    const { signal } = this.#over;
+  async #trySubmit(kind: number, value: Uint8Array, deadline: number): Promise<CommandResult | EraftError> {
+    const { signal } = this.#ended;
     try {
-      return await tell(this.#parts, command(kind, this.#name, value, this.#ttlMs), deadline, signal);
+      return await submitCommand(this.#deps, createCommand(kind, this.#name, value, this.#ttlMs), deadline, signal);
     } catch (error) {
-      if (!mayPass(error)) throw error;
-      await pause(this.#parts, Math.max(1, Math.min(PAUSE_MS, (deadline - this.#parts.clock.now()) / 4)));
+      if (!isTransientError(error)) throw error;
+      await sleepWithJitter(this.#deps, Math.max(1, Math.min(RETRY_DELAY_MS, (deadline - this.#deps.clock.now()) / 4)));
       return error;
     }
   }
@@ -166,43 +166,43 @@ class Claim {
    * Restarts the renewal and expiry timers after a successful grant or renewal that was sent at `sentAt`. Throws the
    * abort reason if this request has already ended.
    */
-  #rely(sentAt: number): void {
-    this.#over.signal.throwIfAborted();
-    const { clock, deadlines } = this.#parts;
-    const after = (part: number, run: () => void): Timer =>
-      deadlines.after(Math.max(1, sentAt + part * this.#ttlMs - clock.now()), run);
-    this.#reliedOnUntil = sentAt + RELY_FOR * this.#ttlMs;
+  #extendValidity(sentAt: number): void {
+    this.#ended.signal.throwIfAborted();
+    const { clock, keepAliveClock } = this.#deps;
+    const scheduleAt = (fraction: number, callback: () => void): Timer =>
+      keepAliveClock.after(Math.max(1, sentAt + fraction * this.#ttlMs - clock.now()), callback);
+    this.#validUntil = sentAt + VALID_FRACTION * this.#ttlMs;
     for (const timer of this.#timers) timer.cancel();
     this.#timers = [
-      after(RENEW_AFTER, () => void this.#renew().catch((error) => this.#end(error))),
-      after(RELY_FOR, () => this.#lapse()),
+      scheduleAt(RENEW_FRACTION, () => void this.#renew().catch((error) => this.#end(error))),
+      scheduleAt(VALID_FRACTION, () => this.#expire()),
     ];
   }
 
   async #renew(): Promise<void> {
     for (;;) {
-      const sentAt = this.#parts.clock.now();
-      const told = await this.#ask(COMMAND.renew, this.#id, this.#reliedOnUntil);
-      if (EraftError.is(told)) continue;
-      if (told.number === 0) throw this.#loss('was lost: its key expired, or was overwritten or deleted');
-      return this.#rely(sentAt);
+      const sentAt = this.#deps.clock.now();
+      const result = await this.#trySubmit(COMMAND.renew, this.#id, this.#validUntil);
+      if (EraftError.is(result)) continue;
+      if (result.number === 0) throw this.#lostError('was lost: its key expired, or was overwritten or deleted');
+      return this.#extendValidity(sentAt);
     }
   }
 
-  #lapse(): void {
-    void this.#end(this.#loss(`was lost: it could not be renewed within ${RELY_FOR * this.#ttlMs} ms`));
+  #expire(): void {
+    void this.#end(this.#lostError(`was lost: it could not be renewed within ${VALID_FRACTION * this.#ttlMs} ms`));
   }
 
-  #loss(what: string): EraftError {
-    return new EraftError('ERAFT_LOCK_LOST', `lock ${shown(this.#name)} ${what}. Stop the work that it protects`);
+  #lostError(detail: string): EraftError {
+    return new EraftError('ERAFT_LOCK_LOST', `lock ${formatKey(this.#name)} ${detail}. Stop the work that it protects`);
   }
 
-  #held(token: number): Held {
-    const release = (): Promise<void> => this.#end(this.#loss('was released'));
+  #createHandle(token: number): Lock {
+    const release = (): Promise<void> => this.#end(this.#lostError('was released'));
     const lost = (): AbortSignal => {
       // Check the time here too, because the expiry timer cannot fire while the caller blocks the event loop.
-      if (this.#parts.clock.now() >= this.#reliedOnUntil) this.#lapse();
-      return this.#over.signal;
+      if (this.#deps.clock.now() >= this.#validUntil) this.#expire();
+      return this.#ended.signal;
     };
     return {
       token,
@@ -219,16 +219,16 @@ class Claim {
    * TTL.
    */
   async #end(reason: unknown): Promise<void> {
-    if (!this.#over.signal.aborted) {
-      const { clock, timeoutMs, atClose } = this.#parts;
+    if (!this.#ended.signal.aborted) {
+      const { clock, timeoutMs, closeHooks } = this.#deps;
       for (const timer of this.#timers) timer.cancel();
-      this.#stopListening();
-      atClose.delete(this.#onClose);
+      this.#removeAbortListener();
+      closeHooks.delete(this.#onClose);
       const deadline = clock.now() + Math.min(timeoutMs, this.#ttlMs);
-      this.#released = tell(this.#parts, command(COMMAND.unlock, this.#name, this.#id), deadline).catch(
+      this.#released = submitCommand(this.#deps, createCommand(COMMAND.unlock, this.#name, this.#id), deadline).catch(
         () => undefined,
       );
-      this.#over.abort(reason); // Listeners run before the unlock command is sent at the end of the turn.
+      this.#ended.abort(reason); // Listeners run before the unlock command is sent at the end of the turn.
     }
     await this.#released;
   }

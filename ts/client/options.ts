@@ -3,67 +3,67 @@
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
-import type { CallOptions, Condition, Expiring, Operation, ReadOptions } from './key-value.js';
+import type { CallOptions, Condition, TtlOptions, Operation, ReadOptions } from './key-value.js';
 
 export const TIMEOUT_MS_MAX = 2 ** 31 - 1;
-const LIKE_TTL: ReadonlySet<string> = new Set(
+const TTL_LOOKALIKES: ReadonlySet<string> = new Set(
   'ttlMs ttlms ttlMS ttl TTL ttlSeconds ex EX px PX expire expires expiresIn expiry maxAge'.split(' '),
 );
-const BY_TTL = 'to make a key expire, pass ttlMs (in milliseconds) to put, increment or compareAndSwap';
-export const CALL_NAMES = ['signal', 'timeoutMs'];
-export const READ_NAMES = ['consistency', 'minRevision', ...CALL_NAMES];
-const WRITE_NAMES = {
-  put: ['ttlMs', 'previous', ...CALL_NAMES],
-  delete: ['previous', ...CALL_NAMES],
-  append: CALL_NAMES,
-  increment: ['ttlMs', ...CALL_NAMES],
-  touch: CALL_NAMES,
-  compareAndSwap: ['ttlMs', ...CALL_NAMES],
-  transact: ['when', ...CALL_NAMES],
+const TTL_HINT = 'to make a key expire, pass ttlMs (in milliseconds) to put, increment or compareAndSwap';
+export const CALL_OPTION_NAMES = ['signal', 'timeoutMs'];
+export const READ_OPTION_NAMES = ['consistency', 'minRevision', ...CALL_OPTION_NAMES];
+const WRITE_OPTION_NAMES = {
+  put: ['ttlMs', 'previous', ...CALL_OPTION_NAMES],
+  delete: ['previous', ...CALL_OPTION_NAMES],
+  append: CALL_OPTION_NAMES,
+  increment: ['ttlMs', ...CALL_OPTION_NAMES],
+  touch: CALL_OPTION_NAMES,
+  compareAndSwap: ['ttlMs', ...CALL_OPTION_NAMES],
+  transact: ['when', ...CALL_OPTION_NAMES],
 };
 /** The allowed fields of each kind of operation. The first field identifies the kind. */
-const OPERATION_NAMES = [
+const OPERATION_FIELDS = [
   ['put', 'value', 'ttlMs'],
   ['append', 'value'],
   ['delete'],
   ['increment', 'by', 'ttlMs'],
 ] as const;
-const CONDITION_NAMES = ['key', 'revision', 'value', 'exists'];
-const NOTHING = new Uint8Array(0);
+const CONDITION_FIELDS = ['key', 'revision', 'value', 'exists'];
+const EMPTY = new Uint8Array(0);
 
 /** @throws TypeError unless `options` is an object or undefined. */
-export function demandOptions(o: unknown): asserts o is object | undefined {
-  if (o !== undefined && (typeof o !== 'object' || o === null)) throw new TypeError('options must be an object');
+export function assertOptionsObject(options: unknown): asserts options is object | undefined {
+  if (options !== undefined && (typeof options !== 'object' || options === null)) throw new TypeError('options must be an object');
 }
 
 /**
  * Throws a TypeError for an unknown option. Ignoring it would be dangerous, because it may be a misspelled condition of
  * a write or bound of a scan.
  */
-export function demandNames(call: string, o: object | undefined, names: readonly string[]): void {
-  demandOptions(o);
-  for (const name in o) {
-    if (names.includes(name)) continue;
-    const advice = LIKE_TTL.has(name) ? BY_TTL : `valid options are ${names.join(', ')}`;
-    throw new TypeError(`${call} has no option ${JSON.stringify(name)}; ${advice}`);
+export function validateOptionNames(method: string, options: object | undefined, allowed: readonly string[]): void {
+  assertOptionsObject(options);
+  for (const name in options) {
+    if (allowed.includes(name)) continue;
+    const hint = TTL_LOOKALIKES.has(name) ? TTL_HINT : `valid options are ${allowed.join(', ')}`;
+    throw new TypeError(`${method} has no option ${JSON.stringify(name)}; ${hint}`);
   }
 }
 
 /** @throws TypeError if `options` has a field that the write method does not accept. */
-export function demandWrite(call: keyof typeof WRITE_NAMES, o: object | undefined): void {
-  demandNames(call, o, WRITE_NAMES[call]);
+export function validateWriteOptions(method: keyof typeof WRITE_OPTION_NAMES, options: object | undefined): void {
+  validateOptionNames(method, options, WRITE_OPTION_NAMES[method]);
 }
 
 /** Returns the validated `ttlMs` option, or 0 if it is absent. */
-export function ttlOf(o: Expiring | undefined): number {
-  if (o?.ttlMs === undefined) return 0;
-  demandInteger(o.ttlMs, 'ttlMs', 1);
-  return o.ttlMs;
+export function parseTtl(options: TtlOptions | undefined): number {
+  if (options?.ttlMs === undefined) return 0;
+  validateInteger(options.ttlMs, 'ttlMs', 1);
+  return options.ttlMs;
 }
 
 /** Returns the validated timeout, or `defaultMs` if it is absent. */
-export function timeoutOf(timeoutMs: unknown, otherwise: number): number {
-  if (timeoutMs === undefined) return otherwise;
+export function parseTimeout(timeoutMs: unknown, defaultMs: number): number {
+  if (timeoutMs === undefined) return defaultMs;
   if (typeof timeoutMs !== 'number') throw new TypeError('timeoutMs must be a number');
   if (!(timeoutMs >= 1 && timeoutMs <= TIMEOUT_MS_MAX))
     throw new RangeError(`timeoutMs must be from 1 to ${TIMEOUT_MS_MAX}`);
@@ -71,31 +71,31 @@ export function timeoutOf(timeoutMs: unknown, otherwise: number): number {
 }
 
 /** Returns the validated `signal` option. */
-export function signalOf(o: CallOptions | undefined): AbortSignal | undefined {
-  const signal = o?.signal;
+export function parseSignal(options: CallOptions | undefined): AbortSignal | undefined {
+  const signal = options?.signal;
   if (signal !== undefined && !(signal instanceof AbortSignal)) throw new TypeError('signal must be an AbortSignal');
   return signal;
 }
 
-export function demandInteger(
+export function validateInteger(
   value: unknown,
-  what: string,
-  least: number,
-  most = Number.MAX_SAFE_INTEGER,
+  name: string,
+  min: number,
+  max = Number.MAX_SAFE_INTEGER,
 ): asserts value is number {
-  if (typeof value !== 'number') throw new TypeError(`${what} must be a number`);
-  if (!Number.isInteger(value) || value < least || value > most) {
-    throw new RangeError(`${what} must be an integer from ${least} to ${most}, got ${value}`);
+  if (typeof value !== 'number') throw new TypeError(`${name} must be a number`);
+  if (!Number.isInteger(value) || value < min || value > max) {
+    throw new RangeError(`${name} must be an integer from ${min} to ${max}, got ${value}`);
   }
 }
 
-function demandFlag(value: unknown, what: string): asserts value is boolean | undefined {
-  if (value !== undefined && typeof value !== 'boolean') throw new TypeError(`${what} must be true or false`);
+function validateBoolean(value: unknown, name: string): asserts value is boolean | undefined {
+  if (value !== undefined && typeof value !== 'boolean') throw new TypeError(`${name} must be true or false`);
 }
 
 /** Returns a validated boolean option. An absent option is false. */
-export function flagOf(value: unknown, what: string): boolean {
-  demandFlag(value, what);
+export function parseFlag(value: unknown, name: string): boolean {
+  validateBoolean(value, name);
   return value === true;
 }
 
@@ -104,13 +104,13 @@ export interface ReadMode {
   readonly minRevision: number;
 }
 
-export function readModeOf(o: ReadOptions | undefined): ReadMode {
-  const consistency = o?.consistency ?? 'linearizable';
+export function parseReadMode(options: ReadOptions | undefined): ReadMode {
+  const consistency = options?.consistency ?? 'linearizable';
   if (!Object.hasOwn(CONSISTENCY, consistency)) {
     throw new TypeError(`consistency must be 'linearizable' or 'stale', got ${String(consistency)}`);
   }
-  const minRevision = o?.minRevision ?? 0;
-  demandInteger(minRevision, 'minRevision', 0);
+  const minRevision = options?.minRevision ?? 0;
+  validateInteger(minRevision, 'minRevision', 0);
   return { consistency: CONSISTENCY[consistency], minRevision };
 }
 
@@ -127,7 +127,7 @@ export interface Command {
   readonly number: number;
 }
 
-export function command(kind: number, key: Bytes, value: Bytes = NOTHING, number = 0): Command {
+export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, number = 0): Command {
   return { kind, flags: 0, parts: 0, key, value, number };
 }
 
@@ -137,54 +137,54 @@ export function conditionCommand(when: Condition): Command {
   demandBytes(when.key, 'key of a condition');
   const kinds = ['revision', 'value', 'exists'].filter((name) => Object.hasOwn(when, name));
   if (kinds.length !== 1) throw new TypeError('a condition must have exactly one of revision, value and exists');
-  demandNames('a condition', when, CONDITION_NAMES);
+  validateOptionNames('a condition', when, CONDITION_FIELDS);
   if ('revision' in when) {
-    demandInteger(when.revision, 'revision of a condition', 0);
-    return command(COMMAND.revisionIs, when.key, NOTHING, when.revision);
+    validateInteger(when.revision, 'revision of a condition', 0);
+    return createCommand(COMMAND.revisionIs, when.key, EMPTY, when.revision);
   }
   if ('value' in when) {
     demandBytes(when.value, 'value of a condition');
-    return command(COMMAND.valueIs, when.key, when.value);
+    return createCommand(COMMAND.valueIs, when.key, when.value);
   }
   if (typeof when.exists !== 'boolean') throw new TypeError('exists must be true or false');
-  return command(when.exists ? COMMAND.exists : COMMAND.absent, when.key);
+  return createCommand(when.exists ? COMMAND.exists : COMMAND.absent, when.key);
 }
 
 /** Validates an operation of a transaction and converts it to a command. */
 export function operationCommand(operation: Operation): Command {
   if (typeof operation !== 'object' || operation === null) throw new TypeError('an operation must be an object');
-  const [names, other] = OPERATION_NAMES.filter(([kind]) => Object.hasOwn(operation, kind));
-  if (names === undefined || other !== undefined)
+  const [fields, secondMatch] = OPERATION_FIELDS.filter(([kind]) => Object.hasOwn(operation, kind));
+  if (fields === undefined || secondMatch !== undefined)
     throw new TypeError('an operation must have exactly one of put, append, delete and increment');
-  demandNames(names[0], operation, names);
-  if ('put' in operation) return withValue(COMMAND.put, operation.put, operation.value, ttlOf(operation));
-  if ('append' in operation) return withValue(COMMAND.append, operation.append, operation.value);
+  validateOptionNames(fields[0], operation, fields);
+  if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, parseTtl(operation));
+  if ('append' in operation) return commandWithValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
     demandBytes(operation.delete, 'key');
-    return command(COMMAND.delete, operation.delete);
+    return createCommand(COMMAND.delete, operation.delete);
   }
   demandBytes(operation.increment, 'key');
-  demandInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
-  return incrementCommand(operation.increment, operation.by, ttlOf(operation));
+  validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
+  return incrementCommand(operation.increment, operation.by, parseTtl(operation));
 }
 
 export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command {
-  const ttl = ttlMs === 0 ? NOTHING : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
-  return command(COMMAND.increment, key, ttl, by);
+  const ttl = ttlMs === 0 ? EMPTY : new Uint8Array(BigUint64Array.of(BigInt(ttlMs)).buffer);
+  return createCommand(COMMAND.increment, key, ttl, by);
 }
 
-function withValue(kind: number, key: Bytes, value: Bytes, number = 0): Command {
+function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0): Command {
   demandBytes(key, 'key');
   demandBytes(value, 'value');
-  return command(kind, key, value, number);
+  return createCommand(kind, key, value, number);
 }
 
 /** Creates the header command that precedes a transaction's conditions and operations. */
-export function transactCommand(parts: number): Command {
-  return { kind: COMMAND.transact, flags: 0, parts, key: NOTHING, value: NOTHING, number: 0 };
+export function transactCommand(partCount: number): Command {
+  return { kind: COMMAND.transact, flags: 0, parts: partCount, key: EMPTY, value: EMPTY, number: 0 };
 }
 
 /** Copies bytes that the caller may modify as soon as the call returns. */
-export function keep(value: Bytes): Uint8Array {
+export function copyArgument(value: Bytes): Uint8Array {
   return copyBytes(value);
 }

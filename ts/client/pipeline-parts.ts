@@ -4,7 +4,7 @@ import type { PendingCalls } from './call.js';
 import type { Channel } from './channel.js';
 import type { Turn } from './turn.js';
 
-export interface PipelineParts {
+export interface PipelineDeps {
   readonly channel: Channel;
   readonly pending: PendingCalls;
   readonly turn: Turn;

@@ -2,107 +2,107 @@
 import type { Shard } from './shards.js';
 
 /** The number of idle pipelines to keep. Each costs about 1 KB, and keeping its session saves a round trip. */
-const QUIET_MAX = 1_024;
+const IDLE_PIPELINES_MAX = 1_024;
 
 interface Pipeline {
   readonly group: number;
   /** True if the pipeline has nothing queued and nothing in flight. */
-  readonly isQuiet: boolean;
+  readonly isIdle: boolean;
   /** Sends as much queued work as the limits allow. */
   flush(): void;
 }
 
-export class Pipelines<P extends Pipeline> {
-  readonly #open: (shard: Shard) => P;
-  readonly #all = new Map<number, P>();
+export class PipelinePool<P extends Pipeline> {
+  readonly #create: (shard: Shard) => P;
+  readonly #byGroup = new Map<number, P>();
   /** The pipelines with work. The first one has waited longest for a flush. */
-  readonly #busy = new Set<P>();
+  readonly #active = new Set<P>();
   /** The idle pipelines, least recently used first. */
-  readonly #quiet = new Set<P>();
+  readonly #idle = new Set<P>();
   /** Caches the result of the last `getOrCreate` until the next flush. */
-  #latest: P | undefined;
+  #lastUsed: P | undefined;
 
-  constructor(open: (shard: Shard) => P) {
-    this.#open = open;
+  constructor(create: (shard: Shard) => P) {
+    this.#create = create;
   }
 
   /** Returns the shard's pipeline and marks it as active. */
-  of(shard: Shard): P {
-    if (this.#latest?.group === shard.group) return this.#latest;
-    let pipeline = this.#all.get(shard.group);
+  getOrCreate(shard: Shard): P {
+    if (this.#lastUsed?.group === shard.group) return this.#lastUsed;
+    let pipeline = this.#byGroup.get(shard.group);
     if (pipeline === undefined) {
-      pipeline = this.#open(shard);
-      this.#all.set(shard.group, pipeline);
+      pipeline = this.#create(shard);
+      this.#byGroup.set(shard.group, pipeline);
     }
-    if (!this.#busy.has(pipeline)) {
-      this.#busy.add(pipeline);
-      this.#quiet.delete(pipeline);
+    if (!this.#active.has(pipeline)) {
+      this.#active.add(pipeline);
+      this.#idle.delete(pipeline);
     }
-    this.#latest = pipeline;
+    this.#lastUsed = pipeline;
     return pipeline;
   }
 
   /**
    * Creates an additional pipeline for the shard. It is flushed like the others, but `getOrCreate` never returns it.
    */
-  besides(shard: Shard): P {
-    const pipeline = this.#open(shard);
-    this.#busy.add(pipeline);
+  createExtra(shard: Shard): P {
+    const pipeline = this.#create(shard);
+    this.#active.add(pipeline);
     return pipeline;
   }
 
   find(group: number): P | undefined {
-    return this.#all.get(group);
+    return this.#byGroup.get(group);
   }
 
   /** Returns the current pipeline of each group. */
-  inUse(): Iterable<P> {
-    return this.#all.values();
+  registered(): Iterable<P> {
+    return this.#byGroup.values();
   }
 
   /** Returns all pipelines, including extra and removed ones that still have requests in flight. */
   all(): Iterable<P> {
-    return new Set([...this.#all.values(), ...this.#busy]);
+    return new Set([...this.#byGroup.values(), ...this.#active]);
   }
 
   /** Stops routing new work to the pipeline. Its outstanding requests still complete. */
-  end(pipeline: P): void {
-    if (this.#all.get(pipeline.group) === pipeline) this.#all.delete(pipeline.group);
-    this.#quiet.delete(pipeline);
-    this.#latest = undefined;
+  remove(pipeline: P): void {
+    if (this.#byGroup.get(pipeline.group) === pipeline) this.#byGroup.delete(pipeline.group);
+    this.#idle.delete(pipeline);
+    this.#lastUsed = undefined;
   }
 
   /** Flushes the active pipelines until `canSend` returns false. Those that were skipped go first next time. */
-  flush(mayGoOn: () => boolean): void {
-    this.#latest = undefined;
+  flush(canSend: () => boolean): void {
+    this.#lastUsed = undefined;
     let served = 0;
-    for (const pipeline of this.#busy) {
-      if (!mayGoOn()) {
-        this.#putLast(served);
+    for (const pipeline of this.#active) {
+      if (!canSend()) {
+        this.#rotate(served);
         return;
       }
       pipeline.flush();
-      if ((this.#all.size > 1 || this.#all.get(pipeline.group) !== pipeline) && pipeline.isQuiet) this.#rest(pipeline);
+      if ((this.#byGroup.size > 1 || this.#byGroup.get(pipeline.group) !== pipeline) && pipeline.isIdle) this.#markIdle(pipeline);
       else served++;
     }
   }
 
   /** Moves the first `count` active pipelines to the end of the order. */
-  #putLast(count: number): void {
-    let left = count;
-    for (const pipeline of this.#busy) {
-      if (left-- === 0) return;
-      this.#busy.delete(pipeline);
-      this.#busy.add(pipeline);
+  #rotate(count: number): void {
+    let remaining = count;
+    for (const pipeline of this.#active) {
+      if (remaining-- === 0) return;
+      this.#active.delete(pipeline);
+      this.#active.add(pipeline);
     }
   }
 
-  #rest(pipeline: P): void {
-    this.#busy.delete(pipeline);
-    if (this.#all.get(pipeline.group) !== pipeline) return; // It has been removed.
-    this.#quiet.add(pipeline);
-    if (this.#quiet.size <= QUIET_MAX) return;
-    const [oldest] = this.#quiet;
-    if (oldest !== undefined) this.end(oldest);
+  #markIdle(pipeline: P): void {
+    this.#active.delete(pipeline);
+    if (this.#byGroup.get(pipeline.group) !== pipeline) return; // It has been removed.
+    this.#idle.add(pipeline);
+    if (this.#idle.size <= IDLE_PIPELINES_MAX) return;
+    const [oldest] = this.#idle;
+    if (oldest !== undefined) this.remove(oldest);
   }
 }

@@ -1,7 +1,7 @@
 // Converts the range options of the API to half-open key ranges, and provides operations on such ranges.
 import { type Bytes, compareBytes, copyBytes, demandBytes, prefixEnd, successor } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
-import { demandNames } from './options.js';
+import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './sizes.js';
 
 export interface RangeOptions {
@@ -19,10 +19,10 @@ export interface Range {
   readonly end: Uint8Array;
 }
 
-const OPEN = new Uint8Array(0);
+const UNBOUNDED = new Uint8Array(0);
 
 export const BOUNDS = ['prefix', 'gte', 'gt', 'lt', 'lte'] as const;
-const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
+const DELETE_RANGE_OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
 
 /**
  * Rejects deleteRange arguments that are probably a mistake. A misspelled option, an undefined bound or a missing range
@@ -30,16 +30,16 @@ const OF_DELETION = [...BOUNDS, 'reverse', 'limit', 'signal', 'timeoutMs'];
  *
  * @throws TypeError
  */
-export function demandRange(o: RangeOptions, second: unknown): void {
-  if (second !== undefined)
+export function validateDeleteRange(options: RangeOptions, extraArgument: unknown): void {
+  if (extraArgument !== undefined)
     throw new TypeError('deleteRange takes range and options in one object, as in { prefix: "a", limit: 10 }');
-  if (typeof o !== 'object' || o === null)
+  if (typeof options !== 'object' || options === null)
     throw new TypeError('deleteRange needs an object with a range, as in { prefix: "a" }');
-  demandNames('deleteRange', o, OF_DELETION);
-  const given = BOUNDS.filter((name) => name in o);
-  const unset = given.find((name) => o[name] === undefined);
+  validateOptionNames('deleteRange', options, DELETE_RANGE_OPTION_NAMES);
+  const given = BOUNDS.filter((name) => name in options);
+  const unset = given.find((name) => options[name] === undefined);
   if (unset !== undefined) throw new TypeError(`deleteRange option ${unset} is undefined`);
-  if (given.length === 0 || (given.length === 1 && o.prefix?.length === 0))
+  if (given.length === 0 || (given.length === 1 && options.prefix?.length === 0))
     throw new TypeError('deleteRange needs a range, as in { prefix: "a" }; use { gte: "" } to delete all keys');
 }
 
@@ -51,47 +51,47 @@ export const EMPTY_RANGE: Range = { first: new Uint8Array([0]), end: new Uint8Ar
  *
  * @throws TypeError or ERAFT_KEY_TOO_LARGE for an invalid bound.
  */
-export function rangeOf(o: RangeOptions): Range {
-  const firsts: (Uint8Array | undefined)[] = [];
-  const ends: (Uint8Array | undefined)[] = [];
-  if (o.prefix !== undefined) {
-    const prefix = bound(o.prefix, 'prefix');
-    firsts.push(prefix);
+export function parseRange(options: RangeOptions): Range {
+  const lowerBounds: (Uint8Array | undefined)[] = [];
+  const upperBounds: (Uint8Array | undefined)[] = [];
+  if (options.prefix !== undefined) {
+    const prefix = parseBound(options.prefix, 'prefix');
+    lowerBounds.push(prefix);
     const end = prefixEnd(prefix);
-    if (end !== undefined) ends.push(end);
+    if (end !== undefined) upperBounds.push(end);
   }
-  if (o.gte !== undefined) firsts.push(bound(o.gte, 'gte'));
-  if (o.gt !== undefined) firsts.push(after(bound(o.gt, 'gt')));
-  if (o.lt !== undefined) ends.push(bound(o.lt, 'lt'));
-  if (o.lte !== undefined) {
-    const lte = bound(o.lte, 'lte');
+  if (options.gte !== undefined) lowerBounds.push(parseBound(options.gte, 'gte'));
+  if (options.gt !== undefined) lowerBounds.push(after(parseBound(options.gt, 'gt')));
+  if (options.lt !== undefined) upperBounds.push(parseBound(options.lt, 'lt'));
+  if (options.lte !== undefined) {
+    const lte = parseBound(options.lte, 'lte');
     if (lte.length === 0) return EMPTY_RANGE;
     const end = after(lte);
-    if (end !== undefined) ends.push(end);
+    if (end !== undefined) upperBounds.push(end);
   }
-  return narrowest(firsts, ends);
+  return intersectBounds(lowerBounds, upperBounds);
 }
 
 /**
  * Returns the range from the highest lower bound to the lowest upper bound. An undefined lower bound is above every
  * key.
  */
-function narrowest(firsts: readonly (Uint8Array | undefined)[], ends: readonly (Uint8Array | undefined)[]): Range {
-  let first: Uint8Array = OPEN;
-  for (const candidate of firsts) {
+function intersectBounds(lowerBounds: readonly (Uint8Array | undefined)[], upperBounds: readonly (Uint8Array | undefined)[]): Range {
+  let first: Uint8Array = UNBOUNDED;
+  for (const candidate of lowerBounds) {
     if (candidate === undefined) return EMPTY_RANGE;
     if (compareBytes(candidate, first) > 0) first = candidate;
   }
   let end: Uint8Array | undefined;
-  for (const candidate of ends) {
+  for (const candidate of upperBounds) {
     if (candidate !== undefined && (end === undefined || compareBytes(candidate, end) < 0)) end = candidate;
   }
-  if (end === undefined) return { first, end: OPEN };
+  if (end === undefined) return { first, end: UNBOUNDED };
   return compareBytes(first, end) < 0 && end.length > 0 ? { first, end } : EMPTY_RANGE;
 }
 
 /** Returns true if the ranges may have a key in common. */
-export function overlap(a: Range, b: Range): boolean {
+export function overlaps(a: Range, b: Range): boolean {
   const aEndsFirst = a.end.length > 0 && compareBytes(a.end, b.first) <= 0;
   const bEndsFirst = b.end.length > 0 && compareBytes(b.end, a.first) <= 0;
   return !aEndsFirst && !bEndsFirst;
@@ -102,22 +102,22 @@ export function contains({ first, end }: Range, key: Uint8Array): boolean {
 }
 
 /** Returns the part of `range` that lies in `shard`. The shard must contain the start or the end of the range. */
-export function partIn(range: Range, shard: Range): Range {
+export function clampToShard(range: Range, shard: Range): Range {
   const first = compareBytes(range.first, shard.first) >= 0 ? range.first : shard.first;
-  const endsThere = shard.end.length === 0 || (range.end.length > 0 && compareBytes(range.end, shard.end) <= 0);
-  return { first, end: endsThere ? range.end : shard.end };
+  const endsInShard = shard.end.length === 0 || (range.end.length > 0 && compareBytes(range.end, shard.end) <= 0);
+  return { first, end: endsInShard ? range.end : shard.end };
 }
 
 /** Returns the part of `range` after `shard`, or before it if `reverse` is set. */
-export function rangeBeyondShard(range: Range, shard: Range, reverse: boolean): Range {
+export function rangeAfterShard(range: Range, shard: Range, reverse: boolean): Range {
   if (reverse)
     return compareBytes(range.first, shard.first) < 0 ? { first: range.first, end: shard.first } : EMPTY_RANGE;
-  const goesOn = shard.end.length > 0 && (range.end.length === 0 || compareBytes(shard.end, range.end) < 0);
-  return goesOn ? { first: shard.end, end: range.end } : EMPTY_RANGE;
+  const extendsPastShard = shard.end.length > 0 && (range.end.length === 0 || compareBytes(shard.end, range.end) < 0);
+  return extendsPastShard ? { first: shard.end, end: range.end } : EMPTY_RANGE;
 }
 
 /** Returns the part of `range` after `key`, or before it if `reverse` is set. */
-export function rangeBeyond(range: Range, key: Uint8Array, reverse: boolean): Range {
+export function rangeAfterKey(range: Range, key: Uint8Array, reverse: boolean): Range {
   if (reverse) return compareBytes(range.first, key) < 0 ? { first: range.first, end: key } : EMPTY_RANGE;
   const first = after(key);
   if (first === undefined || (range.end.length > 0 && compareBytes(first, range.end) >= 0)) return EMPTY_RANGE;
@@ -128,8 +128,8 @@ function after(key: Uint8Array): Uint8Array | undefined {
   return successor(key, LIMITS.keyBytesMax);
 }
 
-function bound(value: Bytes, what: string): Uint8Array {
-  demandBytes(value, what);
+function parseBound(value: Bytes, name: string): Uint8Array {
+  demandBytes(value, name);
   const bytes = copyBytes(value);
   if (bytes.length > LIMITS.keyBytesMax) throw keyTooLarge(bytes.length, LIMITS.keyBytesMax);
   return bytes;

@@ -3,21 +3,21 @@
 import { EraftError } from '../base/errors.js';
 import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
-import { aborted, Call } from './call.js';
-import { type Awaiting, type ChannelUser, isAboutReplica } from './channel.js';
-import type { PipelineParts } from './pipeline-parts.js';
-import { mayRead, readExpired } from './reads/call.js';
+import { abortError, Call } from './call.js';
+import { type ResponseHandler, type ChannelListener, isNodeFailure } from './channel.js';
+import type { PipelineDeps } from './pipeline-parts.js';
+import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
-export interface SingleOptions<T> {
+export interface SingleRequestOptions<T> {
   readonly frame: Uint8Array;
   readonly kind: number;
-  readonly answerKind: number;
+  readonly responseKind: number;
   /** The target group. Default: the meta group. */
   readonly group?: number;
   /** See `Channel.send`. */
   readonly neighbour?: number;
   /** Describes the request in error messages. */
-  readonly what: string;
+  readonly description: string;
   readonly deadline: number;
   readonly signal: AbortSignal | undefined;
   /**
@@ -26,7 +26,7 @@ export interface SingleOptions<T> {
    */
   readonly generation: number | undefined;
   /** An error code that is passed to the caller instead of being retried. */
-  readonly final?: EraftError['code'] | undefined;
+  readonly noRetryCode?: EraftError['code'] | undefined;
   /** Decodes the response. @throws ERAFT_BAD_REQUEST if it is malformed. */
   decode(body: Uint8Array): T;
   /** Cleans up a response that arrives after the call has timed out or was aborted. */
@@ -34,37 +34,37 @@ export interface SingleOptions<T> {
 }
 
 /** One unbatched request, with its retry state. */
-class SingleRequest<T> extends Call implements Awaiting {
-  readonly answerKind: number;
-  readonly options: SingleOptions<T>;
-  readonly #parts: PipelineParts;
+class SingleRequest<T> extends Call implements ResponseHandler {
+  readonly responseKind: number;
+  readonly options: SingleRequestOptions<T>;
+  readonly #deps: PipelineDeps;
   readonly #backoff: Backoff;
   readonly #resolve: (value: T) => void;
-  #lastRefusal: EraftError | undefined;
-  outstanding = false;
+  #lastError: EraftError | undefined;
+  isInFlight = false;
 
   constructor(
-    parts: PipelineParts,
-    options: SingleOptions<T>,
+    deps: PipelineDeps,
+    options: SingleRequestOptions<T>,
     resolve: (value: T) => void,
     reject: (error: unknown) => void,
   ) {
     super(options.deadline, reject);
-    this.#parts = parts;
+    this.#deps = deps;
     this.options = options;
-    this.answerKind = options.answerKind;
+    this.responseKind = options.responseKind;
     this.#resolve = resolve;
-    this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 10, mostMs: 500 });
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
   }
 
   send(): void {
-    const { channel, pending, clock } = this.#parts;
-    if (this.done || this.outstanding || !channel.isUp || this.#backoff.waiting) return;
+    const { channel, pending, clock } = this.#deps;
+    if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
     const { generation, frame, kind, group = DEFAULT_GROUP, neighbour, deadline } = this.options;
     if (generation !== undefined && generation !== channel.generation) {
       pending.reject(this, snapshotLost());
     } else {
-      this.outstanding = true;
+      this.isInFlight = true;
       channel.send(frame, kind, group, deadline - clock.now(), this, neighbour);
     }
   }
@@ -75,27 +75,27 @@ class SingleRequest<T> extends Call implements Awaiting {
     this.send();
   }
 
-  onAnswer(body: Uint8Array): void {
+  onResponse(body: Uint8Array): void {
     const value = this.options.decode(body);
-    this.outstanding = false;
-    if (this.#parts.pending.settle(this)) this.#resolve(value);
+    this.isInFlight = false;
+    if (this.#deps.pending.settle(this)) this.#resolve(value);
     else this.options.discard?.(value);
   }
 
-  onRefused(error: EraftError): void {
-    this.outstanding = false;
-    this.#lastRefusal = error;
-    if (!mayRead(error) || error.code === this.options.final) {
-      this.#parts.pending.reject(this, error);
+  onRejected(error: EraftError): void {
+    this.isInFlight = false;
+    this.#lastError = error;
+    if (!isRetryableRead(error) || error.code === this.options.noRetryCode) {
+      this.#deps.pending.reject(this, error);
       return;
     }
-    if (isAboutReplica(error)) this.#parts.channel.fail(error);
+    if (isNodeFailure(error)) this.#deps.channel.fail(error);
     this.#backoff.wait(() => this.send());
   }
 
   onLost(): void {
-    this.outstanding = false;
-    if (this.options.generation !== undefined) this.#parts.pending.reject(this, snapshotLost());
+    this.isInFlight = false;
+    if (this.options.generation !== undefined) this.#deps.pending.reject(this, snapshotLost());
   }
 
   withdraw(): undefined {
@@ -103,32 +103,32 @@ class SingleRequest<T> extends Call implements Awaiting {
     return undefined;
   }
 
-  expired(): EraftError {
-    const { channel } = this.#parts;
-    return readExpired(this.options.what, channel.isUp ? this.#lastRefusal : channel.lastReason);
+  timeoutError(): EraftError {
+    const { channel } = this.#deps;
+    return readTimeoutError(this.options.description, channel.isUp ? this.#lastError : channel.lastDownReason);
   }
 }
 
 /** Sends unbatched requests, and resends the pending ones after a reconnect. */
-export class SingleRequests implements ChannelUser {
-  readonly #parts: PipelineParts;
+export class SingleRequests implements ChannelListener {
+  readonly #deps: PipelineDeps;
   readonly #pending = new Set<SingleRequest<unknown>>();
 
-  constructor(parts: PipelineParts) {
-    this.#parts = parts;
+  constructor(deps: PipelineDeps) {
+    this.#deps = deps;
   }
 
   /** Sends a request immediately rather than at the end of the turn, because there is nothing to batch. */
-  ask<T>(options: SingleOptions<T>): Promise<T> {
+  send<T>(options: SingleRequestOptions<T>): Promise<T> {
     let request: SingleRequest<T> | undefined;
-    const answer = new Promise<T>((resolve, reject) => {
-      if (options.signal?.aborted) throw aborted(options.signal, undefined);
-      request = new SingleRequest(this.#parts, options, resolve, reject);
+    const response = new Promise<T>((resolve, reject) => {
+      if (options.signal?.aborted) throw abortError(options.signal, undefined);
+      request = new SingleRequest(this.#deps, options, resolve, reject);
       this.#pending.add(request as SingleRequest<unknown>);
-      this.#parts.pending.add(request, options.signal);
+      this.#deps.pending.add(request, options.signal);
       request.send();
     });
-    return answer.finally(() => this.#pending.delete(request as SingleRequest<unknown>));
+    return response.finally(() => this.#pending.delete(request as SingleRequest<unknown>));
   }
 
   onUp(): void {
@@ -136,9 +136,9 @@ export class SingleRequests implements ChannelUser {
   }
 
   /** Rejects pending watch requests, which would otherwise be retried forever. Other calls end at their deadlines. */
-  onDisplaced(reason: EraftError): void {
+  onForeignCluster(reason: EraftError): void {
     for (const request of this.#pending) {
-      if (request.options.kind === FRAME.watch) this.#parts.pending.reject(request, reason);
+      if (request.options.kind === FRAME.watch) this.#deps.pending.reject(request, reason);
     }
   }
 

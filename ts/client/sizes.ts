@@ -19,7 +19,7 @@ export function valueTooLarge(bytes: number, bytesMax: number): EraftError {
   });
 }
 
-export function tooLarge(bytes: number, bytesMax: number, unit: 'bytes' | 'commands' | 'keys'): EraftError {
+export function batchTooLarge(bytes: number, bytesMax: number, unit: 'bytes' | 'commands' | 'keys'): EraftError {
   const message = `the call needs a batch of ${bytes} ${unit}, but the limit is ${bytesMax}; split it into smaller calls`;
   return new EraftError('ERAFT_BATCH_TOO_LARGE', message, unit === 'bytes' ? { bytes, bytesMax } : {});
 }

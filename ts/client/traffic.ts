@@ -3,7 +3,7 @@ import { EraftError } from '../base/errors.js';
 import { INFLIGHT_BYTES_MAX } from './writes/send-window.js';
 
 /** Counts the frames and bytes in flight for all groups. Reads and writes each have one limiter. */
-export class Traffic {
+export class InflightLimiter {
   frames = 0;
   bytes = 0;
   readonly #framesMax: () => number;
@@ -25,7 +25,7 @@ export class Traffic {
    * With several groups, each must leave as much capacity free as it uses. A group that has lost its quorum and does
    * not respond therefore cannot block the others.
    */
-  admits(frames: number, bytes: number): boolean {
+  canSend(frames: number, bytes: number): boolean {
     const framesLeft = this.#framesMax() - this.frames;
     const bytesLeft = INFLIGHT_BYTES_MAX - this.bytes;
     return this.#isShared() ? frames < framesLeft && bytes < bytesLeft : framesLeft > 0 && bytesLeft > 0;
@@ -33,67 +33,67 @@ export class Traffic {
 }
 
 /** One group's share of an `InflightLimiter`. */
-export class Lane {
+export class GroupQuota {
   frames = 0;
   bytes = 0;
-  readonly #traffic: Traffic;
+  readonly #limiter: InflightLimiter;
 
-  constructor(traffic: Traffic) {
-    this.#traffic = traffic;
+  constructor(limiter: InflightLimiter) {
+    this.#limiter = limiter;
   }
 
-  get hasRoom(): boolean {
-    return this.#traffic.admits(this.frames, this.bytes);
+  get hasCapacity(): boolean {
+    return this.#limiter.canSend(this.frames, this.bytes);
   }
 
-  enter(bytes: number): void {
+  acquire(bytes: number): void {
     this.frames++;
     this.bytes += bytes;
-    this.#traffic.frames++;
-    this.#traffic.bytes += bytes;
+    this.#limiter.frames++;
+    this.#limiter.bytes += bytes;
   }
 
-  leave(bytes: number): void {
+  release(bytes: number): void {
     this.frames--;
     this.bytes -= bytes;
-    this.#traffic.frames--;
-    this.#traffic.bytes -= bytes;
+    this.#limiter.frames--;
+    this.#limiter.bytes -= bytes;
   }
 }
 
 /** A group that has completed no request for this long may have lost its quorum. */
-const SILENT_MS = 500;
+const STALL_MS = 500;
 
 /**
  * Tracks how long calls have waited for a group without progress. Calls for a stalled group may fill only half of the
  * client's queue, which leaves the other half to other shards.
  */
-export class Silence {
-  #since = Number.POSITIVE_INFINITY;
+export class StallDetector {
+  #waitingSince = Number.POSITIVE_INFINITY;
 
   /**
    * Records a new call for the group. Throws ERAFT_OVERLOADED if the group is stalled and the client's queue is half
    * full.
    */
   admit(
-    { group, isQuiet }: { readonly group: number; readonly isQuiet: boolean },
+    { group, isIdle }: { readonly group: number; readonly isIdle: boolean },
     now: number,
-    isCrowded: boolean,
+    isQueueHalfFull: boolean,
   ): void {
-    this.#since = isQuiet ? now : Math.min(this.#since, now);
-    if (!isCrowded || !this.isLong(now)) return;
+    this.#waitingSince = isIdle ? now : Math.min(this.#waitingSince, now);
+    if (!isQueueHalfFull || !this.isStalled(now)) return;
     throw new EraftError(
       'ERAFT_OVERLOADED',
       `shard ${group} is not responding, and the client's queue is at least half full. Retry later`,
     );
   }
 
-  isLong(now: number): boolean {
-    return now - this.#since >= SILENT_MS;
+  isStalled(now: number): boolean {
+    return now - this.#waitingSince >= STALL_MS;
   }
 
   /** Records that the group has completed a request. */
-  end(): void {
-    this.#since = Number.POSITIVE_INFINITY;
+  recordProgress(): void {
+    this.#waitingSince = Number.POSITIVE_INFINITY;
   }
 }

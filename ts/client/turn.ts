@@ -24,7 +24,7 @@ export class Turn {
   }
 
   /** Schedules `onEnd` for the end of this turn. Idempotent within a turn. */
-  touch(): void {
+  scheduleEnd(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
     this.#now = Number.NaN;

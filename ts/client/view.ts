@@ -10,18 +10,18 @@ import { decodeStatusReply } from '../proto/control-frames.js';
 import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
-import { aborted, type PendingCalls } from './call.js';
-import { type Codec, codecOf } from './codec.js';
+import { abortError, type PendingCalls } from './call.js';
+import { type Codec, createCodec } from './codec.js';
 import type {
   CallOptions,
   ClusterStatus,
   Condition,
-  Decision,
-  E,
+  TransactionResult,
+  EncodingName,
   Encoding,
   Entry,
-  Expiring,
-  Held,
+  TtlOptions,
+  Lock,
   KeyValue,
   LockOptions,
   Operation,
@@ -30,53 +30,53 @@ import type {
   Watch,
   WatchOptions,
   WriteOptions,
-  Written,
+  WriteResult,
 } from './key-value.js';
-import { lock } from './lock.js';
+import { acquireLock } from './lock.js';
 import type { Command } from './options.js';
 import {
-  CALL_NAMES,
+  CALL_OPTION_NAMES,
   conditionCommand,
-  demandInteger,
-  demandNames,
-  demandOptions,
-  demandWrite,
-  flagOf,
+  validateInteger,
+  validateOptionNames,
+  assertOptionsObject,
+  validateWriteOptions,
+  parseFlag,
   incrementCommand,
   operationCommand,
-  READ_NAMES,
+  READ_OPTION_NAMES,
   type ReadMode,
-  readModeOf,
-  signalOf,
-  timeoutOf,
+  parseReadMode,
+  parseSignal,
+  parseTimeout,
   transactCommand,
-  ttlOf,
+  parseTtl,
 } from './options.js';
-import { demandRange, rangeOf } from './range.js';
-import { ReadCall, type ReadWant } from './reads/call.js';
-import type { DirectReads } from './reads/direct.js';
+import { validateDeleteRange, parseRange } from './range.js';
+import { ReadCall, type ReadResultKind } from './reads/call.js';
+import type { CachedReads } from './reads/direct.js';
 import type { ReadRouter } from './reads/router.js';
-import { scanOf } from './reads/scan.js';
+import { createScan } from './reads/scan.js';
 import type { Turn } from './turn.js';
-import type { HistoryParts } from './watches/history.js';
-import { watchOf } from './watches/watch.js';
+import type { WatchDeps } from './watches/history.js';
+import { createWatch } from './watches/watch.js';
 import {
-  APPEND,
-  BLIND,
-  INCREMENT,
-  shapeOfDeletion,
-  TOUCH,
-  TRANSACT,
-  WITH_PREVIOUS,
+  APPEND_DECODER,
+  BLIND_DECODER,
+  INCREMENT_DECODER,
+  deleteRangeDecoder,
+  TOUCH_DECODER,
+  TRANSACT_DECODER,
+  PREVIOUS_DECODER,
   WriteCall,
-  type WriteShape,
+  type ResultDecoder,
 } from './writes/call.js';
-import { Deletion } from './writes/deletion.js';
+import { RangeDeletion } from './writes/deletion.js';
 
 /** The components that all typed handles of one store share. */
-export interface ViewParts extends HistoryParts {
+export interface TypedHandleDeps extends WatchDeps {
   readonly reads: ReadRouter;
-  readonly direct: DirectReads | undefined;
+  readonly cachedReads: CachedReads | undefined;
   readonly pending: PendingCalls;
   readonly turn: Turn;
   readonly clock: Clock;
@@ -90,179 +90,179 @@ type Resolve = (value: never) => void;
 type Reject = (error: unknown) => void;
 type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
 
-const promiseOf = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
+const createPromise = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
 
 /** A store with a fixed choice of key and value encodings. `as()` creates further handles on the same store. */
-export class View<K, V> implements KeyValue<K, V> {
-  readonly #parts: ViewParts;
+export class TypedHandle<K, V> implements KeyValue<K, V> {
+  readonly #deps: TypedHandleDeps;
   readonly #codec: Codec<K, V>;
 
-  constructor(parts: ViewParts, codec: Codec<K, V>) {
-    this.#parts = parts;
+  constructor(deps: TypedHandleDeps, codec: Codec<K, V>) {
+    this.#deps = deps;
     this.#codec = codec;
   }
 
   /** Runs `executor` in a traced promise. Exceptions become rejections, so that no method throws synchronously. */
   #call<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
-    return traced(this.#parts.source, operation, key, promiseOf<T>, executor);
+    return traced(this.#deps.source, operation, key, createPromise<T>, executor);
   }
 
   // Reads.
 
-  get(key: Bytes, o?: ReadOptions): Promise<V | undefined> {
-    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, o));
+  get(key: Bytes, options?: ReadOptions): Promise<V | undefined> {
+    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
   }
 
-  getEntry(key: Bytes, o?: ReadOptions): Promise<Entry<K, V> | undefined> {
-    return this.#call('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, o));
+  getEntry(key: Bytes, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
+    return this.#call('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
   }
 
-  has(key: Bytes, o?: ReadOptions): Promise<boolean> {
-    return this.#call('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, o));
+  has(key: Bytes, options?: ReadOptions): Promise<boolean> {
+    return this.#call('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
   }
 
-  getMany(keys: readonly Bytes[], o?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
+  getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
     return this.#call('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
       for (const key of keys) demandBytes(key, 'key');
       if (keys.length === 0) {
-        demandNames('a read', o, READ_NAMES);
-        this.#signalOf(o);
-        readModeOf(o);
-        this.#parts.demandOpen();
+        validateOptionNames('a read', options, READ_OPTION_NAMES);
+        this.#checkSignal(options);
+        parseReadMode(options);
+        this.#deps.assertOpen();
         resolve([]);
         return;
       }
-      this.#readKeys(resolve, reject, 'entries', keys, keys.map(this.#codec.keyOf), o);
+      this.#readKeys(resolve, reject, 'entries', keys, keys.map(this.#codec.fromCallerKey), options);
     });
   }
 
-  scan(o?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
-    return scanOf(this.#parts, this.#codec, o);
+  scan(options?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
+    return createScan(this.#deps, this.#codec, options);
   }
 
-  watch(o?: WatchOptions): Watch<K, V> {
-    return watchOf(this.#parts, this.#codec, o);
+  watch(options?: WatchOptions): Watch<K, V> {
+    return createWatch(this.#deps, this.#codec, options);
   }
 
-  #read(resolve: Resolve, reject: Reject, want: ReadWant, key: Bytes, o: ReadOptions | undefined): void {
+  #read(resolve: Resolve, reject: Reject, resultKind: ReadResultKind, key: Bytes, options: ReadOptions | undefined): void {
     demandBytes(key, 'key');
-    this.#readKeys(resolve, reject, want, [key], want === 'entry' ? [this.#codec.keyOf(key)] : NO_KEYS, o);
+    this.#readKeys(resolve, reject, resultKind, [key], resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS, options);
   }
 
   #readKeys(
     resolve: Resolve,
     reject: Reject,
-    want: ReadWant,
+    resultKind: ReadResultKind,
     keys: readonly Bytes[],
-    given: readonly unknown[],
-    o: ReadOptions | undefined,
+    resultKeys: readonly unknown[],
+    options: ReadOptions | undefined,
   ): void {
-    demandNames('a read', o, READ_NAMES);
-    const signal = this.#signalOf(o);
-    const mode = readModeOf(o);
-    const deadline = this.#deadlineOf(o);
-    if (want === 'value' && this.#answersAtOnce(resolve, keys[0] as Bytes, mode)) return;
+    validateOptionNames('a read', options, READ_OPTION_NAMES);
+    const signal = this.#checkSignal(options);
+    const mode = parseReadMode(options);
+    const deadline = this.#computeDeadline(options);
+    if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
-    const call = new ReadCall(deadline, resolve, reject, want, this.#codec, given, keys.length);
-    const together = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.together : 0;
-    const flags = want === 'existence' ? READ_FLAG.noValues : together;
-    this.#parts.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
+    const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
+    const atomicFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.together : 0;
+    const flags = resultKind === 'existence' ? READ_FLAG.noValues : atomicFlag;
+    this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
 
-  #answersAtOnce(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
-    const { direct } = this.#parts;
-    const value = direct === undefined ? null : direct.get(key, mode);
+  #tryCachedRead(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
+    const { cachedReads } = this.#deps;
+    const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
     if (value !== null) resolve((value && this.#codec.value(value)) as never);
     return value !== null;
   }
 
   // Writes.
 
-  put(key: Bytes, value: Bytes, o?: WriteOptions & Expiring): Promise<Written<Entry<K, V>>> {
+  put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#call('put', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(value, 'value');
-      demandWrite('put', o);
-      this.#replace(resolve, reject, COMMAND.put, key, value, ttlOf(o), o);
+      validateWriteOptions('put', options);
+      this.#putOrDelete(resolve, reject, COMMAND.put, key, value, parseTtl(options), options);
     });
   }
 
-  delete(key: Bytes, o?: WriteOptions): Promise<Written<Entry<K, V>>> {
+  delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#call('delete', key, (resolve, reject) => {
       demandBytes(key, 'key');
-      demandWrite('delete', o);
-      this.#replace(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, o);
+      validateWriteOptions('delete', options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, options);
     });
   }
 
-  append(key: Bytes, suffix: Bytes, o?: CallOptions): Promise<{ revision: number; length: number }> {
+  append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }> {
     return this.#call('append', key, (resolve, reject) => {
       demandBytes(key, 'key');
       demandBytes(suffix, 'suffix');
-      demandWrite('append', o);
-      this.#write(resolve, reject, APPEND, NO_KEYS, [commandOf(COMMAND.append, 0, key, suffix, 0)], o);
+      validateWriteOptions('append', options);
+      this.#write(resolve, reject, APPEND_DECODER, NO_KEYS, [buildCommand(COMMAND.append, 0, key, suffix, 0)], options);
     });
   }
 
-  increment(key: Bytes, by = 1, o?: CallOptions & Expiring): Promise<{ revision: number; value: number }> {
+  increment(key: Bytes, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
     return this.#call('increment', key, (resolve, reject) => {
       demandBytes(key, 'key');
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
-      demandInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
-      demandWrite('increment', o);
-      this.#write(resolve, reject, INCREMENT, NO_KEYS, [incrementCommand(key, by, ttlOf(o))], o);
+      validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
+      validateWriteOptions('increment', options);
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [incrementCommand(key, by, parseTtl(options))], options);
     });
   }
 
-  touch(key: Bytes, ttlMs: number | null, o?: CallOptions): Promise<boolean> {
+  touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
     return this.#call('touch', key, (resolve, reject) => {
       demandBytes(key, 'key');
-      if (ttlMs !== null) demandInteger(ttlMs, 'ttlMs', 1);
-      demandWrite('touch', o);
-      this.#write(resolve, reject, TOUCH, NO_KEYS, [commandOf(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], o);
+      if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
+      validateWriteOptions('touch', options);
+      this.#write(resolve, reject, TOUCH_DECODER, NO_KEYS, [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], options);
     });
   }
 
   deleteRange(
-    o: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
-    second?: never,
+    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
+    extraArgument?: never,
   ): Promise<{ revision: number; count: number }> {
     return this.#call('deleteRange', undefined, (resolve, reject) => {
-      demandRange(o, second);
-      const range = rangeOf(o);
-      if (o.limit !== undefined) demandInteger(o.limit, 'limit', 0);
-      const deletion = new Deletion(range, o.limit ?? Number.POSITIVE_INFINITY, flagOf(o.reverse, 'reverse'));
-      this.#write(resolve, reject, shapeOfDeletion(deletion), NO_KEYS, [], o);
+      validateDeleteRange(options, extraArgument);
+      const range = parseRange(options);
+      if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
+      const deletion = new RangeDeletion(range, options.limit ?? Number.POSITIVE_INFINITY, parseFlag(options.reverse, 'reverse'));
+      this.#write(resolve, reject, deleteRangeDecoder(deletion), NO_KEYS, [], options);
     });
   }
 
-  compareAndSwap(when: Condition, value: Bytes, o?: CallOptions & Expiring): Promise<Decision<Entry<K, V>>> {
+  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<Entry<K, V>>> {
     return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
       demandBytes(value, 'value');
-      demandWrite('compareAndSwap', o);
-      const put = commandOf(COMMAND.put, 0, condition.key, value, ttlOf(o));
-      const keys = [this.#codec.keyOf(condition.key)];
-      this.#write(resolve, reject, TRANSACT, keys, [transactCommand(2), condition, put], o);
+      validateWriteOptions('compareAndSwap', options);
+      const put = buildCommand(COMMAND.put, 0, condition.key, value, parseTtl(options));
+      const keys = [this.#codec.fromCallerKey(condition.key)];
+      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(2), condition, put], options);
     });
   }
 
   transact(
-    ops: readonly Operation[],
-    o?: CallOptions & { when?: readonly Condition[] },
-  ): Promise<Decision<Entry<K, V>>> {
+    operations: readonly Operation[],
+    options?: CallOptions & { when?: readonly Condition[] },
+  ): Promise<TransactionResult<Entry<K, V>>> {
     return this.#call('transact', undefined, (resolve, reject) => {
-      if (!Array.isArray(ops)) throw new TypeError('operations must be an array');
-      demandWrite('transact', o);
-      if (o?.when !== undefined && !Array.isArray(o.when)) throw new TypeError('when must be an array of conditions');
-      const conditions = (o?.when ?? []).map(conditionCommand);
-      const parts = [...conditions, ...ops.map(operationCommand)];
-      if (parts.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
-      const keys = conditions.map((condition) => this.#codec.keyOf(condition.key));
+      if (!Array.isArray(operations)) throw new TypeError('operations must be an array');
+      validateWriteOptions('transact', options);
+      if (options?.when !== undefined && !Array.isArray(options.when)) throw new TypeError('when must be an array of conditions');
+      const conditions = (options?.when ?? []).map(conditionCommand);
+      const commands = [...conditions, ...operations.map(operationCommand)];
+      if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
+      const keys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
       // The header counts in 16 bits. Clamping is safe, because a larger transaction is rejected for having too many
       // commands.
-      this.#write(resolve, reject, TRANSACT, keys, [transactCommand(Math.min(parts.length, 0xffff)), ...parts], o);
+      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(Math.min(commands.length, 0xffff)), ...commands], options);
     });
   }
 
@@ -270,78 +270,78 @@ export class View<K, V> implements KeyValue<K, V> {
    * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
    * `ReplicatedStateMachine` uses this to append to its journal.
    */
-  protected journal(key: Bytes, value: Bytes, o?: CallOptions): Promise<{ revision: number; value: number }> {
+  protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
     return new Promise((resolve, reject) =>
-      this.#write(resolve, reject, INCREMENT, NO_KEYS, [commandOf(COMMAND.journal, 0, key, value, 0)], o),
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [buildCommand(COMMAND.journal, 0, key, value, 0)], options),
     );
   }
 
-  #replace(
+  #putOrDelete(
     resolve: Resolve,
     reject: Reject,
     kind: number,
     key: Bytes,
     value: Bytes,
     ttlMs: number,
-    o: WriteOptions | undefined,
+    options: WriteOptions | undefined,
   ): void {
-    const previous = flagOf(o?.previous, 'previous');
-    const command = commandOf(kind, previous ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
-    if (previous) this.#write(resolve, reject, WITH_PREVIOUS, [this.#codec.keyOf(key)], [command], o);
-    else this.#write(resolve, reject, BLIND, NO_KEYS, [command], o);
+    const previous = parseFlag(options?.previous, 'previous');
+    const command = buildCommand(kind, previous ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
+    if (previous) this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
+    else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
   }
 
   #write(
     resolve: Resolve,
     reject: Reject,
-    shape: WriteShape,
+    decoder: ResultDecoder,
     keys: readonly unknown[],
     commands: readonly Command[],
-    o: CallOptions | undefined,
+    options: CallOptions | undefined,
   ): void {
-    const signal = this.#signalOf(o);
-    const call = new WriteCall(this.#deadlineOf(o), resolve, reject, shape, this.#codec, keys);
-    this.#parts.writes.submit(call, commands, signal);
+    const signal = this.#checkSignal(options);
+    const call = new WriteCall(this.#computeDeadline(options), resolve, reject, decoder, this.#codec, keys);
+    this.#deps.writes.submit(call, commands, signal);
   }
 
-  #signalOf(o: CallOptions | undefined): AbortSignal | undefined {
-    demandOptions(o);
-    const signal = signalOf(o);
-    if (signal?.aborted) throw aborted(signal, 'not-applied');
+  #checkSignal(options: CallOptions | undefined): AbortSignal | undefined {
+    assertOptionsObject(options);
+    const signal = parseSignal(options);
+    if (signal?.aborted) throw abortError(signal, 'not-applied');
     return signal;
   }
 
-  #deadlineOf(o: CallOptions | undefined): number {
-    this.#parts.demandOpen();
-    return this.#parts.turn.now() + timeoutOf(o?.timeoutMs, this.#parts.timeoutMs);
+  #computeDeadline(options: CallOptions | undefined): number {
+    this.#deps.assertOpen();
+    return this.#deps.turn.now() + parseTimeout(options?.timeoutMs, this.#deps.timeoutMs);
   }
 
   // Locks, status and closing.
 
-  lock(name: Bytes, o?: LockOptions): Promise<Held> {
-    return traced(this.#parts.source, 'lock', name, () => lock(this.#parts, name, o));
+  lock(name: Bytes, options?: LockOptions): Promise<Lock> {
+    return traced(this.#deps.source, 'lock', name, () => acquireLock(this.#deps, name, options));
   }
 
-  async holder(name: Bytes, o?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
-    const entry = await this.getEntry(name, o);
+  async holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
+    const entry = await this.getEntry(name, options);
     return entry && { value: entry.value, token: entry.revision };
   }
 
-  as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
-    return new View(this.#parts, codecOf(key, value));
+  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(key: KeyEncoding, value: ValueEncoding): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
+    return new TypedHandle(this.#deps, createCodec(key, value));
   }
 
-  async status(o?: CallOptions): Promise<ClusterStatus> {
-    demandNames('status', o, CALL_NAMES);
-    const signal = this.#signalOf(o);
-    const deadline = this.#deadlineOf(o);
+  async status(options?: CallOptions): Promise<ClusterStatus> {
+    validateOptionNames('status', options, CALL_OPTION_NAMES);
+    const signal = this.#checkSignal(options);
+    const deadline = this.#computeDeadline(options);
     const frame = new Uint8Array(FRAME_HEADER_BYTES);
     writeFrameHeader(frame, 0, FRAME.status, DEFAULT_GROUP, 0, 0);
-    return await this.#parts.singles.ask({
+    return await this.#deps.singleRequests.send({
       frame,
       kind: FRAME.status,
-      answerKind: FRAME.statusReply,
-      what: 'the status request',
+      responseKind: FRAME.statusReply,
+      description: 'the status request',
       deadline,
       signal,
       generation: undefined,
@@ -349,9 +349,9 @@ export class View<K, V> implements KeyValue<K, V> {
     });
   }
 
-  async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
-    demandOptions(o);
-    await this.#parts.close(timeoutOf(o?.timeoutMs, this.#parts.timeoutMs));
+  async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    assertOptionsObject(options);
+    await this.#deps.close(parseTimeout(options?.timeoutMs, this.#deps.timeoutMs));
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -359,7 +359,7 @@ export class View<K, V> implements KeyValue<K, V> {
   }
 }
 
-function commandOf(kind: number, flags: number, key: Bytes, value: Bytes, number: number): Command {
+function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number: number): Command {
   return { kind, flags, parts: 0, key, value, number };
 }
 

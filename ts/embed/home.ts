@@ -1,7 +1,7 @@
 // A Store's handle on its node. The node runs either in this process, or in the owner of a shared directory
 // (shared/folder.ts).
 import { EventEmitter } from 'node:events';
-import { LocalLink } from '../client/local-link.js';
+import { LocalTransport } from '../client/local-link.js';
 import type { ReplicaEvents, ReplicaNode } from '../kv/replica.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
@@ -14,7 +14,7 @@ export interface HomeEvents extends ReplicaEvents {
 export type Facts = Pick<KvService, 'replica' | 'clusterId' | 'leader' | 'role'>;
 
 export interface Home {
-  readonly link: LocalLink;
+  readonly link: LocalTransport;
   readonly events: EventEmitter<HomeEvents>;
   readonly facts: Facts;
   /** Undefined if the node runs in another process or thread. */
@@ -30,7 +30,7 @@ export function ownHome(node: ReplicaNode): Home {
   node.events.on('state', (role, term) => events.emit('state', role, term));
   node.events.on('failed', (error) => events.emit('failed', error));
   return {
-    link: new LocalLink(node.service),
+    link: new LocalTransport(node.service),
     events,
     facts: node.service,
     node,

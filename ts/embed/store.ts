@@ -8,10 +8,10 @@ import { type Bytes, byteLength, demandBytes, type OwnBytes } from '../base/byte
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { SILENT } from '../base/logger.js';
-import type { E, Encoding, KeyValue } from '../client/key-value.js';
-import { LinkedKeyValue } from '../client/linked-key-value.js';
-import { flagOf } from '../client/options.js';
-import type { ReadAtOnce } from '../client/reads/direct.js';
+import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
+import { KeyValueClient } from '../client/linked-key-value.js';
+import { parseFlag } from '../client/options.js';
+import type { ReadCached } from '../client/reads/direct.js';
 import { closedError } from '../client/view.js';
 import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
 import { tlsOf } from '../kv/replica-options.js';
@@ -72,7 +72,7 @@ export type StoreEnvironment = Pick<ReplicaOptions, 'access' | 'environment'>;
  * await kv.put('user/1', 'Ada');
  * console.log(await kv.get('user/1')); // 'Ada'
  */
-export class Store extends LinkedKeyValue {
+export class Store extends KeyValueClient {
   readonly #home: Home;
   readonly #settings: DoorSettings;
   readonly #events = new EventEmitter<StoreEvents>();
@@ -82,9 +82,9 @@ export class Store extends LinkedKeyValue {
 
   private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
     const { link, events } = home;
-    const readAtOnce: ReadAtOnce = (key, isLinearizable) =>
+    const readAtOnce: ReadCached = (key, isLinearizable) =>
       home.node === undefined ? null : home.node.service.peeks.read(key, isLinearizable);
-    super({ link, readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    super({ transport: link, readCached: readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#home = home;
     this.#settings = settings;
     let isOut = false; // report this node's removal only once
@@ -371,7 +371,7 @@ export class Store extends LinkedKeyValue {
    * const kv = store.as('utf8', 'utf8');
    * const name = await kv.get('user/1'); // string | undefined
    */
-  override as<A extends E, B extends E>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
+  override as<A extends EncodingName, B extends EncodingName>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
     return this.#owned(super.as(key, value));
   }
 
@@ -398,7 +398,7 @@ export class Store extends LinkedKeyValue {
     return Object.assign(view, {
       close: (o?: { timeoutMs?: number | undefined }) => this.close(o),
       [Symbol.asyncDispose]: () => this.close(),
-      as: <A extends E, B extends E>(key: A, value: B) => this.#owned(as(key, value)),
+      as: <A extends EncodingName, B extends EncodingName>(key: A, value: B) => this.#owned(as(key, value)),
     });
   }
 }
@@ -410,7 +410,7 @@ export class Store extends LinkedKeyValue {
  */
 function checked(options: StoreOptions): StoreOptions {
   checkOptions('Store.open', options, ['shared']);
-  const shared = flagOf(options.shared, 'shared');
+  const shared = parseFlag(options.shared, 'shared');
   if (shared && options.join !== undefined) {
     const advice = 'Join once without shared, and afterwards open the directory with listen and shared but without join';
     throw new EraftError('ERAFT_CONFIG', `shared cannot be combined with join, because each process would join as a separate node. ${advice}`);

@@ -1,5 +1,5 @@
 import { type JsonBytes, jsonBytes } from '../base/bytes.js';
-import { shown } from '../client/shown.js';
+import { formatKey } from '../client/shown.js';
 import { replicaAt } from '../host/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';
@@ -88,6 +88,6 @@ function gapsIn(held: readonly Held[]): string[] {
 }
 
 function rangeOf(start: Uint8Array, end: Uint8Array): string {
-  const from = start.length === 0 ? 'from the start' : `from ${shown(start)}`;
-  return end.length === 0 ? `${from} to the end` : `${from} up to ${shown(end)}`;
+  const from = start.length === 0 ? 'from the start' : `from ${formatKey(start)}`;
+  return end.length === 0 ? `${from} to the end` : `${from} up to ${formatKey(end)}`;
 }

@@ -11,8 +11,8 @@ import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
 import { UnderWay } from '../base/under-way.js';
 import type { CallOptions } from '../client/key-value.js';
-import { LocalLink } from '../client/local-link.js';
-import { demandOptions, readModeOf, signalOf, timeoutOf } from '../client/options.js';
+import { LocalTransport } from '../client/local-link.js';
+import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '../client/options.js';
 import type { ReplicaNode } from '../kv/replica.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { Proposer } from './proposer.js';
@@ -41,7 +41,7 @@ export class Engine {
   /** Resolves when the state machine has been rebuilt from this node's local store. Rejects if that fails. */
   readonly rebuilt: Promise<void>;
   readonly #o: EngineOptions;
-  readonly #link: LocalLink;
+  readonly #link: LocalTransport;
   readonly #runner: Runner;
   readonly #waits: Waits;
   readonly #proposer: Proposer;
@@ -59,8 +59,8 @@ export class Engine {
     this.rebuilt = new Promise((resolve, reject) => {
       this.#rebuilding = { resolve, reject };
     });
-    this.#link = new LocalLink(node.service);
-    this.rows = new Rows({ link: this.#link, clock, deadlines, random, timeoutMs });
+    this.#link = new LocalTransport(node.service);
+    this.rows = new Rows({ transport: this.#link, clock, keepAliveClock: deadlines, random, timeoutMs });
     this.#runner = new Runner(stateMachine, this.rows, clock, {
       onResults: (batch, results) => this.#proposer.onResults(batch, results),
       onProgress: () => {
@@ -87,9 +87,9 @@ export class Engine {
   propose(command: Bytes, o?: CallOptions): Promise<unknown> {
     return new Promise((resolve) => {
       if (!(command instanceof Uint8Array)) demandBytes(command, 'command');
-      demandOptions(o);
+      assertOptionsObject(o);
       if (this.#refusal !== null) throw this.#refusal('not-applied');
-      this.#proposer.add(command, timeoutOf(o?.timeoutMs, this.#o.timeoutMs), signalOf(o), resolve);
+      this.#proposer.add(command, parseTimeout(o?.timeoutMs, this.#o.timeoutMs), parseSignal(o), resolve);
     });
   }
 
@@ -127,13 +127,13 @@ export class Engine {
   //          waits until the local state machine has reached that position.
   // Tested:  test/engine/simulation.test.ts.
   async #read<T>(look: () => T, o: QueryOptions | undefined): Promise<T> {
-    demandOptions(o);
+    assertOptionsObject(o);
     if (this.#refusal !== null) throw this.#refusal(undefined);
     if (this.#calls.size >= CALLS_MAX)
       throw new EraftError('ERAFT_OVERLOADED', `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`);
-    const [timeoutMs, signal] = [timeoutOf(o?.timeoutMs, this.#o.timeoutMs), signalOf(o)];
+    const [timeoutMs, signal] = [parseTimeout(o?.timeoutMs, this.#o.timeoutMs), parseSignal(o)];
     const deadline = this.#o.clock.now() + timeoutMs;
-    const isStale = readModeOf(o).consistency === CONSISTENCY.stale;
+    const isStale = parseReadMode(o).consistency === CONSISTENCY.stale;
     const position = isStale ? 0 : await this.rows.lastPosition({ timeoutMs, signal });
     return await this.#waits.at(position, { deadline, signal, outcome: undefined }, look);
   }

@@ -59,7 +59,7 @@ export class Proposer {
     this.#open ??= { timeoutMs, signal, resolves: [] };
     this.#count += 1;
     if (this.#open.resolves.push(resolve) === BATCH_COMMANDS_MAX) this.flush();
-    else this.#turn.touch();
+    else this.#turn.scheduleEnd();
   }
 
   /** Sends the open batch, if there is one. */

@@ -8,8 +8,8 @@ import { SILENT } from '../base/logger.js';
 import { traced } from '../base/tracing.js';
 import type { Cluster } from '../client/admin/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
-import { LINKED_DEFAULTS } from '../client/linked-key-value.js';
-import { demandInteger, TIMEOUT_MS_MAX, timeoutOf } from '../client/options.js';
+import { CALL_DEFAULTS } from '../client/linked-key-value.js';
+import { validateInteger, TIMEOUT_MS_MAX, parseTimeout } from '../client/options.js';
 import { keepingAlive } from '../embed/keep-alive.js';
 import { checkOptions, type NodeOptions, replicaOptionsOf } from '../embed/options.js';
 import { type RecoverOptions, recover } from '../embed/recovery.js';
@@ -134,8 +134,8 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
     checkOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
     const { stateMachine, snapshotAfterBytes, ...rest } = options;
     demandStateMachine(stateMachine);
-    if (snapshotAfterBytes !== undefined) demandInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
-    const timeoutMs = timeoutOf(options.timeoutMs, LINKED_DEFAULTS.timeoutMs);
+    if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
+    const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (used.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
     const opening = ReplicaNode.open({ ...replicaOptionsOf(rest), kind: 'engine' });
     used.add(stateMachine);
@@ -302,7 +302,7 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * await counter.close();
    */
   async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
-    const timeoutMs = timeoutOf(o?.timeoutMs, this.#timeoutMs);
+    const timeoutMs = parseTimeout(o?.timeoutMs, this.#timeoutMs);
     this.#closing ??= keepingAlive(this.#engine.close(timeoutMs).then(() => this.#node.close()));
     await this.#closing;
   }

@@ -11,7 +11,7 @@
 import { EraftError } from '../base/errors.js';
 import { MiB } from '../base/limits.js';
 import type { CallOptions, Operation } from '../client/key-value.js';
-import { LinkedKeyValue } from '../client/linked-key-value.js';
+import { KeyValueClient } from '../client/linked-key-value.js';
 
 /** A point in the journal. */
 export interface Mark {
@@ -36,7 +36,7 @@ const LOCAL = { ...OWN, consistency: 'stale' } as const;
 const DELETE_BYTES = 4 * MiB;
 const DELETE_KEYS_MAX = 4_096;
 
-export class Rows extends LinkedKeyValue {
+export class Rows extends KeyValueClient {
   readonly #text = this.as('bytes', 'utf8');
 
   /** Appends a batch to the journal exactly once, and resolves with its position. `batch` is copied synchronously. */

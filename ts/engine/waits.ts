@@ -1,6 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
-import { aborted, Call, PendingCalls } from '../client/call.js';
+import { abortError, Call, PendingCalls } from '../client/call.js';
 
 export interface Patience {
   readonly deadline: number;
@@ -21,7 +21,7 @@ class Wait extends Call {
     return this.#leave();
   }
 
-  expired(outcome: Outcome | undefined): EraftError {
+  timeoutError(outcome: Outcome | undefined): EraftError {
     const why = 'the local state machine did not catch up in time';
     if (outcome === undefined) return new EraftError('ERAFT_READ_TIMEOUT', `the query timed out: ${why}`);
     return new EraftError('ERAFT_TIMEOUT', `the command is committed, but its result is not available: ${why}`);
@@ -45,7 +45,7 @@ export class Waits {
   at<T>(position: number, { deadline, signal, outcome }: Patience, run: () => T): Promise<T> {
     return new Promise((resolve, reject) => {
       if (this.#ended !== null) throw this.#ended(outcome);
-      if (signal?.aborted) throw aborted(signal, outcome);
+      if (signal?.aborted) throw abortError(signal, outcome);
       if (this.#has(position)) return resolve(run());
       const wait: Wait = new Wait(deadline, reject, () => {
         this.#waits.delete(wait);
@@ -75,6 +75,6 @@ export class Waits {
   /** Rejects all current and future waiters. */
   end(error: (outcome: Outcome | undefined) => EraftError): void {
     this.#ended ??= error;
-    this.#pending.giveUpAll(error);
+    this.#pending.cancelAll(error);
   }
 }

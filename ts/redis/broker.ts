@@ -198,7 +198,7 @@ export class Broker {
    * comparable.
    */
   #revisionOf({ key, revision }: RawChange): number | undefined {
-    return this.#store.parts.shards.only !== undefined || equalBytes(key, FIRST_KEY) ? revision : undefined;
+    return this.#store.parts.shardMap.onlyShard !== undefined || equalBytes(key, FIRST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */

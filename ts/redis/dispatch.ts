@@ -47,7 +47,7 @@ export function laneOf({ transaction, shared }: Session, { command }: Call, isAm
   if (command.mayRunAgain && shared.store.hasMissedKeys) return 'alone';
   if (command === GET && isAmongWrites) return 'write';
   // A message must follow the writes that it may announce. With a single shard, the log already guarantees that order.
-  if (command.lane === 'publish' && shared.store.parts.shards.only !== undefined) return 'write';
+  if (command.lane === 'publish' && shared.store.parts.shardMap.onlyShard !== undefined) return 'write';
   return command.lane;
 }
 

@@ -9,7 +9,7 @@ import { type AddressInfo, createServer, type Socket } from 'node:net';
 import { systemClock } from '../base/clock.js';
 import { MiB } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
-import { LocalLink } from '../client/local-link.js';
+import { LocalTransport } from '../client/local-link.js';
 import type { Gate } from '../tls/gate.js';
 import type { Tls } from '../tls/tls.js';
 import { type HostPort, hostPortOf, isWildcard } from '../transport/address.js';
@@ -113,7 +113,7 @@ export class RedisDoor {
   serve(service: RedisService): void {
     const { logger, listen, advertise } = this.#options;
     const { counts } = this;
-    const store = new RedisStore({ link: new LocalLink(service) });
+    const store = new RedisStore({ transport: new LocalTransport(service) });
     const pace = new Pace(this.#clock);
     const broker = new Broker({ service, store, counts, pace, logger });
     const sentinel = new Sentinel(service, broker);

@@ -1,8 +1,8 @@
 import type { Timer } from '../base/clock.js';
-import { rangeOf } from '../client/range.js';
-import type { Trail } from '../client/watches/cursor.js';
-import { beginTrails, follow } from '../client/watches/following.js';
-import type { HistoryParts, RawChange } from '../client/watches/history.js';
+import { parseRange } from '../client/range.js';
+import type { ShardCursor } from '../client/watches/cursor.js';
+import { startCursors, pollChanges } from '../client/watches/following.js';
+import type { WatchDeps, RawChange } from '../client/watches/history.js';
 
 /**
  * The feed keeps running this long after its last release, because request-reply clients subscribe and unsubscribe
@@ -24,16 +24,16 @@ export interface FeedReader {
  * reference-counted and runs only while it is retained.
  */
 export class Feed {
-  readonly #parts: HistoryParts;
+  readonly #parts: WatchDeps;
   readonly #reader: FeedReader;
   #holders = 0;
   #running: { readonly begun: Promise<unknown>; readonly stop: AbortController } | undefined;
   #lingering: Timer | undefined;
 
-  constructor(parts: HistoryParts, reader: FeedReader) {
+  constructor(parts: WatchDeps, reader: FeedReader) {
     this.#parts = parts;
     this.#reader = reader;
-    parts.atClose.add(() => this.#stop());
+    parts.closeHooks.add(() => this.#stop());
   }
 
   get isHeld(): boolean {
@@ -59,7 +59,7 @@ export class Feed {
     if (this.#running === undefined) {
       const parts = this.#parts;
       const stop = new AbortController();
-      const begun = beginTrails(parts, rangeOf({}), parts.clock.now() + parts.timeoutMs, stop.signal);
+      const begun = startCursors(parts, parseRange({}), parts.clock.now() + parts.timeoutMs, stop.signal);
       this.#running = { begun, stop };
       this.#follow(begun, stop.signal).catch((error) => {
         if (stop.signal.aborted) return;
@@ -70,8 +70,8 @@ export class Feed {
     return this.#running.begun;
   }
 
-  async #follow(begun: Promise<Trail[]>, signal: AbortSignal): Promise<void> {
-    for await (const { changes } of follow(this.#parts, await begun, this.#reader.kinds, signal))
+  async #follow(begun: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
+    for await (const { changes } of pollChanges(this.#parts, await begun, this.#reader.kinds, signal))
       for (const change of changes) if (!signal.aborted) await this.#reader.onChange(change);
   }
 

@@ -4,7 +4,7 @@ import { randomInt } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { KiB } from '../base/limits.js';
-import { rangeOf } from '../client/range.js';
+import { parseRange } from '../client/range.js';
 import { type Command, type Commands, READS_ALL, WRITES_ALL } from './command.js';
 import { gathering } from './data.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
@@ -98,7 +98,7 @@ function matching(patternOf: (words: Words) => string): Pick<Command, 'lane' | '
   const prefix = (words: Words): Buffer => fromLatin1(prefixOf(patternOf(words)));
   return {
     lane: 'alone',
-    needs: (words) => [{ right: 'read', keys: rangeOf({ prefix: prefix(words) }) }],
+    needs: (words) => [{ right: 'read', keys: parseRange({ prefix: prefix(words) }) }],
     logged: (_, words) => ({ words, keys: [prefix(words)] }),
   };
 }

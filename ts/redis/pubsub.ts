@@ -1,7 +1,7 @@
 // The pub/sub commands. For authorization, a channel is treated as the key with the same name.
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
-import { rangeOf } from '../client/range.js';
+import { parseRange } from '../client/range.js';
 import { type Need, needOfKey, OBSERVE } from '../kv/access/access.js';
 import { isAboutKeys, type Kind, OF_SENTINEL } from './broker.js';
 import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
@@ -21,7 +21,7 @@ function needsOfSubscription(kind: Kind, name: string): Need[] {
   if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();
   const key = name.startsWith(KEYSPACE) ? name.slice(KEYSPACE.length) : name;
   if (kind === 'channel') return [needOfKey('read', fromLatin1(key))];
-  return [{ right: 'read', keys: rangeOf({ prefix: fromLatin1(prefixOf(key)) }) }];
+  return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(prefixOf(key)) }) }];
 }
 
 function subscribes(word: string, kind: Kind): Command {

@@ -2,12 +2,12 @@
 // (native/core/src/store/redis.rs).
 import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS } from '../base/limits.js';
-import { codecOf } from '../client/codec.js';
-import { LinkedKeyValue } from '../client/linked-key-value.js';
+import { createCodec } from '../client/codec.js';
+import { KeyValueClient } from '../client/linked-key-value.js';
 import type { Command } from '../client/options.js';
-import { command } from '../client/options.js';
-import type { ViewParts } from '../client/view.js';
-import { appliedWithoutResult, demandOk, WriteCall, type WriteShape } from '../client/writes/call.js';
+import { createCommand } from '../client/options.js';
+import type { TypedHandleDeps } from '../client/view.js';
+import { appliedWithoutResult, assertCommandOk, WriteCall, type ResultDecoder } from '../client/writes/call.js';
 import type { Fence } from '../kv/access/access.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, FIRST_KEY } from '../proto/command-batch.js';
 import { type Reply, refuse, textOf } from './replies.js';
@@ -76,11 +76,11 @@ export class Result {
   }
 }
 
-const BYTES = codecOf('bytes', 'bytes');
-const SHAPE: WriteShape = {
-  blind: false,
-  read(_call, result, revision) {
-    demandOk(result, 'the command');
+const BYTES = createCodec('bytes', 'bytes');
+const SHAPE: ResultDecoder = {
+  isBlind: false,
+  decode(_call, result, revision) {
+    assertCommandOk(result, 'the command');
     return new Result(revision, result.revision, result.leftOut ? undefined : result.copyValue());
   },
 };
@@ -90,8 +90,8 @@ export function isPossibleKey(key: Buffer): boolean {
   return key.length > 0 && key.length <= LIMITS.keyBytesMax;
 }
 
-export class RedisStore extends LinkedKeyValue {
-  readonly parts: ViewParts = LinkedKeyValue.partsOf(this);
+export class RedisStore extends KeyValueClient {
+  readonly parts: TypedHandleDeps = KeyValueClient.depsOf(this);
   /** True once a script has been retried because it used an undeclared key. */
   hasMissedKeys = false;
   /** The most recent pending retry of each script, by source. */
@@ -138,7 +138,7 @@ export class RedisStore extends LinkedKeyValue {
   /** Throws if the request has more keys than can be declared, unless they are all in one shard. */
   #demandAllNamed({ keys }: Request): void {
     if (keys.length <= NAMED_KEYS_MAX) return;
-    const groups = new Set(keys.filter(isPossibleKey).map((key) => this.parts.shards.of(key).group));
+    const groups = new Set(keys.filter(isPossibleKey).map((key) => this.parts.shardMap.shardForKey(key).group));
     if (groups.size > 1 && new Set(keys.map(textOf)).size > NAMED_KEYS_MAX)
       refuse(`CROSSSLOT more than ${NAMED_KEYS_MAX} keys in several shards; nothing was changed. Send fewer keys per command`);
   }
@@ -146,7 +146,7 @@ export class RedisStore extends LinkedKeyValue {
   #runOnce(request: Request, found: Words, time: number): Promise<Result> {
     return new Promise((resolve, reject) => {
       const { parts } = this;
-      parts.demandOpen();
+      parts.assertOpen();
       const call = new WriteCall(parts.turn.now() + parts.timeoutMs, resolve, reject, SHAPE, BYTES, []);
       parts.writes.submit(call, encode(request, found, time), undefined);
     });
@@ -163,10 +163,10 @@ function encode(
   time: number,
 ): Command[] {
   const parts: Command[] = [];
-  for (const [key, stamp] of watched) parts.push(command(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
+  for (const [key, stamp] of watched) parts.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
   const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
   const [key = parts[0]?.key ?? FIRST_KEY, ...others] = [...found, ...namedOf(keys, parts.length, value.length)];
-  for (const other of others) parts.push(command(COMMAND.uses, other));
+  for (const other of others) parts.push(createCommand(COMMAND.uses, other));
   const flags =
     (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.fenced : 0);
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: time }, ...parts];

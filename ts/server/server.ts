@@ -12,8 +12,8 @@ import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
 import type { KeyValue } from '../client/key-value.js';
-import { LinkedKeyValue } from '../client/linked-key-value.js';
-import { LocalLink } from '../client/local-link.js';
+import { KeyValueClient } from '../client/linked-key-value.js';
+import { LocalTransport } from '../client/local-link.js';
 import { SOCKET_PATH } from '../client/network/endpoints.js';
 import type { RedisAddresses, RedisDoor } from '../redis/door.js';
 import type { Tls } from '../tls/tls.js';
@@ -124,7 +124,7 @@ export class Server implements AsyncDisposable {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
     const { service } = replica;
     const { unread } = this.#hub;
-    const kv = new LinkedKeyValue({ link: new LocalLink(service, () => unread.roomFor(0)) });
+    const kv = new KeyValueClient({ transport: new LocalTransport(service, () => unread.roomFor(0)) });
     const metrics = new Metrics({
       replica,
       connections: this.#hub.counts,

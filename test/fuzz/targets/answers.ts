@@ -2,9 +2,9 @@
 import assert from 'node:assert/strict';
 import { Builder } from 'flatbuffers';
 import { EraftError } from '../../../ts/base/errors.js';
-import { configurationOf } from '../../../ts/client/admin/placement.js';
-import { checkResponse, refusalBytes } from '../../../ts/client/network/handshake.js';
-import { MessageReader, WebSocketViolation } from '../../../ts/client/network/message-reader.js';
+import { configurationFromWire } from '../../../ts/client/admin/placement.js';
+import { validateUpgradeResponse, rejectionBodyBytes } from '../../../ts/client/network/handshake.js';
+import { MessageReader, WebSocketProtocolError } from '../../../ts/client/network/message-reader.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
 import { ChangeReader, decodeHistoryEnd } from '../../../ts/proto/change-frames.js';
 import {
@@ -32,7 +32,7 @@ import { bufferOf, decoder, stream, type Target } from '../decoder.js';
 import { A, clientFrame, ID, inTable, jsonOf, M, textOf, UID, Z } from './forms.js';
 
 const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
-const isViolation = (error: unknown): boolean => error instanceof WebSocketViolation;
+const isViolation = (error: unknown): boolean => error instanceof WebSocketProtocolError;
 
 function all<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
   const found = [];
@@ -53,13 +53,13 @@ function changePage(): Uint8Array {
 function messages(chunks: readonly Buffer[]): unknown[] {
   const found: unknown[] = [];
   const reader = new MessageReader(256, {
-    message: (payload, isBinary) => found.push([isBinary, Buffer.from(payload)]),
-    control: (opcode, payload) => found.push([opcode, Buffer.from(payload)]),
-    goodbye: (code) => found.push(code),
+    onMessage: (payload, isBinary) => found.push([isBinary, Buffer.from(payload)]),
+    onControlFrame: (opcode, payload) => found.push([opcode, Buffer.from(payload)]),
+    onCloseFrame: (code) => found.push(code),
   });
-  const room = reader.room().length;
+  const room = reader.freeSpace().length;
   for (const chunk of chunks) reader.push(chunk);
-  assert.ok(reader.room().length <= room, 'the receive buffer grew for a message that exceeds the limit');
+  assert.ok(reader.freeSpace().length <= room, 'the receive buffer grew for a message that exceeds the limit');
   return found;
 }
 
@@ -69,7 +69,7 @@ export const ANSWERS: Target = {
     samples: [
       'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: x, Upgrade\r\nContent-Length: 0\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
     ],
-    decode: (head) => [refusalBytes(textOf(head)), checkResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ==')],
+    decode: (head) => [rejectionBodyBytes(textOf(head)), validateUpgradeResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ==')],
     isRefusal: isViolation,
   },
   'web-socket': {
@@ -185,7 +185,7 @@ export const ANSWERS: Target = {
         },
       ],
     }),
-    check: configurationOf,
+    check: configurationFromWire,
     anyNumbers: true,
   }),
 };

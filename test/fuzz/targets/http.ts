@@ -2,7 +2,7 @@
 // uWebSockets.js.
 import assert from 'node:assert/strict';
 import { jsonBytes } from '../../../ts/base/bytes.js';
-import { decodeCursor, encodeCursor, shardsIn } from '../../../ts/client/watches/cursor.js';
+import { decodeCursor, encodeCursor, countCursorShards } from '../../../ts/client/watches/cursor.js';
 import { credentialsOf } from '../../../ts/server/credentials.js';
 import type { FrontRequest } from '../../../ts/server/fronts/front.js';
 import { parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
@@ -101,7 +101,7 @@ export const HTTP: Target = {
     isRefusal: (error) => CURSOR_REFUSALS.includes(String(error)),
     encode: encodeCursor,
     check(trails, text) {
-      assert.equal(shardsIn(textOf(text)), trails.length);
+      assert.equal(countCursorShards(textOf(text)), trails.length);
       // Access is checked for the watched range, so a cursor must not contain keys outside it.
       const keys = trails.flatMap(({ first, end, unsent }) =>
         unsent.length > 0 ? [first, end, unsent] : [first, end],

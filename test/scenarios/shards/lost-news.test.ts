@@ -2,8 +2,8 @@
 // under repair.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LinkedKeyValue } from '../../../ts/client/linked-key-value.js';
-import { LocalLink } from '../../../ts/client/local-link.js';
+import { KeyValueClient } from '../../../ts/client/linked-key-value.js';
+import { LocalTransport } from '../../../ts/client/local-link.js';
 import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
@@ -99,8 +99,8 @@ test('a node learns of the shards that were created while it waited for its reco
   await store.until(() => problem() === '', 'the node to finish recovery');
   // An in-process client, as used by `Store` and the HTTP API on that node.
   const clock = new ProcessClock(sim.time);
-  const kv = new LinkedKeyValue({
-    ...{ link: new LocalLink(sim.node(late).service), clock, deadlines: clock, random: sim.random },
+  const kv = new KeyValueClient({
+    ...{ transport: new LocalTransport(sim.node(late).service), clock, keepAliveClock: clock, random: sim.random },
     ...{ timeoutMs: 60_000, queueCommandsMax: 1_000, queueBytesMax: 1_000_000 },
   });
   for (const digit of '0369') for (const key of [`${digit}1`, `${digit}7`]) await store.wait(kv.put(key, 'x'));

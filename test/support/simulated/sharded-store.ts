@@ -133,7 +133,7 @@ export class ShardedStore implements AsyncDisposable {
     const clock = new ProcessClock(this.sim.time);
     const dial = this.#network.dialOf(this.#clients.length + 1, clock);
     const endpoints = this.sim.replicas.map(({ place }) => clientAddressOf(place));
-    const environment = { clock, deadlines: clock, random: this.sim.random, dial };
+    const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
     const client = await this.wait(Client.connect(endpoints, { timeoutMs: PATIENCE_MS, ...options }, environment));
     this.#clients.push(client);
     return client;

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';
-import { LinkedKeyValue } from '../../../ts/client/linked-key-value.js';
-import { type FrameService, LocalLink } from '../../../ts/client/local-link.js';
+import { KeyValueClient } from '../../../ts/client/linked-key-value.js';
+import { type FrameService, LocalTransport } from '../../../ts/client/local-link.js';
 import type { CutStep } from '../../../ts/proto/cut-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { entriesOf } from '../../simulation/backup-file.js';
@@ -34,8 +34,8 @@ export async function threeShards(seed: number, more: Partial<ShardedOptions> = 
 export function at(store: ShardedStore, node: number, service: FrameService = store.sim.node(node).service): Store {
   const { time, random } = store.sim;
   const clock = new ProcessClock(time);
-  const link = new LocalLink(service);
-  return new LinkedKeyValue({ link, clock, deadlines: clock, random, timeoutMs: PATIENCE_MS }).as('utf8', 'utf8');
+  const link = new LocalTransport(service);
+  return new KeyValueClient({ transport: link, clock, keepAliveClock: clock, random, timeoutMs: PATIENCE_MS }).as('utf8', 'utf8');
 }
 
 export async function scanned(kv: Store, o: ScanOptions = {}): Promise<string[]> {

@@ -2,7 +2,7 @@
 import type { Command } from 'commander';
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Configuration, ShardInfo } from '../../client/admin/cluster.js';
-import { configurationJson, doubtOfMove } from '../../client/admin/placement.js';
+import { configurationJson, moveWarning } from '../../client/admin/placement.js';
 import type { Client } from '../../client/client.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, UsageError } from '../exit.js';
@@ -29,7 +29,7 @@ function underReplicationWarning({ id, nodes, pinned }: ShardInfo): string[] {
 }
 
 async function assertEnoughReplicas(client: Client, id: number, targetNodes: readonly number[]): Promise<void> {
-  const warning = doubtOfMove(await client.cluster.shards(), id, targetNodes);
+  const warning = moveWarning(await client.cluster.shards(), id, targetNodes);
   if (warning === '') return;
   const reason = 'the shard would be unavailable whenever one of its nodes is down';
   throw new UsageError(warning, reason, 'specify three nodes, or add --force to accept the risk');

@@ -3,7 +3,7 @@
 import type { Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import type { Change, ChangeBatch, WatchOptions } from '../../client/key-value.js';
-import { jsonChange } from '../../client/watches/change-json.js';
+import { changeToJson } from '../../client/watches/change-json.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -67,7 +67,7 @@ async function watch(key: string | undefined, flags: WatchFlags, io: Io): Promis
 }
 
 function formatBatch({ changes, cursor }: ChangeBatch<Uint8Array, Uint8Array>, encoding: OutputEncoding | 'json'): string {
-  if (encoding === 'json') return `${JSON.stringify({ changes: changes.map(jsonChange), cursor })}\n`;
+  if (encoding === 'json') return `${JSON.stringify({ changes: changes.map(changeToJson), cursor })}\n`;
   const formatColumn = (bytes: Uint8Array): string => `\t${Buffer.from(bytes).toString(encoding === 'text' ? 'utf8' : encoding)}`;
   const formatChange = (change: Change<Uint8Array, Uint8Array>): string =>
     `${change.type}${'key' in change ? formatColumn(change.key) : ''}${'value' in change ? formatColumn(change.value) : ''}\n`;

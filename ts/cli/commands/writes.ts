@@ -1,7 +1,7 @@
 // The write commands: `eraft put`, `append`, `delete`, `increment`, `cas` and `touch`.
 import type { Command } from 'commander';
 import { jsonBytes } from '../../base/bytes.js';
-import type { Condition, Expiring } from '../../client/key-value.js';
+import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -26,7 +26,7 @@ async function printResult(io: Io, flags: WriteFlags, json: Readonly<Record<stri
   await write(io.stdout, flags.json === true ? `${JSON.stringify(json)}\n` : `${text}\n`);
 }
 
-function parseTtl({ ttlMs }: WriteFlags): Expiring {
+function parseTtl({ ttlMs }: WriteFlags): TtlOptions {
   return { ttlMs: ttlMs === undefined ? undefined : parseInteger('--ttl-ms', ttlMs, 1) };
 }
 

@@ -16,10 +16,10 @@ import {
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
 import { chosenOf, isLimit, SPLIT_LIMITS_MIN, type SplitLimits, splitLimitsOf } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_NAMES, demandInteger, demandNames } from '../options.js';
+import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../sizes.js';
-import { asker, type CopyParts } from './copies.js';
-import { type Configuration, configurationOf } from './placement.js';
+import { createAdminSender, type AdminDeps } from './copies.js';
+import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { NodeInfo } from '../../proto/members.js';
 export type { ShardOrigin, SplitLimits } from '../../proto/splitting.js';
@@ -46,7 +46,7 @@ export interface Cluster {
    * @example
    * for (const { id, role } of await client.cluster.nodes()) console.log(id, role);
    */
-  nodes(o?: CallOptions): Promise<readonly NodeInfo[]>;
+  nodes(options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Removes a node from the cluster, after moving its shards to other nodes. The node's id can never be used again.
    *
@@ -57,7 +57,7 @@ export interface Cluster {
    * @example
    * await client.cluster.remove(3, { timeoutMs: 600_000 });
    */
-  remove(node: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
+  remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Replaces one node with another, as soon as the replacement has received all data.
    *
@@ -69,7 +69,7 @@ export interface Cluster {
    * @example
    * await client.cluster.replace(3, 4, { timeoutMs: 600_000 });
    */
-  replace(node: number, by: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
+  replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Transfers leadership of the cluster to a node, which leads until it stops or is partitioned away. If the cluster
    * has several shards, each of them keeps its own leader.
@@ -83,7 +83,7 @@ export interface Cluster {
    * await client.cluster.lead(2);
    * await client.cluster.lead(4, { shard: 7 });
    */
-  lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]>;
+  lead(node: number, options?: LeadOptions): Promise<readonly NodeInfo[]>;
   /**
    * Sets the target number of voting nodes. While there are fewer voters, nodes that have joined are promoted
    * automatically.
@@ -94,7 +94,7 @@ export interface Cluster {
    * @example
    * await client.cluster.setVoters(5);
    */
-  setVoters(count: number, o?: CallOptions): Promise<readonly NodeInfo[]>;
+  setVoters(count: number, options?: CallOptions): Promise<readonly NodeInfo[]>;
   /**
    * Returns the shards in key order, with the nodes and the leader of each.
    *
@@ -104,7 +104,7 @@ export interface Cluster {
    * const { shards } = await client.cluster.shards();
    * for (const { id, nodes, leader } of shards) console.log(id, nodes, leader);
    */
-  shards(o?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration>;
+  shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration>;
   /**
    * Splits the shard that contains `key` in two. Shards cannot be merged again.
    *
@@ -114,7 +114,7 @@ export interface Cluster {
    * @example
    * await client.cluster.split('m');
    */
-  split(key: Bytes, o?: CallOptions): Promise<Configuration>;
+  split(key: Bytes, options?: CallOptions): Promise<Configuration>;
   /**
    * Moves a shard to exactly the given nodes, and pins it there until `release` is called or one of the nodes is
    * removed. The shard stays available during the move.
@@ -128,7 +128,7 @@ export interface Cluster {
    * @example
    * await client.cluster.move(7, [2, 4, 5], { timeoutMs: 600_000 });
    */
-  move(shard: number, nodes: readonly number[], o?: CallOptions): Promise<Configuration>;
+  move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration>;
   /**
    * Clears the placement overrides that `move` and `lead` have set for a shard, so that the cluster chooses its nodes
    * and its leader again.
@@ -138,7 +138,7 @@ export interface Cluster {
    * @example
    * await client.cluster.release(7);
    */
-  release(shard: number, o?: CallOptions): Promise<Configuration>;
+  release(shard: number, options?: CallOptions): Promise<Configuration>;
   /**
    * Sets the number of replicas per shard. Resolves when the setting is stored; replicas are added or removed
    * afterwards.
@@ -149,7 +149,7 @@ export interface Cluster {
    * @example
    * await client.cluster.setReplicas(5);
    */
-  setReplicas(count: number, o?: CallOptions): Promise<Configuration>;
+  setReplicas(count: number, options?: CallOptions): Promise<Configuration>;
   /**
    * Sets the thresholds above which a shard splits automatically. An omitted threshold is left unchanged, and `null`
    * disables it.
@@ -161,102 +161,102 @@ export interface Cluster {
    * @example
    * await client.cluster.setSplitLimits({ size: 2 ** 30, load: null });
    */
-  setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits>;
+  setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits>;
 }
 
 /** Implements {@link Cluster} by sending membership and placement requests. */
-export class LinkedCluster implements Cluster {
-  readonly #parts: CopyParts;
+export class ClusterAdmin implements Cluster {
+  readonly #deps: AdminDeps;
 
-  constructor(parts: CopyParts) {
-    this.#parts = parts;
+  constructor(deps: AdminDeps) {
+    this.#deps = deps;
   }
 
-  async nodes(o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return (await this.#askMembers('the request to list nodes', { what: 'list' }, o)).nodes;
+  async nodes(options?: CallOptions): Promise<readonly NodeInfo[]> {
+    return (await this.#requestMembers('the request to list nodes', { what: 'list' }, options)).nodes;
   }
 
-  async remove(node: number, o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'remove', id: idOf(node, 'node') }, o);
+  async remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
+    return await this.#changeMembers({ what: 'remove', id: validateId(node, 'node') }, options);
   }
 
-  async replace(node: number, by: number, o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'replace', id: idOf(node, 'node'), by: idOf(by, 'by') }, o);
+  async replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
+    return await this.#changeMembers({ what: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') }, options);
   }
 
-  async lead(node: number, o?: LeadOptions): Promise<readonly NodeInfo[]> {
-    demandNames('lead', o, ['shard', ...CALL_NAMES]);
-    const { shard, ...rest } = o ?? {};
-    if (shard === undefined) return await this.#changeMembers({ what: 'lead', id: idOf(node, 'node') }, rest);
-    await this.#changeShards({ what: 'lead', shard: idOf(shard, 'shard'), node: idOf(node, 'node') }, rest);
-    return await change(this.nodes(rest), undefined);
+  async lead(node: number, options?: LeadOptions): Promise<readonly NodeInfo[]> {
+    validateOptionNames('lead', options, ['shard', ...CALL_OPTION_NAMES]);
+    const { shard, ...callOptions } = options ?? {};
+    if (shard === undefined) return await this.#changeMembers({ what: 'lead', id: validateId(node, 'node') }, callOptions);
+    await this.#changeShards({ what: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') }, callOptions);
+    return await awaitAdminChange(this.nodes(callOptions), undefined);
   }
 
-  async setVoters(count: number, o?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'voters', count: oddOf(count) }, o);
+  async setVoters(count: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
+    return await this.#changeMembers({ what: 'voters', count: validateOddCount(count) }, options);
   }
 
   /** Sends the join request of a joining node. The node is added as a learner. */
-  async join(newcomer: Omit<Change & { readonly what: 'join' }, 'what'>, o?: CallOptions): Promise<MembersReply> {
-    return await this.#askMembers('the join request', { what: 'join', ...newcomer }, o);
+  async join(joiningNode: Omit<Change & { readonly what: 'join' }, 'what'>, options?: CallOptions): Promise<MembersReply> {
+    return await this.#requestMembers('the join request', { what: 'join', ...joiningNode }, options);
   }
 
-  async shards(o?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
-    demandNames('shards', o, ['at', ...CALL_NAMES]);
-    const { at, ...rest } = o ?? {};
-    return await this.#askShards(
+  async shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
+    validateOptionNames('shards', options, ['at', ...CALL_OPTION_NAMES]);
+    const { at, ...callOptions } = options ?? {};
+    return await this.#requestShards(
       'the request to list shards',
-      { what: 'shards', at: at === undefined ? at : idOf(at, 'at') },
-      rest,
+      { what: 'shards', at: at === undefined ? at : validateId(at, 'at') },
+      callOptions,
     );
   }
 
-  async split(key: Bytes, o?: CallOptions): Promise<Configuration> {
+  async split(key: Bytes, options?: CallOptions): Promise<Configuration> {
     demandBytes(key, 'key');
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
-    return await this.#changeShards({ what: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, o);
+    return await this.#changeShards({ what: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
   }
 
-  async move(shard: number, nodes: readonly number[], o?: CallOptions): Promise<Configuration> {
+  async move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration> {
     if (!Array.isArray(nodes)) throw new TypeError('nodes must be an array of node ids');
-    const to = [...new Set(nodes.map((node: number) => idOf(node, 'node')))];
-    if (to.length === 0 || to.length > VOTERS_MAX)
-      throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${to.length}`);
-    return await this.#changeShards({ what: 'move', shard: idOf(shard, 'shard'), nodes: to }, o);
+    const targetNodes = [...new Set(nodes.map((node: number) => validateId(node, 'node')))];
+    if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
+      throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${targetNodes.length}`);
+    return await this.#changeShards({ what: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes }, options);
   }
 
-  async release(shard: number, o?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ what: 'release', shard: idOf(shard, 'shard') }, o);
+  async release(shard: number, options?: CallOptions): Promise<Configuration> {
+    return await this.#changeShards({ what: 'release', shard: validateId(shard, 'shard') }, options);
   }
 
-  async setReplicas(count: number, o?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ what: 'replicas', count: oddOf(count) }, o);
+  async setReplicas(count: number, options?: CallOptions): Promise<Configuration> {
+    return await this.#changeShards({ what: 'replicas', count: validateOddCount(count) }, options);
   }
 
-  async setSplitLimits(limits: Partial<SplitLimits>, o?: CallOptions): Promise<SplitLimits> {
-    const asked = this.#askMembers('the request to change the split limits', { what: 'limits', ...limitsOf(limits) }, o);
-    return splitLimitsOf((await change(asked, o)).splitLimits);
+  async setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits> {
+    const request = this.#requestMembers('the request to change the split limits', { what: 'limits', ...validateSplitLimits(limits) }, options);
+    return splitLimitsOf((await awaitAdminChange(request, options)).splitLimits);
   }
 
-  async #changeMembers(request: MembersRequest, o: CallOptions | undefined): Promise<readonly NodeInfo[]> {
-    return (await change(this.#askMembers('the membership change', request, o), o)).nodes;
+  async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {
+    return (await awaitAdminChange(this.#requestMembers('the membership change', request, options), options)).nodes;
   }
 
-  async #changeShards(request: PlacementRequest, o: CallOptions | undefined): Promise<Configuration> {
-    return await change(this.#askShards('the placement change', request, o), o);
+  async #changeShards(request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
+    return await awaitAdminChange(this.#requestShards('the placement change', request, options), options);
   }
 
-  #askMembers(what: string, request: MembersRequest, o: CallOptions | undefined): Promise<MembersReply> {
+  #requestMembers(description: string, request: MembersRequest, options: CallOptions | undefined): Promise<MembersReply> {
     const frame = encodeMembersRequest(request);
-    return asker(this.#parts, o)(what, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
+    return createAdminSender(this.#deps, options)(description, FRAME.members, FRAME.membersReply, frame, decodeMembersReply);
   }
 
-  #askShards(what: string, request: PlacementRequest, o: CallOptions | undefined): Promise<Configuration> {
-    const decode = (body: Uint8Array): Configuration => configurationOf(decodeConfiguration(body));
+  #requestShards(description: string, request: PlacementRequest, options: CallOptions | undefined): Promise<Configuration> {
+    const decode = (body: Uint8Array): Configuration => configurationFromWire(decodeConfiguration(body));
     const frame = encodePlacementRequest(request);
-    return asker(this.#parts, o)(what, FRAME.placement, FRAME.configuration, frame, decode);
+    return createAdminSender(this.#deps, options)(description, FRAME.placement, FRAME.configuration, frame, decode);
   }
 }
 
@@ -264,12 +264,12 @@ export class LinkedCluster implements Cluster {
  * Awaits an administrative change. The cluster continues a change after its caller stops waiting, so errors that
  * interrupt the wait are rethrown with the outcome `unknown`.
  */
-export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): Promise<T> {
-  const isAsked = o?.signal?.aborted !== true;
+export async function awaitAdminChange<T>(request: Promise<T>, options: CallOptions | undefined): Promise<T> {
+  const wasSent = options?.signal?.aborted !== true;
   try {
-    return await asked;
+    return await request;
   } catch (error) {
-    if (!EraftError.is(error) || !isAsked) throw error;
+    if (!EraftError.is(error) || !wasSent) throw error;
     const { code, message, cause } = error;
     if (code === 'ERAFT_READ_TIMEOUT') throw new EraftError('ERAFT_TIMEOUT', message, { cause });
     // The change itself may have revoked the caller's token and thereby closed the connection.
@@ -282,24 +282,24 @@ export async function change<T>(asked: Promise<T>, o: CallOptions | undefined): 
   }
 }
 
-function idOf(value: number, name: string): number {
-  demandInteger(value, name, 1);
+function validateId(value: number, name: string): number {
+  validateInteger(value, name, 1);
   return value;
 }
 
-function limitsOf(limits: Partial<SplitLimits>): Partial<SplitLimits> {
+function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits> {
   if (typeof limits !== 'object' || limits === null) throw new TypeError('limits must be an object: { size, load }');
-  for (const [by, limit = null] of Object.entries(limits)) {
-    if (by !== 'size' && by !== 'load') throw new TypeError(`unknown split limit ${by}: expected size or load`);
-    if (limit !== null && !(isLimit(limit) && limit >= SPLIT_LIMITS_MIN[by]))
-      throw new RangeError(`${by} must be null or an integer from ${SPLIT_LIMITS_MIN[by]} to 2^50, got ${limit}`);
+  for (const [limitName, limit = null] of Object.entries(limits)) {
+    if (limitName !== 'size' && limitName !== 'load') throw new TypeError(`unknown split limit ${limitName}: expected size or load`);
+    if (limit !== null && !(isLimit(limit) && limit >= SPLIT_LIMITS_MIN[limitName]))
+      throw new RangeError(`${limitName} must be null or an integer from ${SPLIT_LIMITS_MIN[limitName]} to 2^50, got ${limit}`);
   }
   return chosenOf(limits);
 }
 
-function oddOf(count: number): number {
-  demandInteger(count, 'count', 1);
+function validateOddCount(count: number): number {
+  validateInteger(count, 'count', 1);
   if (count % 2 === 1 && count <= VOTERS_MAX) return count;
-  const why = 'an even count does not tolerate more failures than the odd count below it';
-  throw new RangeError(`count must be an odd number up to ${VOTERS_MAX}, got ${count}: ${why}`);
+  const reason = 'an even count does not tolerate more failures than the odd count below it';
+  throw new RangeError(`count must be an odd number up to ${VOTERS_MAX}, got ${count}: ${reason}`);
 }

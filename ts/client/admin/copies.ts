@@ -13,43 +13,43 @@ import {
 } from '../../proto/backup-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_NAMES, demandNames, signalOf, timeoutOf } from '../options.js';
-import type { PipelineParts } from '../pipeline-parts.js';
+import { CALL_OPTION_NAMES, validateOptionNames, parseSignal, parseTimeout } from '../options.js';
+import type { PipelineDeps } from '../pipeline-parts.js';
 import type { SingleRequests } from '../single-request.js';
 
-export interface CopyParts extends PipelineParts {
-  readonly singles: SingleRequests;
+export interface AdminDeps extends PipelineDeps {
+  readonly singleRequests: SingleRequests;
   /** A clock whose timers keep the process alive. */
-  readonly deadlines: Clock;
+  readonly keepAliveClock: Clock;
   /** @throws EraftError if the store is closed. */
-  demandOpen(): void;
+  assertOpen(): void;
 }
 
 /** Bounds of the interval at which the progress of a compaction is polled. */
-const ASK_AGAIN_MS_MIN = 20;
-const ASK_AGAIN_MS_MAX = 1_000;
+const POLL_MS_MIN = 20;
+const POLL_MS_MAX = 1_000;
 
 /** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
-export function backupStream(parts: CopyParts, o: CallOptions | undefined): ReadableStream<Uint8Array> {
-  const bytes = backupBytes(parts, o);
+export function backupStream(deps: AdminDeps, options: CallOptions | undefined): ReadableStream<Uint8Array> {
+  const chunks = backupChunks(deps, options);
   return new ReadableStream<Uint8Array>({
     async pull(controller) {
-      const { value, done } = await bytes.next();
+      const { value, done } = await chunks.next();
       if (done === true) controller.close();
       else controller.enqueue(value);
     },
     async cancel() {
-      await bytes.return();
+      await chunks.return();
     },
   });
 }
 
-async function* backupBytes(parts: CopyParts, o: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
-  const ask = asker(parts, o);
-  const backup = idOf(parts);
+async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
+  const send = createAdminSender(deps, options);
+  const backup = randomJobId(deps);
   let replica = 0; // Zero until the first response names the node that produces the backup.
-  const next = (part: number): Promise<BackupReply> =>
-    ask(
+  const fetchChunk = (part: number): Promise<BackupReply> =>
+    send(
       'the request for a backup chunk',
       FRAME.backup,
       FRAME.backupPart,
@@ -59,19 +59,19 @@ async function* backupBytes(parts: CopyParts, o: CallOptions | undefined): Async
         return { ...reply, data: reply.data.slice() };
       },
     );
-  let whole = false;
+  let isComplete = false;
   try {
     for (let part = 0; ; part++) {
-      const reply = await next(part);
+      const reply = await fetchChunk(part);
       replica = reply.replica;
-      whole = reply.data.length === 0;
-      if (whole) return;
+      isComplete = reply.data.length === 0;
+      if (isComplete) return;
       yield reply.data;
     }
   } finally {
     // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
     // timeout.
-    if (!whole && replica !== 0) next(NO_PART).catch(() => undefined);
+    if (!isComplete && replica !== 0) fetchChunk(NO_PART).catch(() => undefined);
   }
 }
 
@@ -79,27 +79,27 @@ async function* backupBytes(parts: CopyParts, o: CallOptions | undefined): Async
  * Makes every node take a snapshot and compact its log. Resolves when each node has finished, has failed or is
  * unreachable.
  */
-export async function compactEverywhere(parts: CopyParts, o: CallOptions | undefined): Promise<readonly Compaction[]> {
-  const ask = asker(parts, o);
-  const job = idOf(parts);
-  for (let waitMs = ASK_AGAIN_MS_MIN; ; waitMs = Math.min(2 * waitMs, ASK_AGAIN_MS_MAX)) {
+export async function compactAllNodes(deps: AdminDeps, options: CallOptions | undefined): Promise<readonly Compaction[]> {
+  const send = createAdminSender(deps, options);
+  const job = randomJobId(deps);
+  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
     const request = encodeCompactRequest(job);
-    const replicas = await ask(
+    const results = await send(
       'the compaction request',
       FRAME.compact,
       FRAME.compacted,
       request,
       decodeCompactReply,
     );
-    if (replicas.every(({ state }) => state !== 'making')) return replicas;
-    await new Promise<void>((resolve) => parts.deadlines.after(waitMs, resolve));
+    if (results.every(({ state }) => state !== 'making')) return results;
+    await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
   }
 }
 
-export type Ask = <T>(
-  what: string,
+export type SendAdminRequest = <T>(
+  description: string,
   kind: number,
-  answerKind: number,
+  responseKind: number,
   frame: Uint8Array,
   decode: (body: Uint8Array) => T,
 ) => Promise<T>;
@@ -108,22 +108,22 @@ export type Ask = <T>(
  * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
  * separately, so an operation with many requests does not time out while it makes progress.
  */
-export function asker(parts: CopyParts, o: CallOptions | undefined): Ask {
-  demandNames('this call', o, CALL_NAMES);
-  const signal = signalOf(o);
-  const timeoutMs = timeoutOf(o?.timeoutMs, parts.timeoutMs);
-  return async (what, kind, answerKind, frame, decode) => {
-    parts.demandOpen();
-    const deadline = parts.clock.now() + timeoutMs;
+export function createAdminSender(deps: AdminDeps, options: CallOptions | undefined): SendAdminRequest {
+  validateOptionNames('this call', options, CALL_OPTION_NAMES);
+  const signal = parseSignal(options);
+  const timeoutMs = parseTimeout(options?.timeoutMs, deps.timeoutMs);
+  return async (description, kind, responseKind, frame, decode) => {
+    deps.assertOpen();
+    const deadline = deps.clock.now() + timeoutMs;
     // Pin the connection. Reconnecting to the leader would resend the request there and start the work twice.
-    const leave = parts.channel.stay();
-    return await parts.singles
-      .ask({ frame, kind, answerKind, what, deadline, signal, generation: undefined, decode })
-      .finally(leave);
+    const unpin = deps.channel.pinConnection();
+    return await deps.singleRequests
+      .send({ frame, kind, responseKind, description, deadline, signal, generation: undefined, decode })
+      .finally(unpin);
   };
 }
 
 /** Returns a random nonzero integer below 2^53. */
-function idOf({ random }: CopyParts): number {
+function randomJobId({ random }: AdminDeps): number {
   return 1 + Math.floor(random() * (Number.MAX_SAFE_INTEGER - 1));
 }

@@ -1,7 +1,7 @@
 // The public shard types, and their conversion from the wire format and to JSON.
 
 import { jsonBytes, type OwnBytes } from '../../base/bytes.js';
-import type { Configuration as Told, ShardInfo as ToldShard } from '../../proto/placement.js';
+import type { Configuration as WireConfiguration, ShardInfo as WireShardInfo } from '../../proto/placement.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { ShardStatus } from '../../proto/status.js';
 
@@ -42,23 +42,23 @@ export interface Configuration {
   readonly shards: readonly ShardInfo[];
 }
 
-export function configurationOf({ number, shards }: Told): Configuration {
-  return { number, shards: shards.map(shardOf) };
+export function configurationFromWire({ number, shards }: WireConfiguration): Configuration {
+  return { number, shards: shards.map(shardFromWire) };
 }
 
-function shardOf(told: ToldShard): ShardInfo {
-  const { shard: id, start, end, leader, nodes, learners, bytes, pinned, wanted, wantedLeader = null } = told;
+function shardFromWire(wire: WireShardInfo): ShardInfo {
+  const { shard: id, start, end, leader, nodes, learners, bytes, pinned, wanted, wantedLeader = null } = wire;
   return {
     id,
-    start: bytesOf(start),
-    end: end === '' ? undefined : bytesOf(end),
+    start: decodeBase64(start),
+    end: end === '' ? undefined : decodeBase64(end),
     nodes: [...nodes].sort((a, b) => a - b),
     ...{ learners, leader: leader === 0 ? null : leader, bytes, pinned, wanted, wantedLeader },
-    origin: told.origin ?? null,
+    origin: wire.origin ?? null,
   };
 }
 
-function bytesOf(base64: string): OwnBytes {
+function decodeBase64(base64: string): OwnBytes {
   return new Uint8Array(Buffer.from(base64, 'base64'));
 }
 
@@ -69,10 +69,10 @@ function bytesOf(base64: string): OwnBytes {
  * @param targetNodes - The target node ids, without duplicates.
  * @returns The warning, or an empty string if the move needs no confirmation.
  */
-export function doubtOfMove({ shards }: Configuration, id: number, to: readonly number[]): string {
-  const now = shards.find((shard) => shard.id === id)?.nodes.length ?? 0;
-  if (to.length >= Math.min(3, now)) return '';
-  return `shard ${id} would have ${to.length === 1 ? 'one copy' : `${to.length} copies`} instead of ${now}`;
+export function moveWarning({ shards }: Configuration, id: number, targetNodes: readonly number[]): string {
+  const currentCount = shards.find((shard) => shard.id === id)?.nodes.length ?? 0;
+  if (targetNodes.length >= Math.min(3, currentCount)) return '';
+  return `shard ${id} would have ${targetNodes.length === 1 ? 'one copy' : `${targetNodes.length} copies`} instead of ${currentCount}`;
 }
 
 /** Converts a configuration to the JSON that the HTTP API and the CLI print. */
@@ -80,8 +80,8 @@ export function configurationJson({ number, shards }: Configuration): {
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 } {
-  const shown = ({ id, start, end, ...rest }: ShardInfo): ShardStatus => {
+  const toJson = ({ id, start, end, ...rest }: ShardInfo): ShardStatus => {
     return { id, start: jsonBytes(start), end: end === undefined ? null : jsonBytes(end), ...rest };
   };
-  return { number, shards: shards.map(shown) };
+  return { number, shards: shards.map(toJson) };
 }

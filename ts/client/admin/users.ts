@@ -17,9 +17,9 @@ import {
   type Whoami,
 } from '../../proto/users.js';
 import type { CallOptions } from '../key-value.js';
-import { CALL_NAMES, demandNames } from '../options.js';
-import { change } from './cluster.js';
-import { asker, type CopyParts } from './copies.js';
+import { CALL_OPTION_NAMES, validateOptionNames } from '../options.js';
+import { awaitAdminChange } from './cluster.js';
+import { createAdminSender, type AdminDeps } from './copies.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 
@@ -44,7 +44,7 @@ export interface Users {
    * @example
    * for (const { name, tokens } of await client.users.list()) console.log(name, tokens.length);
    */
-  list(o?: CallOptions): Promise<readonly User[]>;
+  list(options?: CallOptions): Promise<readonly User[]>;
   /**
    * Creates a user without any tokens. Call `issue` to create one.
    *
@@ -56,7 +56,7 @@ export interface Users {
    * @example
    * await client.users.add('billing', { read: ['price/'], write: ['invoice/'] });
    */
-  add(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User>;
+  add(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User>;
   /**
    * Replaces the given fields of a user's rights, and leaves the others unchanged. The user's connections are closed;
    * clients reconnect automatically.
@@ -66,7 +66,7 @@ export interface Users {
    * @example
    * await client.users.update('billing', { limits: { requestsPerSecond: 1_000 } });
    */
-  update(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User>;
+  update(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User>;
   /**
    * Deletes a user, revokes its tokens and closes its connections.
    *
@@ -74,7 +74,7 @@ export interface Users {
    * @example
    * await client.users.remove('billing');
    */
-  remove(name: string, o?: CallOptions): Promise<void>;
+  remove(name: string, options?: CallOptions): Promise<void>;
   /**
    * Creates an additional token for a user.
    *
@@ -86,7 +86,7 @@ export interface Users {
    * @example
    * const { id, token } = await client.users.issue('billing', { retireMs: 3_600_000 });
    */
-  issue(name: string, o?: CallOptions & TokenTimes): Promise<IssuedToken>;
+  issue(name: string, options?: CallOptions & TokenTimes): Promise<IssuedToken>;
   /**
    * Revokes a token and closes the connections that authenticated with it.
    *
@@ -95,69 +95,69 @@ export interface Users {
    * @example
    * await client.users.revoke('billing', id);
    */
-  revoke(name: string, tokenId: string, o?: CallOptions): Promise<void>;
+  revoke(name: string, tokenId: string, options?: CallOptions): Promise<void>;
   /**
    * Returns the caller's name and rights. Every user may call it.
    *
    * @example
    * const { name, admin } = await client.users.whoami();
    */
-  whoami(o?: CallOptions): Promise<Whoami>;
+  whoami(options?: CallOptions): Promise<Whoami>;
 }
 
 /** Implements {@link Users} by sending JSON requests. */
-export class LinkedUsers implements Users {
-  readonly #parts: CopyParts;
+export class UserAdmin implements Users {
+  readonly #deps: AdminDeps;
 
-  constructor(parts: CopyParts) {
-    this.#parts = parts;
+  constructor(deps: AdminDeps) {
+    this.#deps = deps;
   }
 
-  async list(o?: CallOptions): Promise<readonly User[]> {
-    return (await this.#ask<{ users: User[] }>({ what: 'list' }, o)).users;
+  async list(options?: CallOptions): Promise<readonly User[]> {
+    return (await this.#request<{ users: User[] }>({ what: 'list' }, options)).users;
   }
 
-  async add(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User> {
-    return (await this.#change({ what: 'add', name, rights }, o)) ?? overtaken();
+  async add(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
+    return (await this.#change({ what: 'add', name, rights }, options)) ?? throwSuperseded();
   }
 
-  async update(name: string, rights: Partial<Rights>, o?: CallOptions): Promise<User> {
-    return (await this.#change({ what: 'update', name, rights }, o)) ?? overtaken();
+  async update(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
+    return (await this.#change({ what: 'update', name, rights }, options)) ?? throwSuperseded();
   }
 
-  async remove(name: string, o?: CallOptions): Promise<void> {
-    await this.#change({ what: 'remove', name }, o);
+  async remove(name: string, options?: CallOptions): Promise<void> {
+    await this.#change({ what: 'remove', name }, options);
   }
 
-  async issue(name: string, o: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
-    demandNames('issue', o, ['ttlMs', 'retireMs', ...CALL_NAMES]);
-    const { ttlMs, retireMs, ...rest } = o;
+  async issue(name: string, options: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
+    validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
+    const { ttlMs, retireMs, ...callOptions } = options;
     const token = `eraft_${randomBytes(32).toString('base64url')}`;
     const hash = hashOfToken(token);
-    const user = await this.#change({ what: 'issue', name, hash, ttlMs, retireMs }, rest);
-    return { token, ...(user?.tokens.find(({ id }) => id === idOfHash(hash)) ?? overtaken()) };
+    const user = await this.#change({ what: 'issue', name, hash, ttlMs, retireMs }, callOptions);
+    return { token, ...(user?.tokens.find(({ id }) => id === idOfHash(hash)) ?? throwSuperseded()) };
   }
 
-  async revoke(name: string, tokenId: string, o?: CallOptions): Promise<void> {
-    await this.#change({ what: 'revoke', name, id: tokenId }, o);
+  async revoke(name: string, tokenId: string, options?: CallOptions): Promise<void> {
+    await this.#change({ what: 'revoke', name, id: tokenId }, options);
   }
 
-  async whoami(o?: CallOptions): Promise<Whoami> {
-    return await this.#ask({ what: 'whoami' }, o);
+  async whoami(options?: CallOptions): Promise<Whoami> {
+    return await this.#request({ what: 'whoami' }, options);
   }
 
-  async #change(request: UserChange, o: CallOptions | undefined): Promise<User | undefined> {
-    const asked = this.#ask<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, o);
-    return (await change(asked, o)).users[0];
+  async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
+    const response = this.#request<{ users: User[] }>({ ...request, change: randomBytes(8).toString('hex') }, options);
+    return (await awaitAdminChange(response, options)).users[0];
   }
 
-  #ask<T>(request: UsersRequest, o: CallOptions | undefined): Promise<T> {
+  #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
     const frame = encodeJson(request, FRAME.users, DEFAULT_GROUP, 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
-    return asker(this.#parts, o)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
+    return createAdminSender(this.#deps, options)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
   }
 }
 
-function overtaken(): never {
+function throwSuperseded(): never {
   throw new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the change was applied, but a later change has undone it; list the users to see the current state');
 }

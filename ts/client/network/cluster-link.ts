@@ -22,12 +22,12 @@ import { EraftError } from '../../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/control-frames.js';
 import type { Tls } from '../../tls/tls.js';
 import { Backoff } from '../backoff.js';
-import type { Link, LinkEvents } from '../link.js';
+import type { ClientTransport, TransportEvents } from '../link.js';
 import { isEndpoint } from './endpoints.js';
-import { type Dial, ReplicaSocket, type SocketEvents } from './replica-socket.js';
-import { Shortcuts } from './shortcuts.js';
+import { type Dial, NodeSocket, type SocketEvents } from './replica-socket.js';
+import { LeaderConnections } from './shortcuts.js';
 
-export interface ClusterLinkOptions {
+export interface NetworkTransportOptions {
   /** At least one address, as host:port. */
   readonly endpoints: readonly string[];
   /** The expected cluster id. If empty, the id of the first node that responds is adopted. */
@@ -42,20 +42,20 @@ export interface ClusterLinkOptions {
 }
 
 /** Receives the connection changes from which `Client` derives its public state and events. */
-export interface ClusterLinkEvents {
-  connected(welcome: Welcome, address: string): void;
-  disconnected(reason: EraftError): void;
+export interface ConnectionListener {
+  onConnected(welcome: Welcome, address: string): void;
+  onDisconnected(reason: EraftError): void;
   /** An attempt to connect to `address` has failed. */
-  unreached(reason: EraftError, address: string): void;
-  leader(leader: Leader): void;
+  onConnectFailed(reason: EraftError, address: string): void;
+  onLeader(newLeader: Leader): void;
   /** The client's cluster has been replaced by another one. No further events follow. */
-  ended(): void;
+  onEnded(): void;
   /** A full round has failed with errors that retrying cannot fix. */
-  hopeless(reason: EraftError): void;
+  onPermanentFailure(reason: EraftError): void;
 }
 
 /** A connection that lasts this long resets the reconnect backoff. */
-const STEADY_MS = 1_000;
+const STABLE_CONNECTION_MS = 1_000;
 
 /**
  * How long to stay with a node that has no leader; jitter up to doubles it. An election normally finishes in this time,
@@ -64,193 +64,193 @@ const STEADY_MS = 1_000;
 const LEADERLESS_MS = 1_500;
 
 /** The minimum time between attempts to dial a leader. It limits flapping while nodes disagree about the leader. */
-const FOLLOW_PAUSE_MS = 100;
+const FOLLOW_INTERVAL_MS = 100;
 
 /**
  * After a leader change, each client waits a random time up to this before it switches. The old node forwards requests
  * in the meantime. A new leader is busiest right after its election, and thousands of simultaneous connections would
  * stall it.
  */
-const MOVE_MS = 200;
+const FOLLOW_JITTER_MS = 200;
 
 /**
  * How long the cluster must be unreachable before an endpoint of another cluster is reported. A restart normally
  * finishes sooner, so one misconfigured endpoint does not end watches at every short outage.
  */
-const DISPLACED_MS = 10_000;
+const FOREIGN_CLUSTER_MS = 10_000;
 
 /** The maximum number of discovered addresses that are kept in addition to the configured ones. */
-const LEARNT_MAX = 64;
+const DISCOVERED_ENDPOINTS_MAX = 64;
 
-export class ClusterLink implements Link {
-  readonly #options: ClusterLinkOptions;
-  readonly #listener: ClusterLinkEvents;
+export class NetworkTransport implements ClientTransport {
+  readonly #options: NetworkTransportOptions;
+  readonly #listener: ConnectionListener;
   readonly #backoff: Backoff;
-  #events: LinkEvents | undefined;
-  #stopWatching: (() => void) | undefined;
+  #events: TransportEvents | undefined;
+  #stopWatchingTls: (() => void) | undefined;
   #cluster: string;
   /** The configured endpoints, followed by the discovered ones. */
   #endpoints: readonly string[];
-  #current: ReplicaSocket | undefined;
-  readonly #shortcuts: Shortcuts;
-  #dialling: ReplicaSocket | undefined;
+  #current: NodeSocket | undefined;
+  readonly #leaderConnections: LeaderConnections;
+  #dialling: NodeSocket | undefined;
   #leader: Leader | undefined;
   /**
    * The index of the next endpoint to dial. The two fields below count this round's attempts and its permanent
    * failures.
    */
-  #next: number;
-  #tried = 0;
-  #hopeless = 0;
+  #nextEndpointIndex: number;
+  #attempts = 0;
+  #permanentFailures = 0;
   /** Set if a node rejected the credentials in this round. */
-  #denial: EraftError | undefined;
+  #authError: EraftError | undefined;
   /** The endpoints that turned out to belong to another cluster in this round, with their errors. */
-  readonly #strangers = new Map<string, EraftError>();
-  #upAt = Number.NEGATIVE_INFINITY;
+  readonly #foreignEndpoints = new Map<string, EraftError>();
+  #connectedAt = Number.NEGATIVE_INFINITY;
   /** The time at which the last connection was lost. */
-  #lostAt = Number.POSITIVE_INFINITY;
+  #disconnectedAt = Number.POSITIVE_INFINITY;
   /** True if the previous connection lasted less than `STABLE_CONNECTION_MS`. */
-  #wasBrief = false;
+  #wasShortLived = false;
   #followTimer: Timer | undefined;
   /** The earliest time at which a leader may be dialled. */
-  #followFrom = Number.NEGATIVE_INFINITY;
+  #followNotBefore = Number.NEGATIVE_INFINITY;
   /** The number of active `pinConnection` calls, from read snapshots and administrative requests. */
-  #stays = 0;
+  #pinCount = 0;
   /** True if the connected node was removed from the cluster, and so cannot serve requests. */
-  #isLetGo = false;
+  #isNodeRemoved = false;
   /** Runs while the connected node has no leader. */
   #leaderlessTimer: Timer | undefined;
 
-  constructor(options: ClusterLinkOptions, listener: ClusterLinkEvents) {
+  constructor(options: NetworkTransportOptions, listener: ConnectionListener) {
     this.#options = options;
     this.#listener = listener;
     this.#cluster = options.cluster;
     this.#endpoints = options.endpoints;
-    this.#next = Math.floor(options.random() * options.endpoints.length);
-    this.#backoff = new Backoff(options.clock, options.random, { firstMs: 50, mostMs: 2_000 });
-    this.#shortcuts = new Shortcuts({
+    this.#nextEndpointIndex = Math.floor(options.random() * options.endpoints.length);
+    this.#backoff = new Backoff(options.clock, options.random, { initialMs: 50, maxMs: 2_000 });
+    this.#leaderConnections = new LeaderConnections({
       ...options,
-      dial: (address, events) => this.#socketTo(address, events, FEATURE.direct),
-      onFrame: (frame) => this.#events?.frame(frame),
-      onLost: (requests, reason) => this.#events?.lost(requests, reason),
+      dial: (address, events) => this.#createSocket(address, events, FEATURE.direct),
+      onFrame: (frame) => this.#events?.onFrame(frame),
+      onLost: (requests, reason) => this.#events?.onRequestsLost(requests, reason),
     });
   }
 
-  open(events: LinkEvents): void {
+  open(events: TransportEvents): void {
     this.#events = events;
-    this.#stopWatching = this.#options.tls?.watch((trustsLess) => {
-      if (!trustsLess) return;
+    this.#stopWatchingTls = this.#options.tls?.watch((caRemoved) => {
+      if (!caRemoved) return;
       const reason = new EraftError('ERAFT_UNAVAILABLE', 'a certificate authority is no longer trusted');
-      this.#shortcuts.failAll(reason);
+      this.#leaderConnections.failAll(reason);
       this.#current?.fail(reason);
     });
     this.#dialNext();
   }
 
   send(frame: Uint8Array): void {
-    if (!this.#shortcuts.send(frame, this.#current?.welcome?.replica)) this.#current?.send(frame);
+    if (!this.#leaderConnections.send(frame, this.#current?.welcome?.replica)) this.#current?.send(frame);
   }
 
   fail(reason: EraftError): void {
-    if (!this.#shortcuts.fail(reason)) this.#current?.fail(reason);
+    if (!this.#leaderConnections.fail(reason)) this.#current?.fail(reason);
   }
 
-  lead(group: number, leader: Leader): void {
-    this.#shortcuts.lead(group, leader);
+  setShardLeader(group: number, leader: Leader): void {
+    this.#leaderConnections.setShardLeader(group, leader);
   }
 
-  learn(endpoints: string, all: boolean): void {
-    const given = this.#options.endpoints;
-    const told = endpoints.split(',').filter((address) => isEndpoint(address) && !given.includes(address));
-    const known = all ? [] : this.#endpoints.slice(given.length);
-    this.#endpoints = [...given, ...new Set([...told, ...known].slice(0, LEARNT_MAX))];
+  updateEndpoints(endpoints: string, isComplete: boolean): void {
+    const configured = this.#options.endpoints;
+    const reported = endpoints.split(',').filter((address) => isEndpoint(address) && !configured.includes(address));
+    const previouslyKnown = isComplete ? [] : this.#endpoints.slice(configured.length);
+    this.#endpoints = [...configured, ...new Set([...reported, ...previouslyKnown].slice(0, DISCOVERED_ENDPOINTS_MAX))];
   }
 
-  follow({ id, address, removed = false }: Leader): void {
+  followLeader({ id, address, removed = false }: Leader): void {
     const leader = { id, address };
-    if (removed) this.#isLetGo = true;
-    this.#stopSearch();
+    if (removed) this.#isNodeRemoved = true;
+    this.#cancelLeaderlessTimer();
     if (leader.id !== this.#leader?.id || leader.address !== this.#leader.address) {
       const { clock, random } = this.#options;
-      if (this.#leader !== undefined) this.#followFrom = Math.max(this.#followFrom, clock.now() + random() * MOVE_MS);
+      if (this.#leader !== undefined) this.#followNotBefore = Math.max(this.#followNotBefore, clock.now() + random() * FOLLOW_JITTER_MS);
       this.#leader = leader;
-      this.#listener.leader(leader);
+      this.#listener.onLeader(leader);
     }
-    this.#approachLeader();
+    this.#switchToLeader();
   }
 
-  stay(): () => void {
-    this.#stays++;
+  pinConnection(): () => void {
+    this.#pinCount++;
     return () => {
-      if (--this.#stays === 0) this.#approachLeader();
+      if (--this.#pinCount === 0) this.#switchToLeader();
     };
   }
 
-  leaderless(): void {
+  reportNoLeader(): void {
     if (this.#leaderlessTimer !== undefined || this.#endpoints.length < 2) return;
     const { clock, random } = this.#options;
     this.#leaderlessTimer = clock.after(LEADERLESS_MS * (1 + random()), () => {
       this.#leaderlessTimer = undefined;
-      this.#tryAnother();
+      this.#tryAnotherNode();
     });
   }
 
   close(): void {
     this.#events = undefined;
-    this.#stopWatching?.();
+    this.#stopWatchingTls?.();
     this.#backoff.cancel();
-    this.#stopSearch();
+    this.#cancelLeaderlessTimer();
     this.#followTimer?.cancel();
-    this.#shortcuts.close();
+    this.#leaderConnections.close();
     this.#dialling?.close();
     this.#current?.close();
     this.#dialling = undefined;
     this.#current = undefined;
   }
 
-  get #hasToStay(): boolean {
-    return this.#stays > 0 && !this.#isLetGo;
+  get #isPinned(): boolean {
+    return this.#pinCount > 0 && !this.#isNodeRemoved;
   }
 
   /** Dials the leader while connected to another node. */
-  #approachLeader(): void {
+  #switchToLeader(): void {
     const leader = this.#leader;
-    if (this.#hasToStay) return;
+    if (this.#isPinned) return;
     if (this.#current === undefined || this.#dialling !== undefined || this.#followTimer !== undefined) return;
     if (leader === undefined || leader.id === this.#current.welcome?.replica || !isEndpoint(leader.address)) return;
     const { clock } = this.#options;
-    const wait = this.#followFrom - clock.now();
-    if (wait > 0) {
-      this.#followTimer = clock.after(wait, () => {
+    const delayMs = this.#followNotBefore - clock.now();
+    if (delayMs > 0) {
+      this.#followTimer = clock.after(delayMs, () => {
         this.#followTimer = undefined;
-        this.#approachLeader();
+        this.#switchToLeader();
       });
     } else {
-      this.#followFrom = clock.now() + FOLLOW_PAUSE_MS;
+      this.#followNotBefore = clock.now() + FOLLOW_INTERVAL_MS;
       this.#dial(leader.address);
     }
   }
 
   /** Dials the next endpoint while connected to a node that has no leader. */
-  #tryAnother(): void {
-    const here = this.#current?.address;
-    if (here === undefined) return;
-    if (this.#dialling === undefined) this.#dial(this.#nextEndpoint(here));
-    this.leaderless(); // Repeat until some node reports a leader.
+  #tryAnotherNode(): void {
+    const currentAddress = this.#current?.address;
+    if (currentAddress === undefined) return;
+    if (this.#dialling === undefined) this.#dial(this.#nextEndpoint(currentAddress));
+    this.reportNoLeader(); // Repeat until some node reports a leader.
   }
 
-  #stopSearch(): void {
+  #cancelLeaderlessTimer(): void {
     this.#leaderlessTimer?.cancel();
     this.#leaderlessTimer = undefined;
   }
 
   /** Returns the next endpoint in round-robin order. Returns `avoid` only if there is no other. */
-  #nextEndpoint(not: string): string {
+  #nextEndpoint(avoid: string): string {
     const endpoints = this.#endpoints;
-    if (endpoints[this.#next % endpoints.length] === not) this.#next++;
-    const address = endpoints[this.#next % endpoints.length];
+    if (endpoints[this.#nextEndpointIndex % endpoints.length] === avoid) this.#nextEndpointIndex++;
+    const address = endpoints[this.#nextEndpointIndex % endpoints.length];
     if (address === undefined) throw new Error('the transport has no endpoints');
-    this.#next++;
+    this.#nextEndpointIndex++;
     return address;
   }
 
@@ -259,98 +259,98 @@ export class ClusterLink implements Link {
    *
    * @param lostAddress - The address of the connection that was just lost. Another endpoint is preferred.
    */
-  #dialNext(lost = ''): void {
+  #dialNext(lostAddress = ''): void {
     if (this.#events === undefined || this.#current !== undefined || this.#dialling !== undefined) return;
     const leader = this.#leader;
-    if (this.#tried === 0 && leader !== undefined && isEndpoint(leader.address)) {
+    if (this.#attempts === 0 && leader !== undefined && isEndpoint(leader.address)) {
       this.#leader = undefined; // Try it only once: if it is unreachable, it may no longer be the leader.
       this.#dial(leader.address);
       return;
     }
-    this.#tried++;
-    this.#dial(this.#nextEndpoint(lost));
+    this.#attempts++;
+    this.#dial(this.#nextEndpoint(lostAddress));
   }
 
   #dial(address: string): void {
-    this.#dialling = this.#socketTo(address, {
-      welcome: (socket, welcome) => this.#onWelcome(socket, welcome),
-      frame: (socket, frame) => {
-        if (socket === this.#current) this.#events?.frame(frame);
+    this.#dialling = this.#createSocket(address, {
+      onWelcome: (socket, welcome) => this.#onWelcome(socket, welcome),
+      onFrame: (socket, frame) => {
+        if (socket === this.#current) this.#events?.onFrame(frame);
       },
-      gone: (socket, reason) => this.#onGone(socket, reason),
+      onClosed: (socket, reason) => this.#onSocketClosed(socket, reason),
     });
   }
 
-  #socketTo(address: string, events: SocketEvents, features?: Features): ReplicaSocket {
+  #createSocket(address: string, events: SocketEvents, features?: Features): NodeSocket {
     const { clock, name, connectTimeoutMs, silenceMs, dial, tls } = this.#options;
-    return new ReplicaSocket(
+    return new NodeSocket(
       { address, cluster: this.#cluster, name, connectTimeoutMs, silenceMs, clock, dial, tls, features },
       events,
     );
   }
 
-  #onWelcome(socket: ReplicaSocket, welcome: Welcome): void {
-    const before = this.#current;
+  #onWelcome(socket: NodeSocket, welcome: Welcome): void {
+    const previousSocket = this.#current;
     this.#dialling = undefined;
     // A pinned connection is kept, unless its node has no leader: then no request could make progress there.
-    if (before !== undefined && this.#hasToStay && this.#leaderlessTimer === undefined) {
+    if (previousSocket !== undefined && this.#isPinned && this.#leaderlessTimer === undefined) {
       socket.close();
       return;
     }
     this.#current = socket;
-    this.#isLetGo = false;
+    this.#isNodeRemoved = false;
     // Sessions and revisions are meaningless in another cluster, so accept only this cluster from now on.
     this.#cluster = welcome.cluster;
     this.#beginRound();
-    this.#upAt = this.#options.clock.now();
-    if (before !== undefined) {
-      before.close();
-      this.#events?.down(new EraftError('ERAFT_UNAVAILABLE', `switched from ${before.address} to ${socket.address}`));
+    this.#connectedAt = this.#options.clock.now();
+    if (previousSocket !== undefined) {
+      previousSocket.close();
+      this.#events?.onDown(new EraftError('ERAFT_UNAVAILABLE', `switched from ${previousSocket.address} to ${socket.address}`));
     }
-    this.#listener.connected(welcome, socket.address);
-    this.#events?.up(welcome);
+    this.#listener.onConnected(welcome, socket.address);
+    this.#events?.onUp(welcome);
   }
 
-  #onGone(socket: ReplicaSocket, reason: EraftError): void {
+  #onSocketClosed(socket: NodeSocket, reason: EraftError): void {
     if (socket === this.#current) {
       this.#current = undefined;
-      this.#lostAt = this.#options.clock.now();
-      this.#stopSearch();
-      this.#listener.disconnected(reason);
-      this.#events?.down(reason);
+      this.#disconnectedAt = this.#options.clock.now();
+      this.#cancelLeaderlessTimer();
+      this.#listener.onDisconnected(reason);
+      this.#events?.onDown(reason);
       if (this.#leader?.address === socket.address) this.#leader = undefined;
-      this.#dialAgain(socket.address);
+      this.#reconnect(socket.address);
       return;
     }
     if (socket !== this.#dialling) return;
     this.#dialling = undefined;
     if (this.#current !== undefined) {
       // Keep the current connection, unless the leader has changed again.
-      if (this.#leader?.address !== socket.address) this.#approachLeader();
-      else if (this.#isLetGo) this.leaderless(); // A removed node may never report another leader, so search for one.
+      if (this.#leader?.address !== socket.address) this.#switchToLeader();
+      else if (this.#isNodeRemoved) this.reportNoLeader(); // A removed node may never report another leader, so search for one.
       return;
     }
-    if (isForGood(reason)) this.#hopeless++;
-    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#strangers.set(socket.address, reason);
-    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#denial = reason;
-    this.#listener.unreached(reason, socket.address);
-    this.#events?.down(reason);
+    if (isPermanentError(reason)) this.#permanentFailures++;
+    if (reason.code === 'ERAFT_WRONG_CLUSTER') this.#foreignEndpoints.set(socket.address, reason);
+    if (reason.code === 'ERAFT_UNAUTHENTICATED') this.#authError = reason;
+    this.#listener.onConnectFailed(reason, socket.address);
+    this.#events?.onDown(reason);
     const { endpoints } = this.#options;
-    if (this.#tried < this.#endpoints.length) {
+    if (this.#attempts < this.#endpoints.length) {
       this.#dialNext();
       return;
     }
-    if (this.#denial !== undefined) this.#events?.denied?.(this.#denial);
-    if (this.#denial !== undefined || this.#hopeless >= endpoints.length)
-      this.#listener.hopeless(this.#denial ?? reason);
-    const [stranger] = this.#strangers.values();
-    const replaced = endpoints.every((address) => this.#strangers.has(address));
+    if (this.#authError !== undefined) this.#events?.onAuthFailed?.(this.#authError);
+    if (this.#authError !== undefined || this.#permanentFailures >= endpoints.length)
+      this.#listener.onPermanentFailure(this.#authError ?? reason);
+    const [foreignError] = this.#foreignEndpoints.values();
+    const isClusterReplaced = endpoints.every((address) => this.#foreignEndpoints.has(address));
     this.#beginRound();
-    if (replaced && this.#upAt > Number.NEGATIVE_INFINITY) {
+    if (isClusterReplaced && this.#connectedAt > Number.NEGATIVE_INFINITY) {
       this.#end(reason);
       return;
     }
-    if (stranger !== undefined) this.#tellOfStranger(stranger);
+    if (foreignError !== undefined) this.#reportForeignCluster(foreignError);
     this.#backoff.wait(() => this.#dialNext());
   }
 
@@ -358,20 +358,20 @@ export class ClusterLink implements Link {
    * Handles a round that found another cluster and no node of the client's own, which may have been replaced or may
    * only be down.
    */
-  #tellOfStranger(cause: EraftError): void {
-    this.#events?.down(cause); // This error is more informative than those of the unreachable endpoints.
-    if (this.#options.clock.now() - this.#lostAt < DISPLACED_MS) return;
-    const text =
-      `no node of this client's cluster has responded for ${DISPLACED_MS / 1_000} s, and ${cause.message}. ` +
+  #reportForeignCluster(cause: EraftError): void {
+    this.#events?.onDown(cause); // This error is more informative than those of the unreachable endpoints.
+    if (this.#options.clock.now() - this.#disconnectedAt < FOREIGN_CLUSTER_MS) return;
+    const message =
+      `no node of this client's cluster has responded for ${FOREIGN_CLUSTER_MS / 1_000} s, and ${cause.message}. ` +
       'If the cluster was restored or recreated, connect a new client. Otherwise, correct the endpoints';
-    this.#events?.displaced?.(new EraftError('ERAFT_WRONG_CLUSTER', text, { cause }));
+    this.#events?.onForeignCluster?.(new EraftError('ERAFT_WRONG_CLUSTER', message, { cause }));
   }
 
   #beginRound(): void {
-    this.#tried = 0;
-    this.#hopeless = 0;
-    this.#denial = undefined;
-    this.#strangers.clear();
+    this.#attempts = 0;
+    this.#permanentFailures = 0;
+    this.#authError = undefined;
+    this.#foreignEndpoints.clear();
   }
 
   /**
@@ -380,27 +380,27 @@ export class ClusterLink implements Link {
    */
   #end(cause: EraftError): void {
     const events = this.#events;
-    const text =
+    const message =
       `cluster ${this.#cluster} was replaced: all endpoints now belong to a recreated or restored cluster. ` +
       'Connect a new client to use it';
     this.close();
-    this.#listener.ended();
-    events?.ended(new EraftError('ERAFT_WRONG_CLUSTER', text, { cause }));
+    this.#listener.onEnded();
+    events?.onEnded(new EraftError('ERAFT_WRONG_CLUSTER', message, { cause }));
   }
 
   /**
    * Reconnects immediately, but backs off after two short-lived connections in a row. This avoids a tight loop with
    * nodes that accept a connection and then drop it.
    */
-  #dialAgain(lost: string): void {
-    const wasSteady = this.#options.clock.now() - this.#upAt >= STEADY_MS;
-    if (wasSteady) this.#backoff.reset();
-    if (wasSteady || !this.#wasBrief) this.#dialNext(lost);
-    else this.#backoff.wait(() => this.#dialNext(lost));
-    this.#wasBrief = !wasSteady;
+  #reconnect(lostAddress: string): void {
+    const wasStable = this.#options.clock.now() - this.#connectedAt >= STABLE_CONNECTION_MS;
+    if (wasStable) this.#backoff.reset();
+    if (wasStable || !this.#wasShortLived) this.#dialNext(lostAddress);
+    else this.#backoff.wait(() => this.#dialNext(lostAddress));
+    this.#wasShortLived = !wasStable;
   }
 }
 
-function isForGood({ code }: EraftError): boolean {
+function isPermanentError({ code }: EraftError): boolean {
   return ['ERAFT_WRONG_CLUSTER', 'ERAFT_VERSION', 'ERAFT_CONFIG', 'ERAFT_TLS', 'ERAFT_UNAUTHENTICATED'].includes(code);
 }

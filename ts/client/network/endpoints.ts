@@ -15,11 +15,11 @@ export function parseEndpoints(endpoints: string | readonly string[]): string[] 
   if (typeof endpoints !== 'string' && !isList)
     throw new TypeError('endpoints must be a string or an array of strings');
   const parts = (typeof endpoints === 'string' ? [endpoints] : endpoints).flatMap((part) => part.split(','));
-  const found = new Set<string>();
-  for (const part of parts) found.add(parseEndpoint(part.trim()));
-  if (found.size === 0)
+  const unique = new Set<string>();
+  for (const part of parts) unique.add(parseEndpoint(part.trim()));
+  if (unique.size === 0)
     throw new EraftError('ERAFT_CONFIG', 'no endpoints: give the address of at least one node, as host:port');
-  return [...found];
+  return [...unique];
 }
 
 function parseEndpoint(text: string): string {

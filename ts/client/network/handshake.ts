@@ -1,14 +1,14 @@
 // The WebSocket opening handshake (RFC 6455, section 4): one HTTP request and its response.
 import { createHash } from 'node:crypto';
-import { WebSocketViolation } from './message-reader.js';
+import { WebSocketProtocolError } from './message-reader.js';
 
 export const RESPONSE_BYTES_MAX = 16 * 1024;
-export const HEAD_END = '\r\n\r\n';
+export const HEADERS_END = '\r\n\r\n';
 
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
 /** @param key - The Sec-WebSocket-Key: 16 random bytes in base64. */
-export function requestOf(address: string, path: string, key: string, token?: string): string {
+export function buildUpgradeRequest(address: string, path: string, key: string, token?: string): string {
   const lines = [
     `GET ${path} HTTP/1.1`,
     `Host: ${address}`,
@@ -18,14 +18,14 @@ export function requestOf(address: string, path: string, key: string, token?: st
     'Sec-WebSocket-Version: 13',
     ...(token === undefined ? [] : [`Authorization: Bearer ${token}`]),
   ];
-  return lines.join('\r\n') + HEAD_END;
+  return lines.join('\r\n') + HEADERS_END;
 }
 
 /**
  * The server rejected the upgrade with an HTTP error. The message is the response body if it is usable, and otherwise
  * names the status.
  */
-export class HandshakeRefusal extends WebSocketViolation {
+export class HandshakeRejectedError extends WebSocketProtocolError {
   readonly status: number;
 
   constructor(status: number, text: string) {
@@ -35,7 +35,7 @@ export class HandshakeRefusal extends WebSocketViolation {
 }
 
 /** Returns the body length of a response that rejects the upgrade, or 0 if the response accepts it. */
-export function refusalBytes(head: string): number {
+export function rejectionBodyBytes(head: string): number {
   if (/^HTTP\/1\.1 101/.test(head)) return 0;
   return Number(/\r\ncontent-length: *(\d+)/i.exec(head)?.[1] ?? 0);
 }
@@ -46,12 +46,12 @@ export function refusalBytes(head: string): number {
  * @throws HandshakeRejectedError if the status is not 101, or WebSocketProtocolError if the response is not a valid
  *   upgrade for `key`.
  */
-export function checkResponse(head: string, body: string, key: string): void {
+export function validateUpgradeResponse(head: string, body: string, key: string): void {
   const [status = '', ...lines] = head.split('\r\n');
   const code = /^HTTP\/1\.1 (\d{3})(?: |$)/.exec(status)?.[1];
-  if (code === undefined) throw refused('the response is not HTTP');
+  if (code === undefined) throw invalidHandshake('the response is not HTTP');
   // A node gives its reason in one line of text. Drop any other body, such as a proxy's HTML error page.
-  if (code !== '101') throw new HandshakeRefusal(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
+  if (code !== '101') throw new HandshakeRejectedError(Number(code), /^[^<\n]{1,400}\n?$/.test(body) ? body.trim() : '');
   const headers = new Map<string, string>();
   for (const line of lines) {
     const colon = line.indexOf(':');
@@ -62,15 +62,15 @@ export function checkResponse(head: string, body: string, key: string): void {
     .get('connection')
     ?.toLowerCase()
     .split(/\s*,\s*/);
-  if (!upgrades || connection?.includes('upgrade') !== true) throw refused('the response does not upgrade to WebSocket');
+  if (!upgrades || connection?.includes('upgrade') !== true) throw invalidHandshake('the response does not upgrade to WebSocket');
   const accept = createHash('sha1')
     .update(key + ACCEPT_GUID)
     .digest('base64');
-  if (headers.get('sec-websocket-accept') !== accept) throw refused('the Sec-WebSocket-Accept header is wrong');
+  if (headers.get('sec-websocket-accept') !== accept) throw invalidHandshake('the Sec-WebSocket-Accept header is wrong');
   if (headers.has('sec-websocket-extensions') || headers.has('sec-websocket-protocol'))
-    throw refused('the server selected an extension or subprotocol that was not offered');
+    throw invalidHandshake('the server selected an extension or subprotocol that was not offered');
 }
 
-function refused(why: string): WebSocketViolation {
-  return new WebSocketViolation(1002, `the server is not an eraft node: ${why}`);
+function invalidHandshake(reason: string): WebSocketProtocolError {
+  return new WebSocketProtocolError(1002, `the server is not an eraft node: ${reason}`);
 }

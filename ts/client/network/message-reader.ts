@@ -10,11 +10,11 @@ const CONTROL = 0x08;
 const MASKED = 0x80;
 const INITIAL_BYTES = 64 * 1024;
 /** A buffer that grew beyond this size for a large message is released once it is empty. */
-const KEPT_BYTES_MAX = 4 * INITIAL_BYTES;
-const NOTHING = Buffer.alloc(0);
+const RETAINED_BYTES_MAX = 4 * INITIAL_BYTES;
+const EMPTY = Buffer.alloc(0);
 
 /** The server violated the WebSocket protocol. `code` is the status code for the close frame. */
-export class WebSocketViolation extends Error {
+export class WebSocketProtocolError extends Error {
   readonly code: number;
 
   constructor(code: number, message: string) {
@@ -28,11 +28,11 @@ export class WebSocketViolation extends Error {
  * not check that text messages are valid UTF-8.
  */
 export interface MessageSink {
-  message(payload: Uint8Array, binary: boolean): void;
+  onMessage(payload: Uint8Array, binary: boolean): void;
   /** Handles a ping or a pong. */
-  control(opcode: number, payload: Uint8Array): void;
+  onControlFrame(opcode: number, payload: Uint8Array): void;
   /** @param code - The status code of the close frame, or undefined if it has none. */
-  goodbye(code: number | undefined): void;
+  onCloseFrame(code: number | undefined): void;
 }
 
 /**
@@ -47,18 +47,18 @@ export class MessageReader {
   readonly #bytesMax: number;
   readonly #sink: MessageSink;
   #buffer = Buffer.allocUnsafeSlow(INITIAL_BYTES);
-  #fill = 0;
+  #bufferedBytes = 0;
   #stopped = false;
   /** This field and the next two describe the frame whose header was read last. */
   #opcode = 0;
   #final = true;
-  #headBytes = 0;
+  #headerBytes = 0;
   /**
    * The opcode of the fragmented message in progress, or 0 if there is none. The next two fields hold its bytes so far.
    */
-  #divided = 0;
-  #whole = NOTHING;
-  #wholeBytes = 0;
+  #fragmentOpcode = 0;
+  #fragments = EMPTY;
+  #fragmentBytes = 0;
 
   /** @param bytesMax - The maximum size of a message. */
   constructor(bytesMax: number, sink: MessageSink) {
@@ -67,8 +67,8 @@ export class MessageReader {
   }
 
   /** Returns the part of the buffer into which the next bytes must be read. It is never empty. */
-  room(): Uint8Array {
-    return this.#fill === 0 ? this.#buffer : this.#buffer.subarray(this.#fill);
+  freeSpace(): Uint8Array {
+    return this.#bufferedBytes === 0 ? this.#buffer : this.#buffer.subarray(this.#bufferedBytes);
   }
 
   /** Stops delivering frames. */
@@ -77,29 +77,29 @@ export class MessageReader {
   }
 
   /** Parses `bytes` new bytes that were written to `freeSpace()`. @throws WebSocketProtocolError */
-  received(bytes: number): void {
-    this.#fill += bytes;
+  onReceived(bytes: number): void {
+    this.#bufferedBytes += bytes;
     let start = 0;
     while (!this.#stopped) {
-      const frameBytes = this.#readHead(start);
-      if (this.#fill - start < frameBytes) {
-        this.#keepRest(start, frameBytes);
+      const frameBytes = this.#readHeader(start);
+      if (this.#bufferedBytes - start < frameBytes) {
+        this.#retainPartialFrame(start, frameBytes);
         return;
       }
-      const payload = this.#buffer.subarray(start + this.#headBytes, start + frameBytes);
+      const payload = this.#buffer.subarray(start + this.#headerBytes, start + frameBytes);
       start += frameBytes;
-      this.#take(payload);
+      this.#handleFrame(payload);
     }
   }
 
   /** Copies and parses bytes that were read into another buffer. @throws WebSocketProtocolError */
   push(chunk: Uint8Array): void {
-    for (let at = 0; at < chunk.length; ) {
-      const room = this.room();
-      const count = Math.min(room.length, chunk.length - at);
-      room.set(chunk.subarray(at, at + count));
-      this.received(count);
-      at += count;
+    for (let offset = 0; offset < chunk.length; ) {
+      const freeSpace = this.freeSpace();
+      const count = Math.min(freeSpace.length, chunk.length - offset);
+      freeSpace.set(chunk.subarray(offset, offset + count));
+      this.onReceived(count);
+      offset += count;
     }
   }
 
@@ -109,88 +109,88 @@ export class MessageReader {
    * @returns The size of the whole frame or, if the header is incomplete, the number of bytes needed to continue
    *   parsing it.
    */
-  #readHead(at: number): number {
-    const available = this.#fill - at;
+  #readHeader(offset: number): number {
+    const available = this.#bufferedBytes - offset;
     if (available < 2) return 2;
     const buffer = this.#buffer;
-    const first = buffer[at] ?? 0;
-    const second = buffer[at + 1] ?? 0;
+    const first = buffer[offset] ?? 0;
+    const second = buffer[offset + 1] ?? 0;
     this.#final = (first & FINAL) !== 0;
     this.#opcode = first & 0x0f;
-    this.#headBytes = 2;
+    this.#headerBytes = 2;
     let length = second;
     if (second === 126) {
       if (available < 4) return 4;
-      this.#headBytes = 4;
-      length = buffer.readUInt16BE(at + 2);
+      this.#headerBytes = 4;
+      length = buffer.readUInt16BE(offset + 2);
     } else if (second === 127) {
       if (available < 10) return 10;
-      this.#headBytes = 10;
-      length = buffer.readUInt32BE(at + 2) * 2 ** 32 + buffer.readUInt32BE(at + 6);
+      this.#headerBytes = 10;
+      length = buffer.readUInt32BE(offset + 2) * 2 ** 32 + buffer.readUInt32BE(offset + 6);
     }
-    if ((first & RESERVED) !== 0) throw new WebSocketViolation(1002, 'received a frame with reserved bits set');
-    if ((second & MASKED) !== 0) throw new WebSocketViolation(1002, 'received a masked frame from the server');
+    if ((first & RESERVED) !== 0) throw new WebSocketProtocolError(1002, 'received a frame with reserved bits set');
+    if ((second & MASKED) !== 0) throw new WebSocketProtocolError(1002, 'received a masked frame from the server');
     if ((this.#opcode & CONTROL) !== 0) {
-      if (this.#opcode > OPCODE.pong) throw new WebSocketViolation(1002, `received a frame with unknown opcode ${this.#opcode}`);
+      if (this.#opcode > OPCODE.pong) throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);
       if (!this.#final || length > CONTROL_BYTES_MAX)
-        throw new WebSocketViolation(1002, 'received a fragmented or oversized control frame');
+        throw new WebSocketProtocolError(1002, 'received a fragmented or oversized control frame');
     } else {
-      if (this.#opcode > OPCODE.binary) throw new WebSocketViolation(1002, `received a frame with unknown opcode ${this.#opcode}`);
-      if ((this.#opcode === OPCODE.continuation) !== (this.#divided !== 0))
-        throw new WebSocketViolation(1002, 'received message fragments out of order');
-      if (this.#wholeBytes + length > this.#bytesMax)
-        throw new WebSocketViolation(1009, `received a message of more than ${this.#bytesMax} bytes`);
+      if (this.#opcode > OPCODE.binary) throw new WebSocketProtocolError(1002, `received a frame with unknown opcode ${this.#opcode}`);
+      if ((this.#opcode === OPCODE.continuation) !== (this.#fragmentOpcode !== 0))
+        throw new WebSocketProtocolError(1002, 'received message fragments out of order');
+      if (this.#fragmentBytes + length > this.#bytesMax)
+        throw new WebSocketProtocolError(1009, `received a message of more than ${this.#bytesMax} bytes`);
     }
-    return this.#headBytes + length;
+    return this.#headerBytes + length;
   }
 
-  #take(payload: Buffer): void {
-    if (this.#opcode === OPCODE.close) this.#sink.goodbye(codeOf(payload));
-    else if ((this.#opcode & CONTROL) !== 0) this.#sink.control(this.#opcode, payload);
-    else if (this.#final && this.#divided === 0) this.#sink.message(payload, this.#opcode === OPCODE.binary);
-    else this.#takePart(payload);
+  #handleFrame(payload: Buffer): void {
+    if (this.#opcode === OPCODE.close) this.#sink.onCloseFrame(parseCloseCode(payload));
+    else if ((this.#opcode & CONTROL) !== 0) this.#sink.onControlFrame(this.#opcode, payload);
+    else if (this.#final && this.#fragmentOpcode === 0) this.#sink.onMessage(payload, this.#opcode === OPCODE.binary);
+    else this.#appendFragment(payload);
   }
 
-  #takePart(part: Buffer): void {
-    if (this.#divided === 0) this.#divided = this.#opcode;
-    const bytes = this.#wholeBytes + part.length;
-    if (bytes > this.#whole.length) {
-      const bigger = Buffer.allocUnsafeSlow(Math.min(this.#bytesMax, Math.max(bytes, 2 * this.#whole.length)));
-      this.#whole.copy(bigger, 0, 0, this.#wholeBytes);
-      this.#whole = bigger;
+  #appendFragment(fragment: Buffer): void {
+    if (this.#fragmentOpcode === 0) this.#fragmentOpcode = this.#opcode;
+    const bytes = this.#fragmentBytes + fragment.length;
+    if (bytes > this.#fragments.length) {
+      const bigger = Buffer.allocUnsafeSlow(Math.min(this.#bytesMax, Math.max(bytes, 2 * this.#fragments.length)));
+      this.#fragments.copy(bigger, 0, 0, this.#fragmentBytes);
+      this.#fragments = bigger;
     }
-    part.copy(this.#whole, this.#wholeBytes);
-    this.#wholeBytes = bytes;
+    fragment.copy(this.#fragments, this.#fragmentBytes);
+    this.#fragmentBytes = bytes;
     if (!this.#final) return;
-    const message = this.#whole.subarray(0, bytes);
-    const binary = this.#divided === OPCODE.binary;
-    this.#divided = 0;
-    this.#whole = NOTHING;
-    this.#wholeBytes = 0;
-    this.#sink.message(message, binary);
+    const message = this.#fragments.subarray(0, bytes);
+    const binary = this.#fragmentOpcode === OPCODE.binary;
+    this.#fragmentOpcode = 0;
+    this.#fragments = EMPTY;
+    this.#fragmentBytes = 0;
+    this.#sink.onMessage(message, binary);
   }
 
   /** Moves the incomplete frame at `start` to the front of a buffer that is large enough for the whole frame. */
-  #keepRest(start: number, frameBytes: number): void {
-    const rest = this.#fill - start;
-    if (frameBytes > this.#buffer.length || (rest === 0 && this.#buffer.length > KEPT_BYTES_MAX)) {
-      const other = Buffer.allocUnsafeSlow(Math.max(frameBytes, INITIAL_BYTES));
-      this.#buffer.copy(other, 0, start, this.#fill);
-      this.#buffer = other;
-    } else if (start > 0 && rest > 0) {
-      this.#buffer.copyWithin(0, start, this.#fill);
+  #retainPartialFrame(start: number, frameBytes: number): void {
+    const remainingBytes = this.#bufferedBytes - start;
+    if (frameBytes > this.#buffer.length || (remainingBytes === 0 && this.#buffer.length > RETAINED_BYTES_MAX)) {
+      const replacement = Buffer.allocUnsafeSlow(Math.max(frameBytes, INITIAL_BYTES));
+      this.#buffer.copy(replacement, 0, start, this.#bufferedBytes);
+      this.#buffer = replacement;
+    } else if (start > 0 && remainingBytes > 0) {
+      this.#buffer.copyWithin(0, start, this.#bufferedBytes);
     }
-    this.#fill = rest;
+    this.#bufferedBytes = remainingBytes;
   }
 }
 
 /** Validates the payload of a close frame and returns its status code. @throws WebSocketProtocolError */
-function codeOf(payload: Buffer): number | undefined {
+function parseCloseCode(payload: Buffer): number | undefined {
   if (payload.length === 0) return undefined;
   const code = payload.length < 2 ? 0 : payload.readUInt16BE(0);
-  const known = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;
-  if (!known && !(code >= 3000 && code <= 4999))
-    throw new WebSocketViolation(1002, 'received a close frame with an invalid code');
-  if (!isUtf8(payload.subarray(2))) throw new WebSocketViolation(1007, 'received a close frame whose reason is not UTF-8');
+  const isStandardCode = code >= 1000 && code <= 1014 && code !== 1004 && code !== 1005 && code !== 1006;
+  if (!isStandardCode && !(code >= 3000 && code <= 4999))
+    throw new WebSocketProtocolError(1002, 'received a close frame with an invalid code');
+  if (!isUtf8(payload.subarray(2))) throw new WebSocketProtocolError(1007, 'received a close frame whose reason is not UTF-8');
   return code;
 }

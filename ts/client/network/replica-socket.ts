@@ -9,7 +9,7 @@ import { malformed } from '../../proto/table.js';
 import { tlsReason } from '../../tls/reasons.js';
 import type { Tls } from '../../tls/tls.js';
 import { SOCKET_PATH } from './endpoints.js';
-import { HandshakeRefusal } from './handshake.js';
+import { HandshakeRejectedError } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
 
 /** A message-oriented connection: a WebSocket, or a simulated one in tests. */
@@ -30,11 +30,11 @@ export const dialWebSocket: Dial = (options, events) => new WebSocketClient(opti
  */
 export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
   if (source === undefined) return dial;
-  const present = (): string => checkedToken(typeof source === 'function' ? source() : source, 'token');
-  let token = present();
+  const readToken = (): string => checkedToken(typeof source === 'function' ? source() : source, 'token');
+  let token = readToken();
   return (options, events) => {
     try {
-      token = present();
+      token = readToken();
     } catch {
       // Keep the previous token. Its file may be in the middle of being replaced.
     }
@@ -61,23 +61,23 @@ export interface SocketOptions {
 }
 
 export interface SocketEvents {
-  welcome(socket: ReplicaSocket, welcome: Welcome): void;
+  onWelcome(socket: NodeSocket, response: Welcome): void;
   /** Delivers a frame that arrived after the handshake. It is valid only during the call. */
-  frame(socket: ReplicaSocket, frame: Uint8Array): void;
+  onFrame(socket: NodeSocket, bytes: Uint8Array): void;
   /** Reports that the connection has failed. Called at most once, as the last event, and not after `close()`. */
-  gone(socket: ReplicaSocket, reason: EraftError): void;
+  onClosed(socket: NodeSocket, reason: EraftError): void;
 }
 
-export class ReplicaSocket {
+export class NodeSocket {
   readonly address: string;
   readonly #options: SocketOptions;
   readonly #events: SocketEvents;
   readonly #socket: MessageSocket;
   #welcome: Welcome | undefined;
-  #over = false;
+  #isClosed = false;
   #timer: Timer | undefined;
-  #heard = false;
-  #asked = false;
+  #hasReceived = false;
+  #isPingPending = false;
 
   constructor(options: SocketOptions, events: SocketEvents) {
     this.address = options.address;
@@ -85,7 +85,7 @@ export class ReplicaSocket {
     this.#events = events;
     this.#socket = this.#dial();
     this.#timer = options.clock.after(options.connectTimeoutMs, () => {
-      this.#end(unreachable(this.address, `no response within ${options.connectTimeoutMs} ms`));
+      this.#end(connectionError(this.address, `no response within ${options.connectTimeoutMs} ms`));
     });
   }
 
@@ -100,10 +100,10 @@ export class ReplicaSocket {
 
   /** Closes the connection without emitting an event. */
   close(): void {
-    if (this.#over) return;
-    this.#over = true;
+    if (this.#isClosed) return;
+    this.#isClosed = true;
     this.#timer?.cancel();
-    this.#hangUp();
+    this.#closeSocket();
   }
 
   /** Closes the connection because of an error, and reports it through `onClosed`. */
@@ -116,78 +116,78 @@ export class ReplicaSocket {
     return dial(
       { address, tls, path: SOCKET_PATH, messageBytesMax: LIMITS.clientFrameBytesMax },
       {
-        open: () => {
+        onOpen: () => {
           const versions = { versionMin: PROTOCOL_VERSION_MIN, versionMax: PROTOCOL_VERSION_MAX };
           this.send(encodeHello({ ...versions, features, cluster, client: name }));
         },
-        message: (payload, binary) => this.#onMessage(payload, binary),
-        heard: () => {
-          this.#heard = true;
+        onMessage: (payload, binary) => this.#onMessage(payload, binary),
+        onActivity: () => {
+          this.#hasReceived = true;
         },
-        gone: (why, cause) => this.#end(unreachable(address, why, cause)),
+        onClosed: (reason, cause) => this.#end(connectionError(address, reason, cause)),
       },
     );
   }
 
   #onMessage(data: Uint8Array, isBinary: boolean): void {
-    if (this.#over) return;
-    this.#heard = true;
+    if (this.#isClosed) return;
+    this.#hasReceived = true;
     if (!isBinary) {
       this.#end(malformed('text message instead of a binary frame'));
       return;
     }
     if (this.#welcome !== undefined) {
-      this.#events.frame(this, data);
+      this.#events.onFrame(this, data);
       return;
     }
     try {
-      this.#greet(data);
+      this.#handleWelcome(data);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.#end(error);
     }
   }
 
-  #greet(frame: Uint8Array): void {
+  #handleWelcome(frame: Uint8Array): void {
     const { kind } = readFrameHeader(frame);
     if (kind === FRAME.error) throw decodeError(frameBody(frame));
     if (kind !== FRAME.welcome) throw malformed(`frame of kind ${kind} before the handshake completed`);
     const welcome = decodeWelcome(frameBody(frame));
-    checkWelcome(welcome, this.#options);
+    validateWelcome(welcome, this.#options);
     this.#welcome = welcome;
     this.#timer?.cancel();
-    this.#watch();
-    this.#events.welcome(this, welcome);
+    this.#scheduleLivenessCheck();
+    this.#events.onWelcome(this, welcome);
   }
 
   /**
    * Detects a node that stopped responding without closing the connection, as after a machine failure, a process pause
    * or a network partition.
    */
-  #watch(): void {
-    this.#heard = false;
+  #scheduleLivenessCheck(): void {
+    this.#hasReceived = false;
     this.#timer = this.#options.clock.after(this.#options.silenceMs, () => {
-      if (this.#over) return;
-      if (this.#heard) this.#asked = false;
-      else if (this.#asked) {
-        this.#end(unreachable(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
+      if (this.#isClosed) return;
+      if (this.#hasReceived) this.#isPingPending = false;
+      else if (this.#isPingPending) {
+        this.#end(connectionError(this.address, `no response for ${2 * this.#options.silenceMs} ms`));
         return;
       } else {
-        this.#asked = true;
+        this.#isPingPending = true;
         this.#socket.ping();
       }
-      this.#watch();
+      this.#scheduleLivenessCheck();
     });
   }
 
   #end(reason: EraftError): void {
-    if (this.#over) return;
+    if (this.#isClosed) return;
     this.close();
-    this.#events.gone(this, reason);
+    this.#events.onClosed(this, reason);
   }
 
-  #hangUp(): void {
-    if (this.#welcome !== undefined && !this.#asked) this.#socket.close();
+  #closeSocket(): void {
+    if (this.#welcome !== undefined && !this.#isPingPending) this.#socket.close();
     else this.#socket.terminate();
   }
 }
@@ -196,17 +196,17 @@ export class ReplicaSocket {
  * Maps a connection failure to an error. HTTP 401 and 403 map to non-retryable codes, because the node would reject the
  * same client again.
  */
-function unreachable(address: string, why: string, cause?: unknown): EraftError {
-  if (cause instanceof HandshakeRefusal && cause.status === 401)
-    return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${why}`);
-  const forbidden = cause instanceof HandshakeRefusal && cause.status === 403;
-  if (tlsReason(cause) !== undefined || (forbidden && why.startsWith('ERAFT_TLS: ')))
-    return new EraftError('ERAFT_TLS', `${address}: ${why.replace('ERAFT_TLS: ', '')}`);
-  return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${why}`, { cause });
+function connectionError(address: string, reason: string, cause?: unknown): EraftError {
+  if (cause instanceof HandshakeRejectedError && cause.status === 401)
+    return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
+  const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
+  if (tlsReason(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
+    return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
+  return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });
 }
 
 /** @throws ERAFT_VERSION, ERAFT_WRONG_CLUSTER or ERAFT_BAD_REQUEST if the client cannot use this node. */
-function checkWelcome(welcome: Welcome, options: SocketOptions): void {
+function validateWelcome(welcome: Welcome, options: SocketOptions): void {
   const { version, cluster } = welcome;
   if (version < PROTOCOL_VERSION_MIN || version > PROTOCOL_VERSION_MAX) {
     const range = `${PROTOCOL_VERSION_MIN} to ${PROTOCOL_VERSION_MAX}`;

@@ -10,12 +10,12 @@ import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/fr
 import { decodeReadHead } from '../../proto/read-batch.js';
 import { Backoff } from '../backoff.js';
 import { isEndpoint } from './endpoints.js';
-import type { ReplicaSocket, SocketEvents } from './replica-socket.js';
+import type { NodeSocket, SocketEvents } from './replica-socket.js';
 
-export interface ShortcutsOptions {
+export interface LeaderConnectionsOptions {
   readonly clock: Clock;
   readonly random: Random;
-  dial(address: string, events: SocketEvents): ReplicaSocket;
+  dial(address: string, events: SocketEvents): NodeSocket;
   /** Delivers a frame, which is valid only during the call. */
   onFrame(frame: Uint8Array): void;
   /** Reports requests that will receive no response, and may or may not have reached the node. */
@@ -23,29 +23,29 @@ export interface ShortcutsOptions {
 }
 
 /** Leaders beyond this number are reached through the main connection. */
-const NODES_MAX = 32;
+const CONNECTIONS_MAX = 32;
 /** A connection that is unused for this long is closed. */
 const IDLE_MS = 30_000;
 /** The backoff also delays the first attempt, because many clients learn of a new leader at the same time. */
-const BACKOFF = { firstMs: 200, mostMs: 30_000 };
+const BACKOFF = { initialMs: 200, maxMs: 30_000 };
 
-const DIRECT: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
+const DIRECT_FRAME_KINDS: ReadonlySet<number> = new Set([FRAME.write, FRAME.read, FRAME.watch]);
 
-export class Shortcuts {
-  readonly #options: ShortcutsOptions;
+export class LeaderConnections {
+  readonly #options: LeaderConnectionsOptions;
   /** The last known leader of each group. */
   readonly #leaders = new Map<number, Leader>();
   /** The connections, by address. */
-  readonly #all = new Map<string, Shortcut>();
+  readonly #connections = new Map<string, LeaderConnection>();
   /** The connection whose frame is being passed to `onFrame`, if any. */
-  #heard: Shortcut | undefined;
+  #dispatching: LeaderConnection | undefined;
 
-  constructor(options: ShortcutsOptions) {
+  constructor(options: LeaderConnectionsOptions) {
     this.#options = options;
   }
 
   /** Records the leader of a group. */
-  lead(group: number, leader: Leader): void {
+  setShardLeader(group: number, leader: Leader): void {
     if (isEndpoint(leader.address)) this.#leaders.set(group, leader);
     else this.#leaders.delete(group);
   }
@@ -57,13 +57,13 @@ export class Shortcuts {
    * @param mainNodeId - The id of the node at the other end of the main connection.
    * @returns False if the caller must send the frame over the main connection.
    */
-  send(frame: Uint8Array, here: number | undefined): boolean {
+  send(frame: Uint8Array, mainNodeId: number | undefined): boolean {
     if (this.#leaders.size === 0) return false;
     const { kind, group, request } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
-    if (leader === undefined || leader.id === here || !DIRECT.has(kind)) return false;
+    if (leader === undefined || leader.id === mainNodeId || !DIRECT_FRAME_KINDS.has(kind)) return false;
     if (kind === FRAME.read && decodeReadHead(frameBody(frame)).ofCut) return false;
-    return this.#to(leader.address)?.send(frame, request) ?? false;
+    return this.#connectionTo(leader.address)?.send(frame, request) ?? false;
   }
 
   /**
@@ -72,60 +72,60 @@ export class Shortcuts {
    * @returns False if that frame did not come from a leader connection.
    */
   fail(reason: EraftError): boolean {
-    this.#heard?.fail(reason);
-    return this.#heard !== undefined;
+    this.#dispatching?.fail(reason);
+    return this.#dispatching !== undefined;
   }
 
   failAll(reason: EraftError): void {
-    for (const shortcut of this.#all.values()) shortcut.fail(reason);
+    for (const connection of this.#connections.values()) connection.fail(reason);
   }
 
   close(): void {
-    for (const shortcut of this.#all.values()) shortcut.close();
-    this.#all.clear();
+    for (const connection of this.#connections.values()) connection.close();
+    this.#connections.clear();
     this.#leaders.clear();
   }
 
-  #to(address: string): Shortcut | undefined {
-    const known = this.#all.get(address);
-    if (known !== undefined || this.#all.size >= NODES_MAX) return known;
-    const take = (frame: Uint8Array, isLed: boolean): void => {
-      if (!isLed) this.#leaders.delete(readFrameHeader(frame).group); // A later leader hint replaces this stale entry.
-      this.#heard = shortcut;
+  #connectionTo(address: string): LeaderConnection | undefined {
+    const existing = this.#connections.get(address);
+    if (existing !== undefined || this.#connections.size >= CONNECTIONS_MAX) return existing;
+    const deliver = (frame: Uint8Array, isLeader: boolean): void => {
+      if (!isLeader) this.#leaders.delete(readFrameHeader(frame).group); // A later leader hint replaces this stale entry.
+      this.#dispatching = connection;
       try {
         this.#options.onFrame(frame);
       } finally {
-        this.#heard = undefined;
+        this.#dispatching = undefined;
       }
     };
-    const shortcut = new Shortcut(address, this.#options, take, () => this.#all.delete(address));
-    this.#all.set(address, shortcut);
-    return shortcut;
+    const connection = new LeaderConnection(address, this.#options, deliver, () => this.#connections.delete(address));
+    this.#connections.set(address, connection);
+    return connection;
   }
 }
 
 /** @param isLeader - False if the node rejected the request because it does not lead the group. */
-type Take = (frame: Uint8Array, isLed: boolean) => void;
+type DeliverFrame = (frame: Uint8Array, isLeader: boolean) => void;
 
 /** A connection to one node. It is dialled on demand and closed when idle. */
-class Shortcut {
+class LeaderConnection {
   readonly #address: string;
-  readonly #options: ShortcutsOptions;
-  readonly #take: Take;
+  readonly #options: LeaderConnectionsOptions;
+  readonly #deliver: DeliverFrame;
   readonly #onIdle: () => void;
   readonly #backoff: Backoff;
   readonly #unanswered = new NumberMap<true>();
-  #socket: ReplicaSocket | undefined;
-  #isUsed = true;
+  #socket: NodeSocket | undefined;
+  #wasUsed = true;
   #timer: Timer | undefined;
 
-  constructor(address: string, options: ShortcutsOptions, take: Take, onIdle: () => void) {
+  constructor(address: string, options: LeaderConnectionsOptions, deliver: DeliverFrame, onIdle: () => void) {
     this.#address = address;
     this.#options = options;
-    this.#take = take;
+    this.#deliver = deliver;
     this.#onIdle = onIdle;
     this.#backoff = new Backoff(options.clock, options.random, BACKOFF);
-    this.#look();
+    this.#scheduleIdleCheck();
   }
 
   /**
@@ -133,8 +133,8 @@ class Shortcut {
    * necessary.
    */
   send(frame: Uint8Array, request: number): boolean {
-    this.#isUsed = true;
-    if (this.#backoff.waiting) return false;
+    this.#wasUsed = true;
+    if (this.#backoff.isWaiting) return false;
     if (this.#socket === undefined) this.#backoff.wait(() => this.#dial());
     if (this.#socket?.welcome === undefined) return false;
     this.#unanswered.add(request, true);
@@ -154,8 +154,8 @@ class Shortcut {
 
   #dial(): void {
     this.#socket = this.#options.dial(this.#address, {
-      welcome: () => undefined,
-      frame: (socket, frame) => {
+      onWelcome: () => undefined,
+      onFrame: (socket, frame) => {
         try {
           this.#onFrame(socket, frame);
         } catch (error) {
@@ -163,7 +163,7 @@ class Shortcut {
           socket.fail(error);
         }
       },
-      gone: (_, reason) => {
+      onClosed: (_, reason) => {
         this.#socket = undefined;
         const lost = this.#unanswered.entries().map(([request]) => request);
         this.#unanswered.clear();
@@ -172,28 +172,28 @@ class Shortcut {
     });
   }
 
-  #onFrame(socket: ReplicaSocket, frame: Uint8Array): void {
-    if (isAboutCluster(frame)) {
+  #onFrame(socket: NodeSocket, frame: Uint8Array): void {
+    if (isMetaLeaderFrame(frame)) {
       // Only the main connection follows the meta group's leader. Here the frame matters only if this node was removed.
       if (decodeLeader(frameBody(frame)).removed === true)
         socket.fail(new EraftError('ERAFT_UNAVAILABLE', 'the node was removed from the cluster'));
       return;
     }
     const code = frame[0] === FRAME.error ? decodeError(frameBody(frame)).code : undefined;
-    const isLed = code !== 'ERAFT_NOT_LEADER';
-    this.#take(frame, isLed);
+    const isLeader = code !== 'ERAFT_NOT_LEADER';
+    this.#deliver(frame, isLeader);
     if (socket !== this.#socket) return; // Delivering the frame failed this connection.
     this.#unanswered.remove(readFrameHeader(frame).request);
     // After an error, use the main connection for a while; its node may have newer routing information.
-    if (code !== undefined && isLed) this.#backoff.wait(() => undefined);
+    if (code !== undefined && isLeader) this.#backoff.wait(() => undefined);
   }
 
-  #look(): void {
+  #scheduleIdleCheck(): void {
     this.#timer = this.#options.clock.after(IDLE_MS, () => {
-      if (this.#isUsed || this.#unanswered.size > 0) {
-        this.#isUsed = false;
+      if (this.#wasUsed || this.#unanswered.size > 0) {
+        this.#wasUsed = false;
         if (this.#socket !== undefined) this.#backoff.reset();
-        this.#look();
+        this.#scheduleIdleCheck();
       } else {
         this.close();
         this.#onIdle();
@@ -203,6 +203,6 @@ class Shortcut {
 }
 
 /** Returns true if the frame announces the leader of the meta group. */
-function isAboutCluster(frame: Uint8Array): boolean {
+function isMetaLeaderFrame(frame: Uint8Array): boolean {
   return frame[0] === FRAME.leader && readFrameHeader(frame).group === DEFAULT_GROUP;
 }

@@ -15,21 +15,21 @@ import { networkReason } from '../../base/network-reason.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
 import { tlsReason } from '../../tls/reasons.js';
 import type { Tls } from '../../tls/tls.js';
-import { checkResponse, HEAD_END, RESPONSE_BYTES_MAX, refusalBytes, requestOf } from './handshake.js';
-import { MessageReader, type MessageSink, OPCODE, WebSocketViolation } from './message-reader.js';
+import { validateUpgradeResponse, HEADERS_END, RESPONSE_BYTES_MAX, rejectionBodyBytes, buildUpgradeRequest } from './handshake.js';
+import { MessageReader, type MessageSink, OPCODE, WebSocketProtocolError } from './message-reader.js';
 
 export interface WebSocketEvents {
   /** The handshake is complete, and messages may be sent. */
-  open(): void;
+  onOpen(): void;
   /** Delivers a message. `payload` is valid only during the call. */
-  message(payload: Uint8Array, binary: boolean): void;
+  onMessage(payload: Uint8Array, binary: boolean): void;
   /** A ping or pong was received. */
-  heard(): void;
+  onActivity(): void;
   /**
    * Reports that the connection has ended. Called at most once, as the last event, and not after `close` or
    * `terminate`.
    */
-  gone(why: string, cause?: unknown): void;
+  onClosed(reason: string, cause?: unknown): void;
 }
 
 export interface WebSocketOptions {
@@ -43,18 +43,18 @@ export interface WebSocketOptions {
 }
 
 /** The size of the buffer in which the messages of one tick are combined into one write. */
-const OUT_BYTES = 64 * 1024;
-const HEAD_BYTES_MAX = 14;
+const SEND_BUFFER_BYTES = 64 * 1024;
+const HEADER_BYTES_MAX = 14;
 const FINAL = 0x80;
 const MASKED = 0x80;
-const NOTHING = Buffer.alloc(0);
+const EMPTY = Buffer.alloc(0);
 
 /** Pings are not answered while more than this many bytes are queued in the socket. */
 const QUEUED_BYTES_MAX = 64 * 1024;
 
 /** How long to wait for the server to close its side before the socket is destroyed. */
-const GOODBYE_MS = 250;
-const NORMAL = 1000;
+const CLOSE_TIMEOUT_MS = 250;
+const CLOSE_NORMAL = 1000;
 
 type State = 'dialling' | 'open' | 'closed';
 
@@ -66,12 +66,12 @@ export class WebSocketClient implements MessageSink {
   readonly #key = randomBytes(16).toString('base64');
   #state: State = 'dialling';
   /** The bytes of the handshake response that have arrived so far. */
-  #response = NOTHING;
-  #out = Buffer.allocUnsafeSlow(OUT_BYTES);
-  #outBytes = 0;
-  #flushing = false;
+  #handshakeResponse = EMPTY;
+  #sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
+  #sendBufferBytes = 0;
+  #isFlushScheduled = false;
   /** True once `onClosed` has been emitted, or the owner has closed the connection. */
-  #silent = false;
+  #suppressEvents = false;
 
   constructor(options: WebSocketOptions, events: WebSocketEvents) {
     this.#events = events;
@@ -84,9 +84,9 @@ export class WebSocketClient implements MessageSink {
       port: Number(address.slice(colon + 1)),
       noDelay: true,
       onread: {
-        buffer: () => this.#reader.room(),
+        buffer: () => this.#reader.freeSpace(),
         callback: (bytes, buffer) => {
-          this.#received(bytes, buffer);
+          this.#onData(bytes, buffer);
           return true;
         },
       },
@@ -96,19 +96,19 @@ export class WebSocketClient implements MessageSink {
     // attempt creates a new handle, which has to be unref'd again.
     for (const event of ['connectionAttempt', 'connect']) this.#socket.on(event, () => this.#socket.unref());
     this.#socket.unref();
-    const ready = tls === undefined ? 'connect' : 'secureConnect';
-    this.#socket.on(ready, () => this.#socket.write(requestOf(address, path, this.#key, options.token), 'latin1'));
+    const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
+    this.#socket.on(readyEvent, () => this.#socket.write(buildUpgradeRequest(address, path, this.#key, options.token), 'latin1'));
     this.#socket.on('error', (error) =>
-      this.#gone(tlsReason(error) ?? this.#hungUp(error) ?? networkReason(error), error),
+      this.#reportClosed(tlsReason(error) ?? this.#earlyCloseHint(error) ?? networkReason(error), error),
     );
-    this.#socket.on('close', () => this.#gone(this.#hungUp() ?? 'the connection was closed'));
+    this.#socket.on('close', () => this.#reportClosed(this.#earlyCloseHint() ?? 'the connection was closed'));
   }
 
   /**
    * Suggests a cause if the server closed the connection during the handshake. It is only a guess: a server that is
    * shutting down or at its connection limit behaves the same way.
    */
-  #hungUp(error?: NodeJS.ErrnoException): string | undefined {
+  #earlyCloseHint(error?: NodeJS.ErrnoException): string | undefined {
     if (this.#state !== 'dialling' || (error !== undefined && error.code !== 'ECONNRESET')) return undefined;
     const guess = this.#isEncrypted ? 'the server does not use TLS' : 'this port requires TLS';
     return `the connection was closed before the handshake completed; perhaps ${guess}, or this is not a client port`;
@@ -116,75 +116,75 @@ export class WebSocketClient implements MessageSink {
 
   /** Copies a message into the send buffer, which is flushed on the next tick. */
   send(payload: Uint8Array): void {
-    if (this.#state === 'open') this.#append(OPCODE.binary, payload);
+    if (this.#state === 'open') this.#writeFrame(OPCODE.binary, payload);
   }
 
   ping(): void {
-    if (this.#state === 'open') this.#append(OPCODE.ping, NOTHING);
+    if (this.#state === 'open') this.#writeFrame(OPCODE.ping, EMPTY);
   }
 
   /** Sends a close frame and closes the connection. */
   close(): void {
-    this.#silent = true;
-    if (this.#state === 'open') this.#leave(NORMAL);
+    this.#suppressEvents = true;
+    if (this.#state === 'open') this.#startClose(CLOSE_NORMAL);
     else if (this.#state === 'dialling') this.terminate();
   }
 
   /** Destroys the socket without sending a close frame. */
   terminate(): void {
-    this.#silent = true;
-    this.#end();
+    this.#suppressEvents = true;
+    this.#markClosed();
     this.#socket.destroy();
   }
 
   // Receiving.
 
-  #received(bytes: number, buffer: Uint8Array): void {
+  #onData(bytes: number, buffer: Uint8Array): void {
     try {
-      if (this.#state === 'open') this.#reader.received(bytes);
-      else if (this.#state === 'dialling') this.#onResponse(buffer.subarray(0, bytes));
+      if (this.#state === 'open') this.#reader.onReceived(bytes);
+      else if (this.#state === 'dialling') this.#onHandshakeData(buffer.subarray(0, bytes));
     } catch (error) {
-      if (!(error instanceof WebSocketViolation)) throw error;
-      if (this.#state === 'open') this.#leave(error.code);
-      this.#gone(error.message, error);
+      if (!(error instanceof WebSocketProtocolError)) throw error;
+      if (this.#state === 'open') this.#startClose(error.code);
+      this.#reportClosed(error.message, error);
     }
   }
 
-  #onResponse(bytes: Uint8Array): void {
-    const response = Buffer.concat([this.#response, bytes]);
-    const end = response.indexOf(HEAD_END);
+  #onHandshakeData(bytes: Uint8Array): void {
+    const response = Buffer.concat([this.#handshakeResponse, bytes]);
+    const end = response.indexOf(HEADERS_END);
     if (end < 0 && response.length < RESPONSE_BYTES_MAX) {
-      this.#response = response;
+      this.#handshakeResponse = response;
       return;
     }
     const head = response.toString('latin1', 0, Math.max(end, 0));
-    const body = end + HEAD_END.length;
-    if (response.length < Math.min(body + refusalBytes(head), RESPONSE_BYTES_MAX)) {
-      this.#response = response; // Wait for the rest of the body, which explains the rejection.
+    const bodyOffset = end + HEADERS_END.length;
+    if (response.length < Math.min(bodyOffset + rejectionBodyBytes(head), RESPONSE_BYTES_MAX)) {
+      this.#handshakeResponse = response; // Wait for the rest of the body, which explains the rejection.
       return;
     }
-    checkResponse(head, response.toString('utf8', body), this.#key);
-    this.#response = NOTHING;
+    validateUpgradeResponse(head, response.toString('utf8', bodyOffset), this.#key);
+    this.#handshakeResponse = EMPTY;
     this.#state = 'open';
-    this.#events.open();
-    this.#reader.push(response.subarray(body));
+    this.#events.onOpen();
+    this.#reader.push(response.subarray(bodyOffset));
   }
 
   /** Implements `MessageSink`. */
-  message(payload: Uint8Array, binary: boolean): void {
-    this.#events.message(payload, binary);
+  onMessage(payload: Uint8Array, binary: boolean): void {
+    this.#events.onMessage(payload, binary);
   }
 
   /** Implements `MessageSink`. */
-  control(opcode: number, payload: Uint8Array): void {
+  onControlFrame(opcode: number, payload: Uint8Array): void {
     if (opcode === OPCODE.ping) this.#pong(payload);
-    this.#events.heard();
+    this.#events.onActivity();
   }
 
   /** Implements `MessageSink`. */
-  goodbye(code: number | undefined): void {
-    this.#leave(code ?? NORMAL);
-    this.#gone(`the connection was closed (${code ?? 'without a code'})`);
+  onCloseFrame(code: number | undefined): void {
+    this.#startClose(code ?? CLOSE_NORMAL);
+    this.#reportClosed(`the connection was closed (${code ?? 'without a code'})`);
   }
 
   /**
@@ -192,31 +192,31 @@ export class WebSocketClient implements MessageSink {
    * shows liveness just as well.
    */
   #pong(payload: Uint8Array): void {
-    if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#append(OPCODE.pong, payload);
+    if (this.#socket.writableLength <= QUEUED_BYTES_MAX) this.#writeFrame(OPCODE.pong, payload);
   }
 
   // Sending.
 
-  #append(opcode: number, payload: Uint8Array): void {
+  #writeFrame(opcode: number, payload: Uint8Array): void {
     const bytes = payload.length;
-    if (this.#outBytes + HEAD_BYTES_MAX + bytes > OUT_BYTES) this.#flush();
-    if (HEAD_BYTES_MAX + bytes > OUT_BYTES) {
-      const frame = Buffer.allocUnsafeSlow(HEAD_BYTES_MAX + bytes);
-      const at = writeHead(frame, 0, opcode, bytes);
-      frame.set(payload, at);
-      this.#socket.write(frame.subarray(0, at + bytes));
+    if (this.#sendBufferBytes + HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) this.#flush();
+    if (HEADER_BYTES_MAX + bytes > SEND_BUFFER_BYTES) {
+      const frame = Buffer.allocUnsafeSlow(HEADER_BYTES_MAX + bytes);
+      const offset = writeHeader(frame, 0, opcode, bytes);
+      frame.set(payload, offset);
+      this.#socket.write(frame.subarray(0, offset + bytes));
       return;
     }
-    this.#outBytes = writeHead(this.#out, this.#outBytes, opcode, bytes);
-    this.#out.set(payload, this.#outBytes);
-    this.#outBytes += bytes;
-    if (this.#flushing) return;
-    this.#flushing = true;
-    nextTick(this.#flushLater);
+    this.#sendBufferBytes = writeHeader(this.#sendBuffer, this.#sendBufferBytes, opcode, bytes);
+    this.#sendBuffer.set(payload, this.#sendBufferBytes);
+    this.#sendBufferBytes += bytes;
+    if (this.#isFlushScheduled) return;
+    this.#isFlushScheduled = true;
+    nextTick(this.#scheduledFlush);
   }
 
-  readonly #flushLater = (): void => {
-    this.#flushing = false;
+  readonly #scheduledFlush = (): void => {
+    this.#isFlushScheduled = false;
     if (this.#state === 'open') this.#flush();
   };
 
@@ -229,69 +229,69 @@ export class WebSocketClient implements MessageSink {
    *          complete synchronously, so they get a copy, which is cheaper than a new buffer each time.
    */
   #flush(): void {
-    if (this.#outBytes === 0) return;
+    if (this.#sendBufferBytes === 0) return;
     const socket = this.#socket;
     if (socket.writableLength > 0 || this.#isEncrypted) {
-      socket.write(this.#takeCopy());
+      socket.write(this.#drainToCopy());
       return;
     }
-    socket.write(this.#out.subarray(0, this.#outBytes));
-    this.#outBytes = 0;
-    if (socket.writableLength > 0) this.#out = Buffer.allocUnsafeSlow(OUT_BYTES);
+    socket.write(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
+    this.#sendBufferBytes = 0;
+    if (socket.writableLength > 0) this.#sendBuffer = Buffer.allocUnsafeSlow(SEND_BUFFER_BYTES);
   }
 
-  #takeCopy(): Buffer {
-    const copy = Buffer.from(this.#out.subarray(0, this.#outBytes));
-    this.#outBytes = 0;
+  #drainToCopy(): Buffer {
+    const copy = Buffer.from(this.#sendBuffer.subarray(0, this.#sendBufferBytes));
+    this.#sendBufferBytes = 0;
     return copy;
   }
 
   // Closing.
 
-  #leave(code: number): void {
-    this.#append(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
+  #startClose(code: number): void {
+    this.#writeFrame(OPCODE.close, Buffer.of(code >>> 8, code & 0xff));
     this.#flush();
-    this.#end();
+    this.#markClosed();
     this.#socket.end();
-    const timer = setTimeout(() => this.#socket.destroy(), GOODBYE_MS).unref();
+    const timer = setTimeout(() => this.#socket.destroy(), CLOSE_TIMEOUT_MS).unref();
     this.#socket.once('close', () => clearTimeout(timer));
   }
 
-  #end(): void {
+  #markClosed(): void {
     this.#state = 'closed';
     this.#reader.stop();
   }
 
-  #gone(why: string, cause?: unknown): void {
-    this.#end();
-    if (this.#silent) return;
-    this.#silent = true;
-    this.#events.gone(why, cause);
+  #reportClosed(reason: string, cause?: unknown): void {
+    this.#markClosed();
+    if (this.#suppressEvents) return;
+    this.#suppressEvents = true;
+    this.#events.onClosed(reason, cause);
   }
 }
 
 /** Writes a frame header at `start`, and returns the offset after it. */
-function writeHead(out: Uint8Array, start: number, opcode: number, bytes: number): number {
-  let at = start;
-  out[at++] = FINAL | opcode;
+function writeHeader(out: Uint8Array, start: number, opcode: number, bytes: number): number {
+  let offset = start;
+  out[offset++] = FINAL | opcode;
   if (bytes < 126) {
-    out[at++] = MASKED | bytes;
+    out[offset++] = MASKED | bytes;
   } else if (bytes < 0x1_0000) {
-    out[at++] = MASKED | 126;
-    out[at++] = bytes >>> 8;
-    out[at++] = bytes;
+    out[offset++] = MASKED | 126;
+    out[offset++] = bytes >>> 8;
+    out[offset++] = bytes;
   } else {
-    out[at++] = MASKED | 127;
-    out.fill(0, at, at + 4); // The high 32 bits of the length are always zero.
-    at += 4;
-    out[at++] = bytes >>> 24;
-    out[at++] = bytes >>> 16;
-    out[at++] = bytes >>> 8;
-    out[at++] = bytes;
+    out[offset++] = MASKED | 127;
+    out.fill(0, offset, offset + 4); // The high 32 bits of the length are always zero.
+    offset += 4;
+    out[offset++] = bytes >>> 24;
+    out[offset++] = bytes >>> 16;
+    out[offset++] = bytes >>> 8;
+    out[offset++] = bytes;
   }
-  out[at++] = 0; // The masking key.
-  out[at++] = 0;
-  out[at++] = 0;
-  out[at++] = 0;
-  return at;
+  out[offset++] = 0; // The masking key.
+  out[offset++] = 0;
+  out[offset++] = 0;
+  out[offset++] = 0;
+  return offset;
 }

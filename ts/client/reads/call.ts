@@ -2,62 +2,62 @@
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entries.js';
 import { Call } from '../call.js';
-import { isAboutReplica } from '../channel.js';
+import { isNodeFailure } from '../channel.js';
 import type { Codec } from '../codec.js';
 
 /** The queue or batch that currently holds a read. Its last error explains a timeout. */
-export interface ReadPlace {
-  readonly lastRefusal: EraftError | undefined;
+export interface ReadLocation {
+  readonly lastError: EraftError | undefined;
 }
 
-export type ReadWant = 'value' | 'entry' | 'entries' | 'existence';
+export type ReadResultKind = 'value' | 'entry' | 'entries' | 'existence';
 
 /** One get, getEntry, has or getMany call. Its keys are consecutive in one read batch. */
 export class ReadCall extends Call {
-  readonly want: ReadWant;
+  readonly resultKind: ReadResultKind;
   readonly codec: Codec<unknown, unknown>;
   /** The keys in the caller's encoding, for the returned entries. Empty if the call returns no entries. */
   readonly keys: readonly unknown[];
   /** The number of keys that the call occupies in its batch. */
-  readonly count: number;
+  readonly keyCount: number;
   readonly #resolve: (value: never) => void;
-  place: ReadPlace | undefined;
+  location: ReadLocation | undefined;
 
   constructor(
     deadline: number,
     resolve: (value: never) => void,
     reject: (error: unknown) => void,
-    want: ReadWant,
+    resultKind: ReadResultKind,
     codec: Codec<unknown, unknown>,
     keys: readonly unknown[],
-    count: number,
+    keyCount: number,
   ) {
     super(deadline, reject);
     this.#resolve = resolve;
-    this.want = want;
+    this.resultKind = resultKind;
     this.codec = codec;
     this.keys = keys;
-    this.count = count;
+    this.keyCount = keyCount;
   }
 
   withdraw(): undefined {
     return undefined; // The keys stay in the batch, and their results are discarded.
   }
 
-  expired(): EraftError {
-    return readExpired('the read', this.place?.lastRefusal);
+  timeoutError(): EraftError {
+    return readTimeoutError('the read', this.location?.lastError);
   }
 
   /** Consumes this call's entries from the response and returns its result. @throws TypeError for invalid UTF-8. */
-  take(entries: EntryReader): unknown {
-    if (this.want === 'entries') return this.keys.map((key) => this.#entry(entries, key));
-    if (this.want === 'entry') return this.#entry(entries, this.keys[0]);
+  decodeResult(entries: EntryReader): unknown {
+    if (this.resultKind === 'entries') return this.keys.map((key) => this.#decodeEntry(entries, key));
+    if (this.resultKind === 'entry') return this.#decodeEntry(entries, this.keys[0]);
     entries.next();
-    if (this.want === 'existence') return entries.present;
+    if (this.resultKind === 'existence') return entries.present;
     return entries.present ? this.codec.value(entries.copyValue()) : undefined;
   }
 
-  #entry(entries: EntryReader, key: unknown): unknown {
+  #decodeEntry(entries: EntryReader, key: unknown): unknown {
     entries.next();
     if (!entries.present) return undefined;
     return { key, value: this.codec.value(entries.copyValue()), revision: entries.revision };
@@ -70,22 +70,22 @@ export class ReadCall extends Call {
 }
 
 /** Errors whose message explains a timeout, and is therefore included in the timeout error. */
-const TELLING = ['ERAFT_READ_TIMEOUT', 'ERAFT_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LENT'];
+const INFORMATIVE_CODES = ['ERAFT_READ_TIMEOUT', 'ERAFT_TIMEOUT', 'ERAFT_NOT_LEADER', 'ERAFT_KEY_LENT'];
 
 /** Creates the error for a read that reached its deadline. `cause` is the last error that the read received. */
-export function readExpired(what: string, cause: EraftError | undefined): EraftError {
+export function readTimeoutError(description: string, cause: EraftError | undefined): EraftError {
   if (cause?.code === 'ERAFT_UNAVAILABLE' || cause?.code === 'ERAFT_OVERLOADED') {
-    return new EraftError(cause.code, `${what} timed out: ${cause.message}`, { cause });
+    return new EraftError(cause.code, `${description} timed out: ${cause.message}`, { cause });
   }
-  const why = cause !== undefined && TELLING.includes(cause.code) ? `: ${cause.message}` : '';
-  return new EraftError('ERAFT_READ_TIMEOUT', `${what} timed out${why}`, { cause });
+  const detail = cause !== undefined && INFORMATIVE_CODES.includes(cause.code) ? `: ${cause.message}` : '';
+  return new EraftError('ERAFT_READ_TIMEOUT', `${description} timed out${detail}`, { cause });
 }
 
 /**
  * Returns true if a read should be resent to the same group. Reads have no side effects, so all transient errors and
  * node failures qualify. A stale route does not: the router must find the new shard first.
  */
-export function mayRead(error: EraftError): boolean {
+export function isRetryableRead(error: EraftError): boolean {
   if (error.code === 'ERAFT_SNAPSHOT_LOST' || error.code === 'ERAFT_NOT_HERE') return false;
-  return error.retryable || error.outcome === 'unknown' || isAboutReplica(error);
+  return error.retryable || error.outcome === 'unknown' || isNodeFailure(error);
 }

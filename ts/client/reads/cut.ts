@@ -14,12 +14,12 @@ import {
   shardWith,
 } from '../../proto/cut-frames.js';
 import { DEFAULT_GROUP, FRAME } from '../../proto/frame.js';
-import { type Channel, deafTo } from '../channel.js';
+import { type Channel, ignoreResponse } from '../channel.js';
 import type { Range } from '../range.js';
 import type { Shard } from '../shards.js';
 import type { SingleRequests } from '../single-request.js';
 
-export interface CutOptions {
+export interface CrossShardSnapshotOptions {
   /** The key ranges to include. They must not overlap. */
   readonly ranges: readonly Range[];
   /** True for a short-lived snapshot that serves one round of point reads. */
@@ -28,14 +28,14 @@ export interface CutOptions {
   readonly signal: AbortSignal | undefined;
 }
 
-export class OpenCut {
+export class CrossShardSnapshotHandle {
   readonly id: number;
   /** The channel generation in which the snapshot was opened. The snapshot is lost if it changes. */
   readonly generation: number;
   readonly #channel: Channel;
   readonly #shards: readonly (CutRange & { readonly shard: Shard })[];
   readonly #brief: boolean;
-  readonly #leave: () => void;
+  readonly #unpin: () => void;
 
   private constructor(channel: Channel, { id, shards }: Cut, brief: boolean) {
     this.#brief = brief;
@@ -43,23 +43,23 @@ export class OpenCut {
     this.generation = channel.generation;
     this.#channel = channel;
     // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
-    this.#shards = shards.map((each) => ({ ...each, shard: { ...keysOf(each), group: each.group, neighbour: 0 } }));
-    this.#leave = channel.stay();
+    this.#shards = shards.map((entry) => ({ ...entry, shard: { ...keysOf(entry), group: entry.group, neighbour: 0 } }));
+    this.#unpin = channel.pinConnection();
   }
 
   /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
-  static async open(channel: Channel, singles: SingleRequests, o: CutOptions): Promise<OpenCut> {
-    const ranges = o.ranges.map(({ first, end }) => ({ first: hexOf(first), end: hexOf(end) })).sort(byFirst);
-    return await singles.ask({
-      frame: encodeCutRequest({ what: 'open', ranges, brief: o.brief }),
+  static async open(channel: Channel, singleRequests: SingleRequests, options: CrossShardSnapshotOptions): Promise<CrossShardSnapshotHandle> {
+    const ranges = options.ranges.map(({ first, end }) => ({ first: hexOf(first), end: hexOf(end) })).sort(byFirst);
+    return await singleRequests.send({
+      frame: encodeCutRequest({ what: 'open', ranges, brief: options.brief }),
       kind: FRAME.cut,
-      answerKind: FRAME.cutReply,
-      what: 'the request for a cross-shard snapshot',
-      deadline: o.deadline,
-      signal: o.signal,
+      responseKind: FRAME.cutReply,
+      description: 'the request for a cross-shard snapshot',
+      deadline: options.deadline,
+      signal: options.signal,
       generation: undefined,
-      decode: (body) => new OpenCut(channel, decodeCut(body), o.brief),
-      discard: (cut) => cut.close(),
+      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCut(body), options.brief),
+      discard: (snapshot) => snapshot.close(),
     });
   }
 
@@ -67,7 +67,7 @@ export class OpenCut {
    * Returns the shard that contained `key` when the snapshot was taken, or undefined if the snapshot does not cover the
    * key.
    */
-  of(key: Bytes): Shard | undefined {
+  shardForKey(key: Bytes): Shard | undefined {
     return shardWith(this.#shards, hexOf(key))?.shard;
   }
 
@@ -75,8 +75,8 @@ export class OpenCut {
    * Returns the snapshot's shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is
    * set.
    */
-  edgeOf({ first, end }: Range, reverse: boolean): Shard | undefined {
-    if (!reverse) return this.of(first);
+  firstShardOf({ first, end }: Range, reverse: boolean): Shard | undefined {
+    if (!reverse) return this.shardForKey(first);
     return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
   }
 
@@ -89,8 +89,8 @@ export class OpenCut {
         FRAME.cut,
         DEFAULT_GROUP,
         1,
-        deafTo(FRAME.cutReply),
+        ignoreResponse(FRAME.cutReply),
       );
-    this.#leave();
+    this.#unpin();
   }
 }

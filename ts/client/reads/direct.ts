@@ -5,12 +5,12 @@ import { CONSISTENCY } from '../../proto/read-batch.js';
 import type { ReadMode } from '../options.js';
 
 /** Returns the value, undefined if the key does not exist, or null if the read must take the normal path. */
-export type ReadAtOnce = (key: Bytes, isLinearizable: boolean) => OwnBytes | undefined | null;
+export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnBytes | undefined | null;
 
 /** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
-const READS_MAX = 1_024;
+const BUDGET_PER_TURN = 1_024;
 /** With this many gets in a turn, a batch is cheaper, because its memory accesses overlap. */
-const CROWD = 256;
+const BATCH_THRESHOLD = 256;
 
 /**
  * Decides when a `get` may use a cached read.
@@ -19,29 +19,29 @@ const CROWD = 256;
  * writer. Once the budget is spent, reads therefore take the normal path until the turn ends. They also do so after a
  * miss, because more misses are likely, and while there are enough concurrent reads to fill batches.
  */
-export class DirectReads {
-  readonly #read: ReadAtOnce;
-  #left = READS_MAX;
+export class CachedReads {
+  readonly #read: ReadCached;
+  #budget = BUDGET_PER_TURN;
   /** The number of gets in this turn that skipped the cached read. */
-  #declined = 0;
+  #bypassed = 0;
 
-  constructor(read: ReadAtOnce) {
+  constructor(read: ReadCached) {
     this.#read = read;
   }
 
-  get(key: Bytes, { consistency, minRevision }: ReadMode): ReturnType<ReadAtOnce> {
+  get(key: Bytes, { consistency, minRevision }: ReadMode): ReturnType<ReadCached> {
     const isLinearizable = consistency === CONSISTENCY.linearizable;
-    if (this.#left <= 0 || (minRevision > 0 && !isLinearizable)) {
-      this.#declined++;
+    if (this.#budget <= 0 || (minRevision > 0 && !isLinearizable)) {
+      this.#bypassed++;
       return null;
     }
     const value = this.#read(key, isLinearizable);
-    this.#left = value === null ? 0 : this.#left - 1 - Math.floor((value?.length ?? 0) / KiB);
+    this.#budget = value === null ? 0 : this.#budget - 1 - Math.floor((value?.length ?? 0) / KiB);
     return value;
   }
 
   endTurn(): void {
-    this.#left = this.#declined < CROWD ? READS_MAX : 0;
-    this.#declined = 0;
+    this.#budget = this.#bypassed < BATCH_THRESHOLD ? BUDGET_PER_TURN : 0;
+    this.#bypassed = 0;
   }
 }

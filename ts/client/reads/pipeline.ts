@@ -11,15 +11,15 @@ import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadScra
 import type { Spares } from '../../proto/scratch.js';
 import { malformed } from '../../proto/table.js';
 import { Backoff } from '../backoff.js';
-import { type Awaiting, isAboutReplica } from '../channel.js';
-import type { PipelineParts } from '../pipeline-parts.js';
+import { type ResponseHandler, isNodeFailure } from '../channel.js';
+import type { PipelineDeps } from '../pipeline-parts.js';
 import type { Shard } from '../shards.js';
-import { keyEmpty, keyTooLarge, tooLarge } from '../sizes.js';
-import { Lane, Silence, type Traffic } from '../traffic.js';
-import { mayRead, type ReadCall, type ReadPlace } from './call.js';
+import { keyEmpty, keyTooLarge, batchTooLarge } from '../sizes.js';
+import { GroupQuota, StallDetector, type InflightLimiter } from '../traffic.js';
+import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */
-export interface ReadKind {
+export interface ReadParams {
   /** A `CONSISTENCY` value. */
   readonly consistency: number;
   readonly minRevision: number;
@@ -28,10 +28,10 @@ export interface ReadKind {
 }
 
 /** A read that was taken out of its batch in order to be routed again. */
-export interface LooseRead {
+export interface UnbatchedRead {
   readonly call: ReadCall;
   readonly keys: readonly Bytes[];
-  readonly kind: ReadKind;
+  readonly params: ReadParams;
 }
 
 /**
@@ -41,135 +41,135 @@ export interface LooseRead {
 export interface ReadBacklog {
   keys: number;
   bytes: number;
-  readonly spares: Spares<ReadScratch>;
+  readonly scratchPool: Spares<ReadScratch>;
 }
 
 /** The pipeline's interface to the router. */
-export interface ReadOwner {
+export interface ReadPipelineOwner {
   readonly backlog: ReadBacklog;
-  readonly traffic: Traffic;
+  readonly inflight: InflightLimiter;
   /** Returns reads to the router because their shard has split. */
-  notHere(shard: Shard, reads: readonly LooseRead[]): void;
+  onStaleRoute(shard: Shard, reads: readonly UnbatchedRead[]): void;
 }
 
 /** A batch that has not been sent yet and still accepts reads. */
-interface Gathering {
+interface OpenBatch {
   /** The shard descriptor with which the reads were routed. */
   readonly shard: Shard;
-  readonly kind: ReadKind;
+  readonly params: ReadParams;
   readonly scratch: ReadScratch;
   readonly calls: ReadCall[];
 }
 
 /** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
-class ReadBatch implements Awaiting, ReadPlace {
-  readonly answerKind = FRAME.values;
-  outstanding = false;
+class ReadBatch implements ResponseHandler, ReadLocation {
+  readonly responseKind = FRAME.values;
+  isInFlight = false;
   readonly shard: Shard;
-  readonly kind: ReadKind;
+  readonly params: ReadParams;
   readonly frame: Buffer;
   readonly calls: readonly ReadCall[];
   readonly #owner: ReadPipeline;
 
-  constructor(owner: ReadPipeline, { shard, kind, calls }: Gathering, frame: Buffer) {
+  constructor(owner: ReadPipeline, { shard, params, calls }: OpenBatch, frame: Buffer) {
     this.shard = shard;
     this.#owner = owner;
-    this.kind = kind;
+    this.params = params;
     this.frame = frame;
     this.calls = calls;
   }
 
-  get lastRefusal(): EraftError | undefined {
-    return this.#owner.lastRefusal;
+  get lastError(): EraftError | undefined {
+    return this.#owner.lastError;
   }
 
-  get wanted(): boolean {
-    return this.calls.some((call) => !call.done);
+  get isAwaited(): boolean {
+    return this.calls.some((call) => !call.isSettled);
   }
 
-  onAnswer(body: Uint8Array): void {
-    this.#owner.onAnswer(this, body);
+  onResponse(body: Uint8Array): void {
+    this.#owner.onBatchResponse(this, body);
   }
 
-  onRefused(error: EraftError): void {
-    this.#owner.onRefused(this, error);
+  onRejected(error: EraftError): void {
+    this.#owner.onBatchRejected(this, error);
   }
 
   onLost(): void {
-    this.outstanding = false;
+    this.isInFlight = false;
   }
 }
 
 const FRAME_BYTES_MAX = LIMITS.clientFrameBytesMax;
 
-export class ReadPipeline implements ReadPlace {
+export class ReadPipeline implements ReadLocation {
   readonly group: number;
-  readonly silence = new Silence();
-  readonly #parts: PipelineParts;
-  readonly #owner: ReadOwner;
+  readonly stallDetector = new StallDetector();
+  readonly #deps: PipelineDeps;
+  readonly #owner: ReadPipelineOwner;
   readonly #backoff: Backoff;
   /** Counts the unanswered batches, including those that wait for a retry. */
-  readonly #lane: Lane;
+  readonly #quota: GroupQuota;
   /** The unsent batches. New reads go to the last one with matching parameters. */
-  #gathering: Gathering[] = [];
+  #openBatches: OpenBatch[] = [];
   /**
    * The sent batches without a response. An array, because there are few, and a Set would delay their garbage
    * collection (see base/number-map.ts).
    */
   readonly #batches: ReadBatch[] = [];
-  #lastRefusal: EraftError | undefined;
+  #lastError: EraftError | undefined;
 
-  constructor(parts: PipelineParts, owner: ReadOwner, group: number) {
+  constructor(deps: PipelineDeps, owner: ReadPipelineOwner, group: number) {
     this.group = group;
-    this.#parts = parts;
+    this.#deps = deps;
     this.#owner = owner;
-    this.#lane = new Lane(owner.traffic);
-    this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 10, mostMs: 500 });
+    this.#quota = new GroupQuota(owner.inflight);
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 500 });
   }
 
-  get lastRefusal(): EraftError | undefined {
-    return this.#parts.channel.isUp ? this.#lastRefusal : (this.#parts.channel.lastReason ?? this.#lastRefusal);
+  get lastError(): EraftError | undefined {
+    return this.#deps.channel.isUp ? this.#lastError : (this.#deps.channel.lastDownReason ?? this.#lastError);
   }
 
-  get isQuiet(): boolean {
-    return this.#gathering.length === 0 && this.#batches.length === 0;
+  get isIdle(): boolean {
+    return this.#openBatches.length === 0 && this.#batches.length === 0;
   }
 
   /** Adds a read to a batch. If this throws an EraftError, the read was not added. */
-  put(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind): void {
-    if (keys.length > LIMITS.readKeysMax) throw tooLarge(keys.length, LIMITS.readKeysMax, 'keys');
-    let gathering = this.#open(shard, kind);
-    if (!this.#encode(gathering.scratch, keys)) {
-      gathering = this.#openNew(shard, kind);
-      if (!this.#encode(gathering.scratch, keys)) {
+  enqueue(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams): void {
+    if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
+    let openBatch = this.#currentBatch(shard, params);
+    if (!this.#encode(openBatch.scratch, keys)) {
+      openBatch = this.#startBatch(shard, params);
+      if (!this.#encode(openBatch.scratch, keys)) {
         throw new EraftError(
           'ERAFT_BATCH_TOO_LARGE',
           `the keys of this call exceed the request limit of ${FRAME_BYTES_MAX} bytes; split it into smaller calls`,
         );
       }
     }
-    gathering.calls.push(call);
-    call.place = this;
+    openBatch.calls.push(call);
+    call.location = this;
   }
 
-  #open(shard: Shard, kind: ReadKind): Gathering {
-    for (let i = this.#gathering.length - 1; i >= 0; i--) {
-      const gathering = this.#gathering[i];
-      if (gathering?.shard.neighbour === shard.neighbour && sameKind(gathering.kind, kind)) return gathering;
+  #currentBatch(shard: Shard, params: ReadParams): OpenBatch {
+    for (let i = this.#openBatches.length - 1; i >= 0; i--) {
+      const openBatch = this.#openBatches[i];
+      if (openBatch?.shard.neighbour === shard.neighbour && sameParams(openBatch.params, params)) return openBatch;
     }
-    return this.#openNew(shard, kind);
+    return this.#startBatch(shard, params);
   }
 
-  #openNew(shard: Shard, kind: ReadKind): Gathering {
-    const gathering = { shard, kind, scratch: this.#owner.backlog.spares.take(), calls: [] };
-    this.#gathering.push(gathering);
-    return gathering;
+  #startBatch(shard: Shard, params: ReadParams): OpenBatch {
+    const openBatch = { shard, params, scratch: this.#owner.backlog.scratchPool.take(), calls: [] };
+    this.#openBatches.push(openBatch);
+    return openBatch;
   }
 
   /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
   #encode(scratch: ReadScratch, keys: readonly Bytes[]): boolean {
     const { keys: keysBefore, dataBytes: bytesBefore } = scratch;
-    const { keyBytesMax } = this.#parts.channel.limits;
+    const { keyBytesMax } = this.#deps.channel.limits;
     try {
       for (const key of keys) {
         const bytes = key.length > keyBytesMax ? key.length : scratch.add(key);
@@ -194,69 +194,69 @@ export class ReadPipeline implements ReadPlace {
    * backoff.
    */
   flush(): void {
-    const { channel } = this.#parts;
-    if (!channel.isUp || this.#backoff.waiting) return;
+    const { channel } = this.#deps;
+    if (!channel.isUp || this.#backoff.isWaiting) return;
     for (const batch of [...this.#batches]) {
-      if (batch.outstanding) continue;
-      if (!batch.wanted) {
-        this.#forget(batch);
-        this.#parts.turn.touch(); // Other batches may be waiting for the freed quota.
+      if (batch.isInFlight) continue;
+      if (!batch.isAwaited) {
+        this.#removeBatch(batch);
+        this.#deps.turn.scheduleEnd(); // Other batches may be waiting for the freed quota.
       } else if (channel.isUp) this.#send(batch);
     }
-    while (this.#gathering.length > 0 && channel.isUp && this.#lane.hasRoom) {
-      const gathering = this.#gathering.shift();
-      if (gathering === undefined) return;
-      const batch = this.#seal(gathering);
+    while (this.#openBatches.length > 0 && channel.isUp && this.#quota.hasCapacity) {
+      const openBatch = this.#openBatches.shift();
+      if (openBatch === undefined) return;
+      const batch = this.#seal(openBatch);
       if (batch !== undefined) this.#send(batch);
     }
   }
 
-  #forget(batch: ReadBatch): void {
-    const at = this.#batches.indexOf(batch);
-    if (at < 0) return;
-    this.#batches.splice(at, 1);
-    this.#lane.leave(batch.frame.length);
+  #removeBatch(batch: ReadBatch): void {
+    const index = this.#batches.indexOf(batch);
+    if (index < 0) return;
+    this.#batches.splice(index, 1);
+    this.#quota.release(batch.frame.length);
   }
 
-  #seal(gathering: Gathering): ReadBatch | undefined {
-    const { kind, scratch, calls } = gathering;
+  #seal(openBatch: OpenBatch): ReadBatch | undefined {
+    const { params, scratch, calls } = openBatch;
     const { backlog } = this.#owner;
     backlog.keys -= scratch.keys;
     backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
-    if (calls.some((call) => !call.done)) {
-      batch = new ReadBatch(this, gathering, scratch.frame(kind.consistency, kind.flags, kind.minRevision));
-      for (const call of calls) call.place = batch;
+    if (calls.some((call) => !call.isSettled)) {
+      batch = new ReadBatch(this, openBatch, scratch.frame(params.consistency, params.flags, params.minRevision));
+      for (const call of calls) call.location = batch;
       this.#batches.push(batch);
-      this.#lane.enter(batch.frame.length);
+      this.#quota.acquire(batch.frame.length);
     }
-    backlog.spares.giveBack(scratch);
+    backlog.scratchPool.giveBack(scratch);
     return batch;
   }
 
   #send(batch: ReadBatch): void {
-    batch.outstanding = true;
+    batch.isInFlight = true;
     let deadline = 0;
-    for (const call of batch.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
-    const { channel, turn } = this.#parts;
+    for (const call of batch.calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
+    const { channel, turn } = this.#deps;
     channel.send(batch.frame, FRAME.read, this.group, deadline - turn.now(), batch, batch.shard.neighbour);
   }
 
-  onAnswer(batch: ReadBatch, body: Uint8Array): void {
+  onBatchResponse(batch: ReadBatch, body: Uint8Array): void {
     const { entries } = decodeReadResult(body);
-    let keys = 0;
-    for (const call of batch.calls) keys += call.count;
-    if (entries.count !== keys) throw malformed(`${entries.count} entries for ${keys} keys`);
-    this.#forget(batch);
-    this.#lastRefusal = undefined;
-    this.silence.end();
+    let keyCount = 0;
+    for (const call of batch.calls) keyCount += call.keyCount;
+    if (entries.count !== keyCount) throw malformed(`${entries.count} entries for ${keyCount} keys`);
+    this.#removeBatch(batch);
+    this.#lastError = undefined;
+    this.stallDetector.recordProgress();
     // Resetting the backoff cancels the retry of rejected batches, so a flush is needed.
-    const othersWait = this.#backoff.waiting;
+    const wasBackingOff = this.#backoff.isWaiting;
     this.#backoff.reset();
-    if (entries.leavesOut && (batch.kind.flags & READ_FLAG.noValues) === 0) this.#takeSome(batch, body);
+    if (entries.leavesOut && (batch.params.flags & READ_FLAG.noValues) === 0) this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads for other groups may also be waiting for the freed quota.
-    if (othersWait || this.#gathering.length > 0 || this.#owner.backlog.keys > 0) this.#parts.turn.touch();
+    if (wasBackingOff || this.#openBatches.length > 0 || this.#owner.backlog.keys > 0) this.#deps.turn.scheduleEnd();
   }
 
   /**
@@ -264,88 +264,88 @@ export class ReadPipeline implements ReadPlace {
    * decoding fails.
    */
   #settle(call: ReadCall, entries: EntryReader): void {
-    if (call.done) {
-      entries.skip(call.count);
+    if (call.isSettled) {
+      entries.skip(call.keyCount);
       return;
     }
-    const end = entries.position + call.count;
+    const end = entries.position + call.keyCount;
     let value: unknown;
     try {
-      value = call.take(entries);
+      value = call.decodeResult(entries);
     } catch (error) {
       entries.skip(end - entries.position);
-      this.#parts.pending.reject(call, error);
+      this.#deps.pending.reject(call, error);
       return;
     }
-    if (this.#parts.pending.settle(call)) call.resolve(value);
+    if (this.#deps.pending.settle(call)) call.resolve(value);
   }
 
   /**
    * Handles a response that omitted values to stay within the frame limit. The affected reads are retried in smaller
    * batches.
    */
-  #takeSome(batch: ReadBatch, body: Uint8Array): void {
+  #handleTruncatedResponse(batch: ReadBatch, body: Uint8Array): void {
     const keys = decodeReadKeys(frameBody(batch.frame));
     const { entries } = decodeReadResult(body);
-    let at = 0;
-    let room = 0;
+    let index = 0;
+    let bytesLeft = 0;
     for (const call of batch.calls) {
-      const from = at;
-      at += call.count;
-      const bytes = entries.peekLeftOut(call.count);
-      if (bytes === 0 || call.done) {
+      const start = index;
+      index += call.keyCount;
+      const bytes = entries.peekLeftOut(call.keyCount);
+      if (bytes === 0 || call.isSettled) {
         this.#settle(call, entries);
         continue;
       }
-      entries.skip(call.count);
+      entries.skip(call.keyCount);
       if (batch.calls.length === 1) {
-        this.#parts.pending.reject(call, answerTooLarge(bytes, this.#parts.channel.limits.frameBytesMax));
+        this.#deps.pending.reject(call, responseTooLarge(bytes, this.#deps.channel.limits.frameBytesMax));
         continue;
       }
-      room -= bytes;
-      if (room < 0) {
-        this.#openNew(batch.shard, batch.kind);
-        room = this.#parts.channel.limits.frameBytesMax / 2 - bytes;
+      bytesLeft -= bytes;
+      if (bytesLeft < 0) {
+        this.#startBatch(batch.shard, batch.params);
+        bytesLeft = this.#deps.channel.limits.frameBytesMax / 2 - bytes;
       }
-      this.put(batch.shard, call, keys.slice(from, at), batch.kind);
-      if (room < 0) this.#openNew(batch.shard, batch.kind); // This read is so large that it needs a batch of its own.
+      this.enqueue(batch.shard, call, keys.slice(start, index), batch.params);
+      if (bytesLeft < 0) this.#startBatch(batch.shard, batch.params); // This read is so large that it needs a batch of its own.
     }
-    this.#parts.turn.touch();
+    this.#deps.turn.scheduleEnd();
   }
 
-  onRefused(batch: ReadBatch, error: EraftError): void {
-    batch.outstanding = false;
+  onBatchRejected(batch: ReadBatch, error: EraftError): void {
+    batch.isInFlight = false;
     if (error.code === 'ERAFT_NOT_HERE') {
-      this.#forget(batch);
-      this.#owner.notHere(batch.shard, looseReads(batch));
+      this.#removeBatch(batch);
+      this.#owner.onStaleRoute(batch.shard, unbatchReads(batch));
       return;
     }
-    this.#lastRefusal = error;
-    const isStale = batch.kind.consistency === CONSISTENCY.stale;
-    if (error.code === 'ERAFT_KEY_LENT' && (batch.calls.length > 1 || isStale)) this.#divide(batch);
-    if (mayRead(error)) {
-      if (isAboutReplica(error)) this.#parts.channel.fail(error);
+    this.#lastError = error;
+    const isStale = batch.params.consistency === CONSISTENCY.stale;
+    if (error.code === 'ERAFT_KEY_LENT' && (batch.calls.length > 1 || isStale)) this.#splitBlockedBatch(batch);
+    if (isRetryableRead(error)) {
+      if (isNodeFailure(error)) this.#deps.channel.fail(error);
       this.#backoff.wait(() => this.flush());
       return;
     }
-    this.#forget(batch);
-    for (const call of batch.calls) this.#parts.pending.reject(call, error);
-    this.#parts.turn.touch();
+    this.#removeBatch(batch);
+    for (const call of batch.calls) this.#deps.pending.reject(call, error);
+    this.#deps.turn.scheduleEnd();
   }
 
   /**
    * Splits a batch that is blocked by a transaction lock into up to eight smaller ones, so that unaffected reads can
    * proceed. A single blocked stale read becomes linearizable, so that it waits in the leader's lock wait queue.
    */
-  #divide(batch: ReadBatch): void {
-    this.#forget(batch);
-    const reads = looseReads(batch).filter(({ call }) => !call.done);
-    const kind = batch.calls.length > 1 ? batch.kind : { ...batch.kind, consistency: CONSISTENCY.linearizable };
+  #splitBlockedBatch(batch: ReadBatch): void {
+    this.#removeBatch(batch);
+    const reads = unbatchReads(batch).filter(({ call }) => !call.isSettled);
+    const params = batch.calls.length > 1 ? batch.params : { ...batch.params, consistency: CONSISTENCY.linearizable };
     for (const [i, { call, keys }] of reads.entries()) {
-      if (i % Math.ceil(reads.length / 8) === 0) this.#openNew(batch.shard, kind);
-      this.put(batch.shard, call, keys, kind);
+      if (i % Math.ceil(reads.length / 8) === 0) this.#startBatch(batch.shard, params);
+      this.enqueue(batch.shard, call, keys, params);
     }
-    this.#openNew(batch.shard, kind);
+    this.#startBatch(batch.shard, params);
   }
 
   /** Cancels the retry delay after a reconnect. */
@@ -358,20 +358,20 @@ export class ReadPipeline implements ReadPlace {
   }
 }
 
-function looseReads({ calls, frame, kind }: ReadBatch): LooseRead[] {
+function unbatchReads({ calls, frame, params }: ReadBatch): UnbatchedRead[] {
   const keys = decodeReadKeys(frameBody(frame));
-  let at = 0;
+  let index = 0;
   return calls.map((call) => {
-    at += call.count;
-    return { call, kind, keys: keys.slice(at - call.count, at) };
+    index += call.keyCount;
+    return { call, params, keys: keys.slice(index - call.keyCount, index) };
   });
 }
 
-function sameKind(a: ReadKind, b: ReadKind): boolean {
+function sameParams(a: ReadParams, b: ReadParams): boolean {
   return a.consistency === b.consistency && a.minRevision === b.minRevision && a.flags === b.flags;
 }
 
-export function answerTooLarge(bytes: number, bytesMax: number): EraftError {
+export function responseTooLarge(bytes: number, bytesMax: number): EraftError {
   const message = `the values total at least ${bytes} bytes, but a response is limited to ${bytesMax}; read fewer keys per call`;
   return new EraftError('ERAFT_FRAME_TOO_LARGE', message, { bytes, bytesMax });
 }

@@ -11,33 +11,33 @@ import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table.js';
-import { type Channel, deafTo } from '../channel.js';
+import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
-import { demandInteger, demandNames, flagOf, READ_NAMES, readModeOf, signalOf, timeoutOf } from '../options.js';
-import { BOUNDS, EMPTY_RANGE, partIn, type Range, rangeBeyond, rangeBeyondShard, rangeOf } from '../range.js';
-import type { Shard, Shards } from '../shards.js';
+import { validateInteger, validateOptionNames, parseFlag, READ_OPTION_NAMES, parseReadMode, parseSignal, parseTimeout } from '../options.js';
+import { BOUNDS, EMPTY_RANGE, clampToShard, type Range, rangeAfterKey, rangeAfterShard, parseRange } from '../range.js';
+import type { Shard, ClientShardMap } from '../shards.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
-import { OpenCut } from './cut.js';
+import { CrossShardSnapshotHandle } from './cut.js';
 
 const PAGE_BYTES_DEFAULT = 256 * 1024;
 /** Describes the request in error messages. */
-const PAGE = 'the request for a scan page';
+const PAGE_REQUEST = 'the request for a scan page';
 
-export interface ScanParts {
+export interface ScanDeps {
   readonly source: TraceSource;
   readonly channel: Channel;
-  readonly singles: SingleRequests;
-  readonly shards: Shards;
+  readonly singleRequests: SingleRequests;
+  readonly shardMap: ClientShardMap;
   /** The clock for computing deadlines. */
   readonly clock: Clock;
   readonly timeoutMs: number;
   /** @throws EraftError if the store is closed. */
-  demandOpen(): void;
+  assertOpen(): void;
 }
 
 /** The validated options of a scan. */
-interface Plan {
+interface ScanPlan {
   readonly range: Range;
   readonly linearizable: boolean;
   readonly minRevision: number;
@@ -54,67 +54,67 @@ interface Plan {
 interface Page<K, V> {
   readonly entries: readonly Entry<K, V>[];
   readonly revision: number;
-  readonly more: boolean;
+  readonly hasMore: boolean;
   readonly snapshot: number;
   readonly lastKey: Uint8Array | undefined;
 }
 
-const NAMES = [...BOUNDS, 'reverse', 'limit', 'pageBytes', 'keysOnly', 'snapshot', ...READ_NAMES];
+const OPTION_NAMES = [...BOUNDS, 'reverse', 'limit', 'pageBytes', 'keysOnly', 'snapshot', ...READ_OPTION_NAMES];
 
-function planOf(o: ScanOptions | undefined, timeoutMs: number): Plan {
-  demandNames('scan', o, NAMES);
-  if (o?.limit !== undefined) demandInteger(o.limit, 'limit', 0);
-  const pageBytes = o?.pageBytes ?? PAGE_BYTES_DEFAULT;
-  demandInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);
-  const mode = readModeOf(o);
+function parseScanOptions(options: ScanOptions | undefined, timeoutMs: number): ScanPlan {
+  validateOptionNames('scan', options, OPTION_NAMES);
+  if (options?.limit !== undefined) validateInteger(options.limit, 'limit', 0);
+  const pageBytes = options?.pageBytes ?? PAGE_BYTES_DEFAULT;
+  validateInteger(pageBytes, 'pageBytes', 1, LIMITS.scanPageBytesMax);
+  const mode = parseReadMode(options);
   return {
-    range: rangeOf(o ?? {}),
+    range: parseRange(options ?? {}),
     linearizable: mode.consistency === CONSISTENCY.linearizable,
     minRevision: mode.minRevision,
-    reverse: flagOf(o?.reverse, 'reverse'),
-    keysOnly: flagOf(o?.keysOnly, 'keysOnly'),
-    snapshot: flagOf(o?.snapshot, 'snapshot'),
-    limit: o?.limit ?? Number.POSITIVE_INFINITY,
+    reverse: parseFlag(options?.reverse, 'reverse'),
+    keysOnly: parseFlag(options?.keysOnly, 'keysOnly'),
+    snapshot: parseFlag(options?.snapshot, 'snapshot'),
+    limit: options?.limit ?? Number.POSITIVE_INFINITY,
     pageBytes,
-    timeoutMs: timeoutOf(o?.timeoutMs, timeoutMs),
-    signal: signalOf(o),
+    timeoutMs: parseTimeout(options?.timeoutMs, timeoutMs),
+    signal: parseSignal(options),
   };
 }
 
 /** Yields the non-empty pages of a scan. The options are validated when the first page is requested. */
 async function* scanPages<K, V>(
-  parts: ScanParts,
+  deps: ScanDeps,
   codec: Codec<K, V>,
-  o: ScanOptions | undefined,
+  options: ScanOptions | undefined,
 ): AsyncGenerator<readonly Entry<K, V>[], void, undefined> {
-  const plan = planOf(o, parts.timeoutMs);
+  const plan = parseScanOptions(options, deps.timeoutMs);
   const { reverse } = plan;
-  const place: Place = { range: plan.range, limit: plan.limit, seen: { group: 0, revision: 0 } };
-  let leave: (() => void) | undefined;
+  const state: ScanState = { range: plan.range, limit: plan.limit, lastPage: { group: 0, revision: 0 } };
+  let unpin: (() => void) | undefined;
   const release = (): void => {
-    if (place.view !== undefined) releaseView(parts.channel, place.view);
-    place.cut?.close();
-    leave?.();
-    [place.view, place.cut, leave] = [undefined, undefined, undefined];
+    if (state.readSnapshot !== undefined) releaseReadSnapshot(deps.channel, state.readSnapshot);
+    state.crossShardSnapshot?.close();
+    unpin?.();
+    [state.readSnapshot, state.crossShardSnapshot, unpin] = [undefined, undefined, undefined];
   };
   // Release the snapshot as soon as the signal aborts, because the caller may never request another page. A derived
   // signal avoids Node's leak warning about many listeners on one signal.
   const signal = plan.snapshot && plan.signal !== undefined ? AbortSignal.any([plan.signal]) : undefined;
   signal?.addEventListener('abort', release);
   try {
-    while (place.limit > 0 && place.range !== EMPTY_RANGE) {
-      const ask = (): Promise<Found<K, V>> => askPage(parts, codec, plan, place);
-      const { page, shard, generation } = await traced(parts.source, 'scan', undefined, ask);
-      const { entries, lastKey, more } = page;
-      const { range, cut } = place;
-      const hasView = plan.snapshot && cut === undefined && more; // The node releases the snapshot after the last page.
-      place.view = hasView ? { id: page.snapshot, shard, generation } : undefined;
-      if (hasView) leave ??= parts.channel.stay();
-      place.limit -= entries.length;
-      place.seen = { group: shard.group, revision: page.revision };
+    while (state.limit > 0 && state.range !== EMPTY_RANGE) {
+      const fetchNext = (): Promise<FetchedPage<K, V>> => fetchPage(deps, codec, plan, state);
+      const { page, shard, generation } = await traced(deps.source, 'scan', undefined, fetchNext);
+      const { entries, lastKey, hasMore } = page;
+      const { range, crossShardSnapshot } = state;
+      const holdsSnapshot = plan.snapshot && crossShardSnapshot === undefined && hasMore; // The node releases the snapshot after the last page.
+      state.readSnapshot = holdsSnapshot ? { id: page.snapshot, shard, generation } : undefined;
+      if (holdsSnapshot) unpin ??= deps.channel.pinConnection();
+      state.limit -= entries.length;
+      state.lastPage = { group: shard.group, revision: page.revision };
       if (entries.length > 0) yield entries;
-      place.range =
-        more && lastKey !== undefined ? rangeBeyond(range, lastKey, reverse) : rangeBeyondShard(range, shard, reverse);
+      state.range =
+        hasMore && lastKey !== undefined ? rangeAfterKey(range, lastKey, reverse) : rangeAfterShard(range, shard, reverse);
     }
   } finally {
     signal?.removeEventListener('abort', release);
@@ -126,13 +126,13 @@ async function* scanPages<K, V>(
  * The group and revision of the previous page. Later pages from that group must be at least as new, whichever replica
  * serves them.
  */
-interface Seen {
+interface LastPage {
   readonly group: number;
   readonly revision: number;
 }
 
 /** A read snapshot on a node. It is tied to one connection, and to the shard's range at the time when it was opened. */
-interface PinnedView {
+interface ReadSnapshot {
   readonly id: number;
   readonly shard: Shard;
   readonly generation: number;
@@ -142,21 +142,21 @@ interface PinnedView {
  * The remaining range and limit of a scan. A snapshot scan also holds a read snapshot of one shard, or a cross-shard
  * snapshot.
  */
-interface Place {
+interface ScanState {
   range: Range;
   limit: number;
-  seen: Seen;
-  view?: PinnedView | undefined;
-  cut?: OpenCut | undefined;
+  lastPage: LastPage;
+  readSnapshot?: ReadSnapshot | undefined;
+  crossShardSnapshot?: CrossShardSnapshotHandle | undefined;
 }
 
-function viewIn(cut: OpenCut, range: Range, reverse: boolean): PinnedView {
-  const shard = cut.edgeOf(range, reverse);
+function readSnapshotIn(crossShardSnapshot: CrossShardSnapshotHandle, range: Range, reverse: boolean): ReadSnapshot {
+  const shard = crossShardSnapshot.firstShardOf(range, reverse);
   if (shard === undefined) throw malformed('cross-shard snapshot that does not cover the requested range');
-  return { id: cut.id, shard, generation: cut.generation };
+  return { id: crossShardSnapshot.id, shard, generation: crossShardSnapshot.generation };
 }
 
-interface Found<K, V> {
+interface FetchedPage<K, V> {
   readonly page: Page<K, V>;
   readonly shard: Shard;
   readonly generation: number;
@@ -166,22 +166,22 @@ interface Found<K, V> {
  * Fetches the next page from the shard in which the remaining range starts. Opens a cross-shard snapshot if one is
  * needed, and follows splits.
  */
-async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, place: Place): Promise<Found<K, V>> {
-  parts.demandOpen();
-  const { shards } = parts;
-  const deadline = parts.clock.now() + plan.timeoutMs;
+async function fetchPage<K, V>(deps: ScanDeps, codec: Codec<K, V>, plan: ScanPlan, state: ScanState): Promise<FetchedPage<K, V>> {
+  deps.assertOpen();
+  const { shardMap } = deps;
+  const deadline = deps.clock.now() + plan.timeoutMs;
   let { linearizable } = plan;
   for (;;) {
-    const view = place.cut === undefined ? place.view : viewIn(place.cut, place.range, plan.reverse);
-    const shard = view?.shard ?? shards.edgeOf(place.range, plan.reverse);
-    if (plan.snapshot && view === undefined && rangeBeyondShard(place.range, shard, plan.reverse) !== EMPTY_RANGE) {
-      const options = { ranges: [place.range], brief: false, deadline, signal: plan.signal };
-      place.cut = await OpenCut.open(parts.channel, parts.singles, options);
-      parts.demandOpen();
+    const readSnapshot = state.crossShardSnapshot === undefined ? state.readSnapshot : readSnapshotIn(state.crossShardSnapshot, state.range, plan.reverse);
+    const shard = readSnapshot?.shard ?? shardMap.firstShardOf(state.range, plan.reverse);
+    if (plan.snapshot && readSnapshot === undefined && rangeAfterShard(state.range, shard, plan.reverse) !== EMPTY_RANGE) {
+      const options = { ranges: [state.range], brief: false, deadline, signal: plan.signal };
+      state.crossShardSnapshot = await CrossShardSnapshotHandle.open(deps.channel, deps.singleRequests, options);
+      deps.assertOpen();
       continue;
     }
     try {
-      return await askShard(parts, codec, { ...plan, linearizable }, { ...place, view }, shard, deadline);
+      return await fetchPageFromShard(deps, codec, { ...plan, linearizable }, { ...state, readSnapshot }, shard, deadline);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       if (error.code === 'ERAFT_KEY_LENT' && !linearizable) {
@@ -189,28 +189,28 @@ async function askPage<K, V>(parts: ScanParts, codec: Codec<K, V>, plan: Plan, p
         continue;
       }
       if (error.code !== 'ERAFT_NOT_HERE') throw error;
-      if (view !== undefined) throw snapshotLost();
-      await shards.renewal(shard, PAGE, deadline, plan.signal);
+      if (readSnapshot !== undefined) throw snapshotLost();
+      await shardMap.waitForRefresh(shard, PAGE_REQUEST, deadline, plan.signal);
     }
   }
 }
 
-async function askShard<K, V>(
-  parts: ScanParts,
+async function fetchPageFromShard<K, V>(
+  deps: ScanDeps,
   codec: Codec<K, V>,
-  plan: Plan,
-  place: Place,
+  plan: ScanPlan,
+  state: ScanState,
   shard: Shard,
   deadline: number,
-): Promise<Found<K, V>> {
-  const limit = Math.min(place.limit, LIMITS.scanPageEntriesMax);
+): Promise<FetchedPage<K, V>> {
+  const limit = Math.min(state.limit, LIMITS.scanPageEntriesMax);
   const { linearizable, reverse, keysOnly, pageBytes } = plan;
-  const snapshot = place.view?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
-  const revision = place.seen.group === shard.group ? place.seen.revision : 0;
+  const snapshot = state.readSnapshot?.id ?? (plan.snapshot ? SNAPSHOT.open : SNAPSHOT.none);
+  const revision = state.lastPage.group === shard.group ? state.lastPage.revision : 0;
   const minRevision = Math.max(plan.minRevision, revision);
-  const { first, end } = partIn(place.range, shard);
+  const { first, end } = clampToShard(state.range, shard);
   let generation = 0;
-  const raw = await parts.singles.ask({
+  const raw = await deps.singleRequests.send({
     frame: encodeScanRequest({
       linearizable,
       minRevision,
@@ -223,24 +223,24 @@ async function askShard<K, V>(
       snapshot,
     }),
     kind: FRAME.scan,
-    answerKind: FRAME.page,
+    responseKind: FRAME.page,
     group: shard.group,
     // A snapshot keeps its range after a split, so skip the stale-route check.
-    neighbour: place.view === undefined ? shard.neighbour : 0,
-    what: PAGE,
-    final: linearizable ? undefined : 'ERAFT_KEY_LENT',
+    neighbour: state.readSnapshot === undefined ? shard.neighbour : 0,
+    description: PAGE_REQUEST,
+    noRetryCode: linearizable ? undefined : 'ERAFT_KEY_LENT',
     deadline,
     signal: plan.signal,
-    generation: place.view?.generation,
+    generation: state.readSnapshot?.generation,
     decode: (body) => {
-      generation = parts.channel.generation;
+      generation = deps.channel.generation;
       return copyPage(body, limit, snapshot);
     },
   });
-  const entries = raw.entries.map((e) => ({
-    key: codec.key(e.key),
-    value: codec.value(e.value),
-    revision: e.revision,
+  const entries = raw.entries.map((entry) => ({
+    key: codec.key(entry.key),
+    value: codec.value(entry.value),
+    revision: entry.revision,
   }));
   return { page: { ...raw, entries, lastKey: raw.lastKey }, shard, generation };
 }
@@ -262,27 +262,27 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBy
   }
   // Copy the key, because the caller owns the returned keys and may modify them.
   if (lastKey !== undefined) lastKey = new Uint8Array(lastKey);
-  return { entries, revision: page.revision, more: page.more, snapshot: page.snapshot, lastKey };
+  return { entries, revision: page.revision, hasMore: page.more, snapshot: page.snapshot, lastKey };
 }
 
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
-function releaseView(channel: Channel, { id, shard, generation }: PinnedView): void {
+function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
   if (!channel.isUp || channel.generation !== generation) return;
-  channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, deafTo(FRAME.viewClosed));
+  channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, ignoreResponse(FRAME.viewClosed));
 }
 
 /** Creates the iterable that `KeyValue.scan` returns. */
-export function scanOf<K, V>(
-  parts: ScanParts,
+export function createScan<K, V>(
+  deps: ScanDeps,
   codec: Codec<K, V>,
-  o: ScanOptions | undefined,
+  options: ScanOptions | undefined,
 ): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
-  const kept = keptOptions(o);
+  const copied = copyOptions(options);
   return {
     async *[Symbol.asyncIterator]() {
-      for await (const page of scanPages(parts, codec, kept)) yield* page;
+      for await (const page of scanPages(deps, codec, copied)) yield* page;
     },
-    pages: () => ({ [Symbol.asyncIterator]: () => scanPages(parts, codec, kept) }),
+    pages: () => ({ [Symbol.asyncIterator]: () => scanPages(deps, codec, copied) }),
   };
 }
 
@@ -290,12 +290,12 @@ export function scanOf<K, V>(
  * Copies the options and their bounds, so that the caller can reuse its buffers. Validation happens when the scan
  * starts.
  */
-function keptOptions(o: ScanOptions | undefined): ScanOptions | undefined {
-  if (typeof o !== 'object' || o === null) return o;
-  const kept = { ...o };
+function copyOptions(options: ScanOptions | undefined): ScanOptions | undefined {
+  if (typeof options !== 'object' || options === null) return options;
+  const copied = { ...options };
   for (const name of ['prefix', 'gte', 'gt', 'lt', 'lte'] as const) {
-    const bound = kept[name];
-    if (types.isUint8Array(bound)) kept[name] = new Uint8Array(bound);
+    const bound = copied[name];
+    if (types.isUint8Array(bound)) copied[name] = new Uint8Array(bound);
   }
-  return kept;
+  return copied;
 }

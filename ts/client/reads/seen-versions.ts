@@ -7,11 +7,11 @@ const KEY_BYTES_MAX = 256;
  * Caches the key versions that recent cross-shard getMany calls returned. A later call uses them in place of the first
  * read of its double collect.
  */
-export class SeenVersions {
+export class VersionCache {
   readonly #versions = new Map<string, number>();
 
   /** Returns the version of each key, or undefined if any key is not cached. */
-  of(keys: readonly Uint8Array[]): number[] | undefined {
+  getAll(keys: readonly Uint8Array[]): number[] | undefined {
     const versions: number[] = [];
     for (const key of keys) {
       const version = this.#versions.get(toLatin1(key));
@@ -21,7 +21,7 @@ export class SeenVersions {
     return versions;
   }
 
-  keep(keys: readonly Uint8Array[], versions: readonly number[]): void {
+  setAll(keys: readonly Uint8Array[], versions: readonly number[]): void {
     if (keys.length > KEYS_MAX || keys.some(({ length }) => length > KEY_BYTES_MAX)) return;
     if (this.#versions.size + keys.length > KEYS_MAX) this.#versions.clear();
     for (const [i, key] of keys.entries()) this.#versions.set(toLatin1(key), versions[i] ?? 0);

@@ -5,11 +5,11 @@ import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entries.js';
 import type { PendingCalls } from '../call.js';
 import type { Shard } from '../shards.js';
-import { ReadCall, type ReadPlace } from './call.js';
-import { answerTooLarge, type ReadKind } from './pipeline.js';
+import { ReadCall, type ReadLocation } from './call.js';
+import { responseTooLarge, type ReadParams } from './pipeline.js';
 
 /** The result of one round, in the order of the call's keys. */
-export interface Sight {
+export interface RoundResult {
   /**
    * For an existing key, its revision. For a missing key, its negated absence marker, which changes whenever the key
    * may have been written. Zero if there is no version to compare.
@@ -19,59 +19,59 @@ export interface Sight {
   bytes: number;
 }
 
-export interface WideParts {
+export interface CrossShardReadDeps {
   readonly pending: PendingCalls;
   /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
   bytesMax(): number;
   /** Submits a read to one shard. @throws EraftError if the read is not accepted. */
-  submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], kind: ReadKind, signal: AbortSignal | undefined): void;
+  submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal: AbortSignal | undefined): void;
 }
 
 /** The read of one shard's keys within a round. */
-export class PartCall extends ReadCall {
-  readonly #places: readonly number[];
-  readonly #sight: Sight;
+export class ShardReadCall extends ReadCall {
+  readonly #keyIndexes: readonly number[];
+  readonly #result: RoundResult;
 
   constructor(
-    whole: ReadCall,
-    places: readonly number[],
-    sight: Sight,
+    parent: ReadCall,
+    keyIndexes: readonly number[],
+    result: RoundResult,
     resolve: () => void,
     reject: (error: unknown) => void,
   ) {
-    super(whole.deadline, resolve, reject, 'entries', whole.codec, places, places.length);
-    this.#places = places;
-    this.#sight = sight;
+    super(parent.deadline, resolve, reject, 'entries', parent.codec, keyIndexes, keyIndexes.length);
+    this.#keyIndexes = keyIndexes;
+    this.#result = result;
   }
 
-  override take(entries: EntryReader): void {
-    const sight = this.#sight;
-    for (const place of this.#places) {
+  override decodeResult(entries: EntryReader): void {
+    const result = this.#result;
+    for (const keyIndex of this.#keyIndexes) {
       entries.next();
-      sight.versions[place] = entries.present ? entries.revision : -entries.revision;
-      if (entries.present) sight.values[place] = entries.copyValue();
-      sight.bytes += entries.valueBytes;
+      result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
+      if (entries.present) result.values[keyIndex] = entries.copyValue();
+      result.bytes += entries.valueBytes;
     }
   }
 }
 
-export class WideRead implements ReadPlace {
+export class CrossShardRead implements ReadLocation {
   readonly call: ReadCall;
   readonly keys: readonly Uint8Array[];
   /** The error of the last failed attempt to open a cross-shard snapshot. */
-  refusal: EraftError | undefined;
-  readonly #parts: WideParts;
-  #round: PartCall[] = [];
+  snapshotError: EraftError | undefined;
+  readonly #deps: CrossShardReadDeps;
+  #shardCalls: ShardReadCall[] = [];
 
-  constructor(parts: WideParts, call: ReadCall, keys: readonly Bytes[]) {
-    this.#parts = parts;
+  constructor(deps: CrossShardReadDeps, call: ReadCall, keys: readonly Bytes[]) {
+    this.#deps = deps;
     this.call = call;
     this.keys = keys.map(copyBytes);
-    call.place = this;
+    call.location = this;
   }
 
-  get lastRefusal(): EraftError | undefined {
-    return this.#round.find(({ done }) => !done)?.place?.lastRefusal ?? this.refusal;
+  get lastError(): EraftError | undefined {
+    return this.#shardCalls.find(({ isSettled }) => !isSettled)?.location?.lastError ?? this.snapshotError;
   }
 
   /**
@@ -79,36 +79,36 @@ export class WideRead implements ReadPlace {
    *
    * @returns Undefined if the round must be repeated, because a route was stale or the snapshot was lost.
    */
-  round(shards: { of(key: Bytes): Shard | undefined }, kind: ReadKind): Promise<Sight | undefined> {
-    const { pending } = this.#parts;
-    const groups = new Map<number, { shard: Shard; places: number[]; keys: Bytes[] }>();
-    for (const [place, key] of this.keys.entries()) {
-      const shard = shards.of(key);
+  readRound(shards: { shardForKey(key: Bytes): Shard | undefined }, params: ReadParams): Promise<RoundResult | undefined> {
+    const { pending } = this.#deps;
+    const groups = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
+    for (const [keyIndex, key] of this.keys.entries()) {
+      const shard = shards.shardForKey(key);
       if (shard === undefined) return Promise.resolve(undefined);
-      const group = groups.get(shard.group) ?? { shard, places: [], keys: [] };
+      const group = groups.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
       groups.set(shard.group, group);
-      group.places.push(place);
+      group.keyIndexes.push(keyIndex);
       group.keys.push(key);
     }
-    const sight: Sight = { versions: new Array(this.keys.length), values: new Array(this.keys.length), bytes: 0 };
-    const round: PartCall[] = [];
-    this.#round = round;
+    const result: RoundResult = { versions: new Array(this.keys.length), values: new Array(this.keys.length), bytes: 0 };
+    const shardCalls: ShardReadCall[] = [];
+    this.#shardCalls = shardCalls;
     return new Promise((resolve, reject) => {
-      let left = groups.size;
+      let remaining = groups.size;
       const fail = (error: unknown): void => {
-        for (const part of round) pending.settle(part);
-        if (EraftError.is(error) && MOVED.includes(error.code)) resolve(undefined);
+        for (const shardCall of shardCalls) pending.settle(shardCall);
+        if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
         else reject(error);
       };
-      const onPart = (): void => {
-        if (sight.bytes > this.#parts.bytesMax()) fail(answerTooLarge(sight.bytes, this.#parts.bytesMax()));
-        else if (--left === 0) resolve(sight);
+      const onShardDone = (): void => {
+        if (result.bytes > this.#deps.bytesMax()) fail(responseTooLarge(result.bytes, this.#deps.bytesMax()));
+        else if (--remaining === 0) resolve(result);
       };
       try {
-        for (const { shard, places, keys } of groups.values()) {
-          const part = new PartCall(this.call, places, sight, onPart, fail);
-          this.#parts.submit(shard, part, keys, kind, this.call.signal);
-          round.push(part);
+        for (const { shard, keyIndexes, keys } of groups.values()) {
+          const shardCall = new ShardReadCall(this.call, keyIndexes, result, onShardDone, fail);
+          this.#deps.submit(shard, shardCall, keys, params, this.call.signal);
+          shardCalls.push(shardCall);
         }
       } catch (error) {
         fail(error);
@@ -117,14 +117,14 @@ export class WideRead implements ReadPlace {
   }
 
   /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
-  answer({ values, versions }: Sight): void {
+  complete({ values, versions }: RoundResult): void {
     const { call } = this;
     const entries = call.keys.map((key, i) => {
       const value = values[i];
       return value && { key, value: call.codec.value(value), revision: versions[i] };
     });
-    if (this.#parts.pending.settle(call)) call.resolve(entries);
+    if (this.#deps.pending.settle(call)) call.resolve(entries);
   }
 }
 
-const MOVED = ['ERAFT_NOT_HERE', 'ERAFT_SNAPSHOT_LOST'];
+const RESTART_ROUND_CODES = ['ERAFT_NOT_HERE', 'ERAFT_SNAPSHOT_LOST'];

@@ -2,7 +2,7 @@
 import { jsonBytes } from '../../base/bytes.js';
 import type { Change } from '../key-value.js';
 
-export function jsonChange(change: Change<Uint8Array, Uint8Array>): object {
+export function changeToJson(change: Change<Uint8Array, Uint8Array>): object {
   if (change.type === 'put') return { ...change, key: jsonBytes(change.key), value: jsonBytes(change.value) };
   return change.type === 'delete' ? { ...change, key: jsonBytes(change.key) } : change;
 }

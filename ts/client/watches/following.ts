@@ -11,71 +11,71 @@ import { EraftError } from '../../base/errors.js';
 import { KiB } from '../../base/limits.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { COMMAND } from '../../proto/command-batch.js';
-import { command } from '../options.js';
-import { EMPTY_RANGE, partIn, type Range, rangeBeyondShard } from '../range.js';
-import { firstKeyOf, splitTrail, type Trail } from './cursor.js';
-import { askHistory, type HistoryPage, type HistoryParts, mayPass, pause, type RawChange, tell } from './history.js';
+import { createCommand } from '../options.js';
+import { EMPTY_RANGE, clampToShard, type Range, rangeAfterShard } from '../range.js';
+import { firstKeyOf, splitShardCursor, type ShardCursor } from './cursor.js';
+import { fetchChanges, type ChangePage, type WatchDeps, isTransientError, sleepWithJitter, type RawChange, submitCommand } from './history.js';
 
 /** How long a request waits for a change. Jitter up to doubles it. */
-const WAIT_MS = 10_000;
+const POLL_TIMEOUT_MS = 10_000;
 /**
  * The timeout for a watch that has just started. A node expires long polls only once per second, so it must be longer
  * than that.
  */
-const YOUNG_WAIT_MS = 2_000;
-const PAUSE_MS = 10;
+const POLL_TIMEOUT_MS_MIN = 2_000;
+const RETRY_DELAY_MS = 10;
 /** The page size budget, which is divided among the shards of a watch; and the minimum for one shard. */
-const PAGES_BYTES = 512 * KiB;
+const TOTAL_PAGE_BYTES = 512 * KiB;
 const PAGE_BYTES_MIN = 8 * KiB;
-const NONE = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
-export interface Step {
+export interface WatchStep {
   readonly changes: readonly RawChange[];
   /** The positions after these changes. */
-  readonly trails: readonly Trail[];
+  readonly shardCursors: readonly ShardCursor[];
 }
 
 /**
  * Returns cursors at the current end of the change logs. In the shards that the client knows of, writes that are called
  * later are ordered after these positions.
  */
-export async function beginTrails(
-  parts: HistoryParts,
+export async function startCursors(
+  deps: WatchDeps,
   range: Range,
   deadline: number,
   signal?: AbortSignal,
-): Promise<Trail[]> {
-  const begun: Promise<Trail[]>[] = [];
-  let rest = range;
+): Promise<ShardCursor[]> {
+  const started: Promise<ShardCursor[]>[] = [];
+  let remaining = range;
   do {
-    const shard = parts.shards.edgeOf(rest, false);
-    begun.push(beginPart(parts, partIn(rest, shard), deadline, signal));
-    rest = rangeBeyondShard(rest, shard, false);
-  } while (rest !== EMPTY_RANGE);
-  return (await Promise.all(begun)).flat();
+    const shard = deps.shardMap.firstShardOf(remaining, false);
+    started.push(startCursorsInShard(deps, clampToShard(remaining, shard), deadline, signal));
+    remaining = rangeAfterShard(remaining, shard, false);
+  } while (remaining !== EMPTY_RANGE);
+  return (await Promise.all(started)).flat();
 }
 
 /**
  * Starts a watch on a range that the shard map places in one shard. A write command enables the shard's change log and
  * returns its end. If the shard has split, the rest of the range is started recursively.
  */
-async function beginPart(parts: HistoryParts, range: Range, deadline: number, signal?: AbortSignal): Promise<Trail[]> {
+async function startCursorsInShard(deps: WatchDeps, range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
   for (;;) {
-    const told = await tell(parts, command(COMMAND.keep, firstKeyOf(range)), deadline, signal).catch((error) => {
-      if (!mayPass(error)) throw error;
-      if (parts.clock.now() + 2 * PAUSE_MS < deadline) return undefined;
-      const why = error.outcome === 'unknown' ? 'the request timed out' : error.message;
-      throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${why}`, {
+    const result = await submitCommand(deps, createCommand(COMMAND.keep, firstKeyOf(range)), deadline, signal).catch((error) => {
+      if (!isTransientError(error)) throw error;
+      if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
+      const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot start the watch, which requires a write: ${reason}`, {
         cause: error,
       });
     });
-    if (told?.place !== undefined) {
-      const shard = { first: range.first, end: told.place.end };
-      const rest = rangeBeyondShard(range, shard, false);
-      const others = rest === EMPTY_RANGE ? [] : await beginTrails(parts, rest, deadline, signal);
-      return [{ ...told.place, ...partIn(range, shard), unsent: NONE }, ...others];
+    if (result?.logEnd !== undefined) {
+      const shard = { first: range.first, end: result.logEnd.end };
+      const remaining = rangeAfterShard(range, shard, false);
+      const others = remaining === EMPTY_RANGE ? [] : await startCursors(deps, remaining, deadline, signal);
+      return [{ ...result.logEnd, ...clampToShard(range, shard), unsent: EMPTY }, ...others];
     }
-    await pause(parts, PAUSE_MS);
+    await sleepWithJitter(deps, RETRY_DELAY_MS);
   }
 }
 
@@ -84,19 +84,19 @@ async function beginPart(parts: HistoryParts, range: Range, deadline: number, si
  *
  * @throws ERAFT_HISTORY_LOST if a replica reports before the deadline that changes were discarded.
  */
-export async function demandHistory(
-  parts: HistoryParts,
-  trails: readonly Trail[],
+export async function assertChangesRetained(
+  deps: WatchDeps,
+  shardCursors: readonly ShardCursor[],
   deadline: number,
   signal: AbortSignal,
 ): Promise<void> {
-  const least = { unsent: NONE, kinds: 0, pageBytes: 0, keysOnly: true, waits: false };
-  const asked = trails.map((trail) =>
-    askHistory(parts, { ...trail, ...least }, deadline, signal).catch((error) => {
-      if (!mayPass(error)) throw error;
+  const emptyRequest = { unsent: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, waits: false };
+  const requests = shardCursors.map((shardCursor) =>
+    fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal).catch((error) => {
+      if (!isTransientError(error)) throw error;
     }),
   );
-  await Promise.all(asked);
+  await Promise.all(requests);
 }
 
 /**
@@ -106,73 +106,73 @@ export async function demandHistory(
  * @param kinds - A bit mask of the change kinds to return; see `ChangeRequest`.
  * @throws ERAFT_HISTORY_LOST, ERAFT_ABORTED, or the error with which the store was closed.
  */
-export async function* follow(
-  parts: HistoryParts,
-  from: readonly Trail[],
+export async function* pollChanges(
+  deps: WatchDeps,
+  startingCursors: readonly ShardCursor[],
   kinds: number,
   signal: AbortSignal,
-): AsyncGenerator<Step, never, undefined> {
-  const asking = new Asking(parts, kinds, signal);
-  let trails = from;
-  for (const trail of trails) asking.ask(trail, true, trails.length);
+): AsyncGenerator<WatchStep, never, undefined> {
+  const poller = new ChangePoller(deps, kinds, signal);
+  let shardCursors = startingCursors;
+  for (const shardCursor of shardCursors) poller.poll(shardCursor, true, shardCursors.length);
   for (;;) {
-    const pages = await asking.take();
-    const next = new Map([...pages].map(([trail, page]) => [trail, behind(trail, page)]));
-    trails = trails.flatMap((trail) => next.get(trail) ?? trail);
+    const pages = await poller.takePages();
+    const next = new Map([...pages].map(([shardCursor, page]) => [shardCursor, advanceCursor(shardCursor, page)]));
+    shardCursors = shardCursors.flatMap((shardCursor) => next.get(shardCursor) ?? shardCursor);
     const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
-    if ([...pages].some(([trail, page]) => isNews(trail, page))) yield { changes, trails };
-    for (const [before, page] of pages) {
+    if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
+    for (const [previous, page] of pages) {
       const hasMore = page.changes.length > 0 && page.onward < page.last;
-      for (const trail of next.get(before) ?? []) asking.ask(trail, !hasMore, trails.length);
+      for (const shardCursor of next.get(previous) ?? []) poller.poll(shardCursor, !hasMore, shardCursors.length);
     }
   }
 }
 
-function isNews({ position, unsent }: Trail, page: HistoryPage): boolean {
+function hasProgress({ position, unsent }: ShardCursor, page: ChangePage): boolean {
   return page.changes.length > 0 || page.onward !== position || page.unsent.length !== unsent.length;
 }
 
-function behind(trail: Trail, { onward, unsent, changes }: HistoryPage): Trail[] {
-  const moved = { ...trail, position: onward, unsent };
+function advanceCursor(shardCursor: ShardCursor, { onward, unsent, changes }: ChangePage): ShardCursor[] {
+  const advanced = { ...shardCursor, position: onward, unsent };
   const last = changes.at(-1);
-  return last?.kind === CHANGE.split ? splitTrail(moved, new Uint8Array(last.key), last.revision) : [moved];
+  return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.revision) : [advanced];
 }
 
 /** Tracks the poll requests of one watch, and buffers their responses until they are consumed. */
-class Asking {
-  readonly #parts: HistoryParts;
+class ChangePoller {
+  readonly #deps: WatchDeps;
   readonly #kinds: number;
   readonly #signal: AbortSignal;
-  readonly #begunAt: number;
-  #pages = new Map<Trail, HistoryPage>();
+  readonly #startedAt: number;
+  #pages = new Map<ShardCursor, ChangePage>();
   #failure: unknown;
-  #onAnswer: (() => void) | undefined;
+  #wake: (() => void) | undefined;
 
-  constructor(parts: HistoryParts, kinds: number, signal: AbortSignal) {
-    this.#parts = parts;
+  constructor(deps: WatchDeps, kinds: number, signal: AbortSignal) {
+    this.#deps = deps;
     this.#kinds = kinds;
     this.#signal = signal;
-    this.#begunAt = parts.clock.now();
+    this.#startedAt = deps.clock.now();
   }
 
-  ask(trail: Trail, waits: boolean, trails: number): void {
-    this.#page(trail, waits, Math.max(PAGE_BYTES_MIN, Math.floor(PAGES_BYTES / trails))).then(
+  poll(shardCursor: ShardCursor, longPoll: boolean, shardCount: number): void {
+    this.#fetchPage(shardCursor, longPoll, Math.max(PAGE_BYTES_MIN, Math.floor(TOTAL_PAGE_BYTES / shardCount))).then(
       (page) => {
-        this.#pages.set(trail, page);
-        this.#onAnswer?.();
+        this.#pages.set(shardCursor, page);
+        this.#wake?.();
       },
       (error) => {
         this.#failure ??= error;
-        this.#onAnswer?.();
+        this.#wake?.();
       },
     );
   }
 
   /** Waits until at least one page has arrived, and returns all buffered pages. */
-  async take(): Promise<ReadonlyMap<Trail, HistoryPage>> {
+  async takePages(): Promise<ReadonlyMap<ShardCursor, ChangePage>> {
     if (this.#pages.size === 0 && this.#failure === undefined) {
       await new Promise<void>((resolve) => {
-        this.#onAnswer = resolve;
+        this.#wake = resolve;
       });
     }
     if (this.#failure !== undefined) throw this.#failure;
@@ -185,24 +185,24 @@ class Asking {
    * Returns the deadline for a request. A request cannot be cancelled, so it stays on the node until its deadline even
    * if the watch has ended. Limiting a long poll to the watch's age keeps short-lived watches from accumulating there.
    */
-  #deadline(waits: boolean): number {
-    const { clock, random } = this.#parts;
+  #deadline(longPoll: boolean): number {
+    const { clock, random } = this.#deps;
     const now = clock.now();
-    const longest = WAIT_MS * (1 + random());
-    return now + (waits ? Math.min(longest, Math.max(YOUNG_WAIT_MS, now - this.#begunAt)) : longest);
+    const timeoutMs = POLL_TIMEOUT_MS * (1 + random());
+    return now + (longPoll ? Math.min(timeoutMs, Math.max(POLL_TIMEOUT_MS_MIN, now - this.#startedAt)) : timeoutMs);
   }
 
   /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
-  async #page(trail: Trail, waits: boolean, pageBytes: number): Promise<HistoryPage> {
-    const parts = this.#parts;
-    const request = { ...trail, kinds: this.#kinds, pageBytes, keysOnly: false, waits };
+  async #fetchPage(shardCursor: ShardCursor, longPoll: boolean, pageBytes: number): Promise<ChangePage> {
+    const deps = this.#deps;
+    const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, waits: longPoll };
     try {
-      const page = await askHistory(parts, request, this.#deadline(waits && trail.unsent.length === 0), this.#signal);
-      if (page.last >= trail.position) return page;
+      const page = await fetchChanges(deps, request, this.#deadline(longPoll && shardCursor.unsent.length === 0), this.#signal);
+      if (page.last >= shardCursor.position) return page;
     } catch (error) {
-      if (!mayPass(error)) throw error;
+      if (!isTransientError(error)) throw error;
     }
-    await pause(parts, PAUSE_MS);
-    return { changes: [], onward: trail.position, unsent: trail.unsent, last: 0 };
+    await sleepWithJitter(deps, RETRY_DELAY_MS);
+    return { changes: [], onward: shardCursor.position, unsent: shardCursor.unsent, last: 0 };
   }
 }

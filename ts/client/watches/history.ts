@@ -5,22 +5,22 @@ import { EraftError } from '../../base/errors.js';
 import { ChangeReader, type ChangeRequest, decodeHistoryEnd, encodeChangeRequest } from '../../proto/change-frames.js';
 import { Copies } from '../../proto/copies.js';
 import { FRAME } from '../../proto/frame.js';
-import { aborted } from '../call.js';
-import { codecOf } from '../codec.js';
+import { abortError } from '../call.js';
+import { createCodec } from '../codec.js';
 import type { Command } from '../options.js';
-import type { ScanParts } from '../reads/scan.js';
-import { demandOk, WriteCall, type WriteShape } from '../writes/call.js';
+import type { ScanDeps } from '../reads/scan.js';
+import { assertCommandOk, WriteCall, type ResultDecoder } from '../writes/call.js';
 import type { WriteRouter } from '../writes/router.js';
 
-export interface HistoryParts extends ScanParts {
+export interface WatchDeps extends ScanDeps {
   readonly writes: WriteRouter;
   /** A clock whose timers keep the process alive. */
-  readonly deadlines: Clock;
+  readonly keepAliveClock: Clock;
   readonly random: Random;
   /** The random source for lock ids. If undefined, the operating system's secure generator is used. */
   readonly secretRandom: Random | undefined;
   /** Callbacks that end watches and release locks. They run when the store is closed, while it still accepts writes. */
-  readonly atClose: Set<() => void>;
+  readonly closeHooks: Set<() => void>;
 }
 
 /** An undecoded change. The fields are described at `ChangeHeader` in proto/command.fbs. */
@@ -32,7 +32,7 @@ export interface RawChange {
   readonly value: OwnBytes;
 }
 
-export interface HistoryPage extends Pick<ChangeReader, 'onward' | 'unsent' | 'last'> {
+export interface ChangePage extends Pick<ChangeReader, 'onward' | 'unsent' | 'last'> {
   readonly changes: readonly RawChange[];
 }
 
@@ -40,44 +40,44 @@ export interface HistoryPage extends Pick<ChangeReader, 'onward' | 'unsent' | 'l
  * The result of a lock or watch command: its numeric result, and the end of the shard's change log if the command
  * returns it.
  */
-export interface Told {
+export interface CommandResult {
   readonly number: number;
-  readonly place: ReturnType<typeof decodeHistoryEnd> | undefined;
+  readonly logEnd: ReturnType<typeof decodeHistoryEnd> | undefined;
 }
 
-const BYTES = codecOf('bytes', 'bytes');
+const BYTES_CODEC = createCodec('bytes', 'bytes');
 
-const TOLD: WriteShape = {
-  blind: false,
-  read(_call, result): Told {
-    demandOk(result, 'the request');
-    const isTold = result.present && !result.leftOut;
-    return { number: result.number, place: isTold ? decodeHistoryEnd(result.revision, result.copyValue()) : undefined };
+const COMMAND_RESULT_DECODER: ResultDecoder = {
+  isBlind: false,
+  decode(_call, result): CommandResult {
+    assertCommandOk(result, 'the request');
+    const hasLogEnd = result.present && !result.leftOut;
+    return { number: result.number, logEnd: hasLogEnd ? decodeHistoryEnd(result.revision, result.copyValue()) : undefined };
   },
 };
 
 /** Submits a lock or watch command as an ordinary write, so that it is ordered with the other writes to its key. */
-export function tell(parts: HistoryParts, command: Command, deadline: number, signal?: AbortSignal): Promise<Told> {
+export function submitCommand(deps: WatchDeps, command: Command, deadline: number, signal?: AbortSignal): Promise<CommandResult> {
   return new Promise((resolve, reject) => {
-    if (signal?.aborted) throw aborted(signal, 'not-applied');
-    parts.demandOpen();
-    parts.writes.submit(new WriteCall(deadline, resolve, reject, TOLD, BYTES, []), [command], signal);
+    if (signal?.aborted) throw abortError(signal, 'not-applied');
+    deps.assertOpen();
+    deps.writes.submit(new WriteCall(deadline, resolve, reject, COMMAND_RESULT_DECODER, BYTES_CODEC, []), [command], signal);
   });
 }
 
-export async function askHistory(
-  parts: HistoryParts,
+export async function fetchChanges(
+  deps: WatchDeps,
   request: ChangeRequest,
   deadline: number,
   signal: AbortSignal,
-): Promise<HistoryPage> {
-  parts.demandOpen();
-  return await parts.singles.ask({
+): Promise<ChangePage> {
+  deps.assertOpen();
+  return await deps.singleRequests.send({
     frame: encodeChangeRequest(request),
     kind: FRAME.watch,
-    answerKind: FRAME.changes,
+    responseKind: FRAME.changes,
     group: request.group,
-    what: 'the request for changes',
+    description: 'the request for changes',
     deadline,
     signal,
     generation: undefined,
@@ -85,7 +85,7 @@ export async function askHistory(
   });
 }
 
-function copyPage(body: Uint8Array): HistoryPage {
+function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
   const copies = new Copies(body, body.length);
   const changes: RawChange[] = [];
@@ -98,7 +98,7 @@ function copyPage(body: Uint8Array): HistoryPage {
 }
 
 /** Returns true if an idempotent request should be retried. This includes errors whose outcome is unknown. */
-export function mayPass(error: unknown): error is EraftError {
+export function isTransientError(error: unknown): error is EraftError {
   return EraftError.is(error) && error.code !== 'ERAFT_ABORTED' && (error.retryable || error.outcome === 'unknown');
 }
 
@@ -107,6 +107,6 @@ export function isHistoryLost(error: unknown): boolean {
 }
 
 /** Waits for a random time between `ms` and twice that. */
-export function pause({ deadlines, random }: HistoryParts, ms: number): Promise<void> {
-  return new Promise((resolve) => deadlines.after(ms * (1 + random()), resolve));
+export function sleepWithJitter({ keepAliveClock, random }: WatchDeps, ms: number): Promise<void> {
+  return new Promise((resolve) => keepAliveClock.after(ms * (1 + random()), resolve));
 }

@@ -3,169 +3,169 @@
 import { byteLength, demandBytes } from '../../base/bytes.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
-import { aborted } from '../call.js';
+import { abortError } from '../call.js';
 import type { Codec } from '../codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
-import { demandNames, flagOf, signalOf, timeoutOf } from '../options.js';
-import { BOUNDS, type Range, rangeOf } from '../range.js';
+import { validateOptionNames, parseFlag, parseSignal, parseTimeout } from '../options.js';
+import { BOUNDS, type Range, parseRange } from '../range.js';
 import { keyEmpty } from '../sizes.js';
-import { decodeCursor, encodeCursor, firstKeyOf, type Trail } from './cursor.js';
-import { beginTrails, demandHistory, follow } from './following.js';
-import { type HistoryParts, isHistoryLost, mayPass, type RawChange } from './history.js';
+import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
+import { startCursors, assertChangesRetained, pollChanges } from './following.js';
+import { type WatchDeps, isHistoryLost, isTransientError, type RawChange } from './history.js';
 
-const KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
-const NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
+const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
+const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];
 
-interface Plan {
+interface WatchPlan {
   readonly range: Range;
   readonly initial: boolean;
-  readonly resumes: boolean;
+  readonly isResumed: boolean;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
-type Begun = readonly [plan: Plan, trails: readonly Trail[]];
+type StartedWatch = readonly [plan: WatchPlan, trails: readonly ShardCursor[]];
 
 /**
  * Fixes the watch's start position immediately, but does not poll until the watch is iterated. Errors are thrown by the
  * iteration.
  */
-export function watchOf<K, V>(parts: HistoryParts, codec: Codec<K, V>, o: WatchOptions | undefined): Watch<K, V> {
-  const begun = begin(parts, o);
-  begun.catch(() => undefined);
-  const batches = (leaving: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
-    untilLeft(parts, codec, begun, leaving);
-  async function* changes(leaving: AbortController): AsyncGenerator<Change<K, V>, void> {
-    for await (const batch of batches(leaving)) {
-      for (const change of batch.changes) if (!leaving.signal.aborted) yield change;
+export function createWatch<K, V>(deps: WatchDeps, codec: Codec<K, V>, options: WatchOptions | undefined): Watch<K, V> {
+  const started = startWatch(deps, options);
+  started.catch(() => undefined);
+  const batches = (controller: AbortController): AsyncGenerator<ChangeBatch<K, V>, void> =>
+    batchesUntilCancelled(deps, codec, started, controller);
+  async function* changes(controller: AbortController): AsyncGenerator<Change<K, V>, void> {
+    for await (const batch of batches(controller)) {
+      for (const change of batch.changes) if (!controller.signal.aborted) yield change;
     }
   }
   return {
-    [Symbol.asyncIterator]: () => leavable(changes),
-    batches: () => ({ [Symbol.asyncIterator]: () => leavable(batches) }),
+    [Symbol.asyncIterator]: () => cancellableIterator(changes),
+    batches: () => ({ [Symbol.asyncIterator]: () => cancellableIterator(batches) }),
   };
 }
 
-async function begin(parts: HistoryParts, o: WatchOptions = {}): Promise<Begun> {
-  demandNames('watch', o, NAMES);
-  const timeoutMs = timeoutOf(o.timeoutMs, parts.timeoutMs);
+async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<StartedWatch> {
+  validateOptionNames('watch', options, OPTION_NAMES);
+  const timeoutMs = parseTimeout(options.timeoutMs, deps.timeoutMs);
   const plan = {
-    range: keysOf(o),
-    initial: flagOf(o.initial, 'initial'),
-    resumes: o.cursor !== undefined,
+    range: parseWatchRange(options),
+    initial: parseFlag(options.initial, 'initial'),
+    isResumed: options.cursor !== undefined,
     timeoutMs,
-    signal: signalOf(o),
+    signal: parseSignal(options),
   };
-  parts.demandOpen();
-  return [plan, o.cursor === undefined ? await fromNow(parts, plan) : decodeCursor(o.cursor, plan.range)];
+  deps.assertOpen();
+  return [plan, options.cursor === undefined ? await cursorsFromNow(deps, plan) : decodeCursor(options.cursor, plan.range)];
 }
 
-function keysOf(o: WatchOptions): Range {
-  if (!('key' in o)) return rangeOf(o);
-  demandBytes(o.key, 'key');
-  if (byteLength(o.key) === 0) throw keyEmpty();
-  if (BOUNDS.some((name) => o[name] !== undefined)) throw new TypeError('watch accepts either a key or a range, not both');
-  return rangeOf({ gte: o.key, lte: o.key });
+function parseWatchRange(options: WatchOptions): Range {
+  if (!('key' in options)) return parseRange(options);
+  demandBytes(options.key, 'key');
+  if (byteLength(options.key) === 0) throw keyEmpty();
+  if (BOUNDS.some((name) => options[name] !== undefined)) throw new TypeError('watch accepts either a key or a range, not both');
+  return parseRange({ gte: options.key, lte: options.key });
 }
 
-async function fromNow(parts: HistoryParts, { range, initial, timeoutMs, signal }: Plan): Promise<Trail[]> {
-  const trails = await beginTrails(parts, range, parts.clock.now() + timeoutMs, signal);
-  return initial ? trails.map((trail) => ({ ...trail, unsent: firstKeyOf(trail) })) : trails;
+async function cursorsFromNow(deps: WatchDeps, { range, initial, timeoutMs, signal }: WatchPlan): Promise<ShardCursor[]> {
+  const shardCursors = await startCursors(deps, range, deps.clock.now() + timeoutMs, signal);
+  return initial ? shardCursors.map((shardCursor) => ({ ...shardCursor, unsent: firstKeyOf(shardCursor) })) : shardCursors;
 }
 
 /**
  * Wraps a generator so that `return()` also aborts its pending request. A plain generator handles `return()` only at
  * its next yield, which an idle watch may never reach.
  */
-function leavable<T>(make: (leaving: AbortController) => AsyncGenerator<T, void>): AsyncIterator<T, void> {
-  const leaving = new AbortController();
-  const generator = make(leaving);
+function cancellableIterator<T>(createGenerator: (controller: AbortController) => AsyncGenerator<T, void>): AsyncIterator<T, void> {
+  const controller = new AbortController();
+  const generator = createGenerator(controller);
   return {
     next: () => generator.next(),
     return: () => {
-      leaving.abort();
+      controller.abort();
       return generator.return();
     },
   };
 }
 
-async function* untilLeft<K, V>(
-  parts: HistoryParts,
+async function* batchesUntilCancelled<K, V>(
+  deps: WatchDeps,
   codec: Codec<K, V>,
-  begun: Promise<Begun>,
-  leaving: AbortController,
+  started: Promise<StartedWatch>,
+  controller: AbortController,
 ): AsyncGenerator<ChangeBatch<K, V>, void> {
-  const leave = (): void => leaving.abort();
+  const cancel = (): void => controller.abort();
   let signal: AbortSignal | undefined;
-  let stop: (() => void) | undefined;
-  parts.atClose.add(leave);
+  let removeAbortListener: (() => void) | undefined;
+  deps.closeHooks.add(cancel);
   try {
-    const [plan, trails] = await begun;
+    const [plan, shardCursors] = await started;
     signal = plan.signal;
     signal?.throwIfAborted();
-    stop = onAbort(signal, leave);
-    yield* batchesFrom(parts, codec, { ...plan, signal: leaving.signal }, trails);
+    removeAbortListener = onAbort(signal, cancel);
+    yield* streamBatches(deps, codec, { ...plan, signal: controller.signal }, shardCursors);
   } catch (error) {
-    if (signal?.aborted) throw aborted(signal, undefined);
-    if (!leaving.signal.aborted) throw error;
+    if (signal?.aborted) throw abortError(signal, undefined);
+    if (!controller.signal.aborted) throw error;
   } finally {
-    parts.atClose.delete(leave);
-    stop?.();
-    leave();
+    deps.closeHooks.delete(cancel);
+    removeAbortListener?.();
+    cancel();
   }
 }
 
-async function* batchesFrom<K, V>(
-  parts: HistoryParts,
+async function* streamBatches<K, V>(
+  deps: WatchDeps,
   codec: Codec<K, V>,
-  plan: Plan & { readonly signal: AbortSignal },
-  first: readonly Trail[],
+  plan: WatchPlan & { readonly signal: AbortSignal },
+  initialCursors: readonly ShardCursor[],
 ): AsyncGenerator<ChangeBatch<K, V>, never> {
-  let from = first;
-  if (plan.resumes && !plan.initial) await demandHistory(parts, from, parts.clock.now() + plan.timeoutMs, plan.signal);
-  yield batchOf([], from);
+  let cursors = initialCursors;
+  if (plan.isResumed && !plan.initial) await assertChangesRetained(deps, cursors, deps.clock.now() + plan.timeoutMs, plan.signal);
+  yield createBatch([], cursors);
   for (;;) {
-    let wasReady = isReady(from);
+    let wasReady = isInitialScanDone(cursors);
     try {
-      for await (const { changes, trails } of follow(parts, from, KINDS, plan.signal)) {
-        const told = changes.map((change) => changeOf(codec, change));
-        if (!wasReady && isReady(trails)) told.push({ type: 'ready' });
-        wasReady ||= isReady(trails);
-        yield batchOf(told, trails);
+      for await (const { changes, shardCursors } of pollChanges(deps, cursors, CHANGE_KINDS, plan.signal)) {
+        const decoded = changes.map((change) => decodeChange(codec, change));
+        if (!wasReady && isInitialScanDone(shardCursors)) decoded.push({ type: 'ready' });
+        wasReady ||= isInitialScanDone(shardCursors);
+        yield createBatch(decoded, shardCursors);
       }
     } catch (error) {
       if (!plan.initial || !isHistoryLost(error)) throw error;
     }
-    from = await anew(parts, plan);
-    yield batchOf([{ type: 'reset' }], from);
+    cursors = await restartWatch(deps, plan);
+    yield createBatch([{ type: 'reset' }], cursors);
   }
 }
 
 /** Starts the watch again at the current position, and retries for as long as the cluster is unavailable. */
-async function anew(parts: HistoryParts, plan: Plan): Promise<Trail[]> {
+async function restartWatch(deps: WatchDeps, plan: WatchPlan): Promise<ShardCursor[]> {
   for (;;) {
     try {
-      return await fromNow(parts, { ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
+      return await cursorsFromNow(deps, { ...plan, timeoutMs: Math.max(plan.timeoutMs, 1_000) });
     } catch (error) {
-      if (!mayPass(error)) throw error;
+      if (!isTransientError(error)) throw error;
     }
   }
 }
 
-function isReady(trails: readonly Trail[]): boolean {
-  return trails.every(({ unsent }) => unsent.length === 0);
+function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
+  return shardCursors.every(({ unsent }) => unsent.length === 0);
 }
 
-function changeOf<K, V>(codec: Codec<K, V>, { kind, key, value, revision }: RawChange): Change<K, V> {
+function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision }: RawChange): Change<K, V> {
   if (kind === CHANGE.delete) return { type: 'delete', key: codec.key(key), revision };
   return { type: 'put', key: codec.key(key), value: codec.value(value), revision };
 }
 
-function batchOf<K, V>(changes: readonly Change<K, V>[], trails: readonly Trail[]): ChangeBatch<K, V> {
+function createBatch<K, V>(changes: readonly Change<K, V>[], shardCursors: readonly ShardCursor[]): ChangeBatch<K, V> {
   return {
     changes,
     get cursor() {
-      return encodeCursor(trails);
+      return encodeCursor(shardCursors);
     },
   };
 }

@@ -4,11 +4,11 @@ import { LIMITS } from '../../base/limits.js';
 import { COMMAND, type CommandScratch } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
-import { keyEmpty, keyTooLarge, tooLarge, valueTooLarge } from '../sizes.js';
+import { keyEmpty, keyTooLarge, batchTooLarge, valueTooLarge } from '../sizes.js';
 import type { WriteCall } from './call.js';
-import { batchBytesAlone, type WriteParcel, type WriteQueue } from './parcel.js';
+import { singleCallBatchBytes, type QueuedBatch, type WriteQueue } from './parcel.js';
 
-export class WriteIntake {
+export class WriteEncoder {
   readonly queue: WriteQueue;
   readonly #channel: Channel;
 
@@ -21,20 +21,20 @@ export class WriteIntake {
    * Encodes a write into the open batch, or into a new one if it does not fit. If this throws an EraftError, the write
    * was not queued.
    */
-  put(call: WriteCall, commands: readonly Command[]): void {
+  enqueue(call: WriteCall, commands: readonly Command[]): void {
     const { queue } = this;
     if (commands.length > this.#batchCommandsMax())
-      throw tooLarge(commands.length, this.#batchCommandsMax(), 'commands');
-    const parcel = queue.open();
-    if (this.#encode(parcel, call, commands)) {
-      queue.enter(parcel, call);
+      throw batchTooLarge(commands.length, this.#batchCommandsMax(), 'commands');
+    const batch = queue.currentBatch();
+    if (this.#encode(batch, call, commands)) {
+      queue.addCall(batch, call);
       return;
     }
-    if (batchBytesAlone(call) > LIMITS.batchBytesMax)
-      throw tooLarge(batchBytesAlone(call), LIMITS.batchBytesMax, 'bytes');
-    const fresh = queue.openNew();
-    this.#encode(fresh, call, commands);
-    queue.enter(fresh, call);
+    if (singleCallBatchBytes(call) > LIMITS.batchBytesMax)
+      throw batchTooLarge(singleCallBatchBytes(call), LIMITS.batchBytesMax, 'bytes');
+    const newBatch = queue.startBatch();
+    this.#encode(newBatch, call, commands);
+    queue.addCall(newBatch, call);
   }
 
   #batchCommandsMax(): number {
@@ -42,24 +42,24 @@ export class WriteIntake {
   }
 
   /** Appends the commands to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
-  #encode(parcel: WriteParcel, call: WriteCall, commands: readonly Command[]): boolean {
-    const { scratch } = parcel;
+  #encode(batch: QueuedBatch, call: WriteCall, commands: readonly Command[]): boolean {
+    const { scratch } = batch;
     if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
-    const isRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
-    if (isRange && parcel.ranges >= LIMITS.batchRangesMax) return false;
-    call.headersFrom = scratch.headers;
-    call.dataFrom = scratch.dataBytes;
+    const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
+    if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
+    call.firstHeader = scratch.headers;
+    call.dataOffset = scratch.dataBytes;
     try {
       for (const command of commands) this.#encodeOne(scratch, command);
     } catch (error) {
-      scratch.rollBack(call.headersFrom, call.dataFrom);
+      scratch.rollBack(call.firstHeader, call.dataOffset);
       throw error;
     }
-    call.headers = scratch.headers - call.headersFrom;
-    call.dataBytes = scratch.dataBytes - call.dataFrom;
+    call.headerCount = scratch.headers - call.firstHeader;
+    call.dataBytes = scratch.dataBytes - call.dataOffset;
     const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headers <= this.#batchCommandsMax();
-    if (!fits) scratch.rollBack(call.headersFrom, call.dataFrom);
-    else if (isRange) parcel.ranges++;
+    if (!fits) scratch.rollBack(call.firstHeader, call.dataOffset);
+    else if (isDeleteRange) batch.deleteRangeCount++;
     return fits;
   }
 

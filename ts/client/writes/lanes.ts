@@ -18,21 +18,21 @@
 import type { Bytes } from '../../base/bytes.js';
 import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
 import type { Command } from '../options.js';
-import { Pipelines } from '../pipelines.js';
-import { contains, overlap, type Range } from '../range.js';
-import type { Shard, Shards } from '../shards.js';
+import { PipelinePool } from '../pipelines.js';
+import { contains, overlaps, type Range } from '../range.js';
+import type { Shard, ClientShardMap } from '../shards.js';
 import type { WriteCall } from './call.js';
-import type { LooseWrite } from './parcel.js';
+import type { UnbatchedWrite } from './parcel.js';
 import type { WritePipeline } from './pipeline.js';
 
 /**
  * After a shard has blocked a cross-shard pipeline, all writes that involve it use it as their coordinator for this
  * long. They then delay only each other.
  */
-const APART_MS = 10_000;
+const ISOLATION_MS = 10_000;
 
 const { put, append, increment, transact, touch, redis } = COMMAND;
-const MAY_BE_WIDE: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
+const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
 
 /** The key hashes and the shards that a write touches. */
 export interface Footprint {
@@ -42,46 +42,46 @@ export interface Footprint {
    * The default coordinator. All clients choose it in the same way, so that writes to the same keys reach one
    * coordinator and share its transaction locks.
    */
-  readonly home: Shard;
+  readonly coordinator: Shard;
 }
 
-export function footprintOf(map: Shards, commands: readonly Command[]): Footprint {
+export function computeFootprint(shardMap: ClientShardMap, commands: readonly Command[]): Footprint {
   const hashes: number[] = [];
   const shards: Shard[] = [];
   for (const { key } of commands) {
     if (key.length === 0) continue;
-    const shard = map.of(key);
-    hashes.push(hashOf(key));
+    const shard = shardMap.shardForKey(key);
+    hashes.push(hashKey(key));
     if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
   }
-  const [first = map.of('')] = shards;
-  const isChosen = commands[0]?.kind !== COMMAND.transact;
-  return { hashes, shards, home: isChosen ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
+  const [first = shardMap.shardForKey('')] = shards;
+  const usesFirstKey = commands[0]?.kind !== COMMAND.transact;
+  return { hashes, shards, coordinator: usesFirstKey ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
 }
 
 /** Returns the FNV-1a hash of the key's bytes, reduced to 30 bits so that V8 stores it as a small integer. */
-function hashOf(key: Bytes): number {
+function hashKey(key: Bytes): number {
   let hash = 0x811c9dc5;
   for (let i = 0; i < key.length; i++) {
     const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
-    if (byte > 0x7f && typeof key === 'string') return hashOf(Buffer.from(key));
+    if (byte > 0x7f && typeof key === 'string') return hashKey(Buffer.from(key));
     hash = Math.imul(hash ^ byte, 0x01000193);
   }
   return hash >>> 2;
 }
 
-interface Placed extends Footprint {
+interface TrackedWrite extends Footprint {
   readonly call: WriteCall;
-  readonly lane: WritePipeline;
+  readonly pipeline: WritePipeline;
 }
 
-export class WriteLanes {
-  readonly #lanes: Pipelines<WritePipeline>;
+export class CrossShardWrites {
+  readonly #crossShardPipelines: PipelinePool<WritePipeline>;
   /** The blocked pipelines; see the file header. */
-  readonly #sidings: Pipelines<WritePipeline>;
+  readonly #blockedPipelines: PipelinePool<WritePipeline>;
   /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
-  #placed: Placed[] = [];
-  readonly #byKey = new Map<number, Placed[]>();
+  #tracked: TrackedWrite[] = [];
+  readonly #byKey = new Map<number, TrackedWrite[]>();
   /**
    * The key hashes of writes that wait in the router. The next two fields hold their shards, and the ranges of waiting
    * deletions.
@@ -90,20 +90,20 @@ export class WriteLanes {
   readonly #waitingShards = new Map<number, Shard>();
   #waitingRanges: Range[] = [];
   /** The ranges of the deletions in detached pipelines. */
-  readonly #asideRanges = new Map<WriteCall, Range>();
+  readonly #detachedDeletions = new Map<WriteCall, Range>();
   /** For each isolated group, the time at which its isolation ends. See `ISOLATION_MS`. */
-  readonly #apart = new Map<number, number>();
+  readonly #isolatedUntil = new Map<number, number>();
 
-  constructor(open: (shard: Shard) => WritePipeline) {
+  constructor(createPipeline: (shard: Shard) => WritePipeline) {
     // A coordinator stays valid after it splits, so disable the stale-route check.
-    const openLane = (shard: Shard): WritePipeline => open({ ...shard, neighbour: 0 });
-    this.#lanes = new Pipelines(openLane);
-    this.#sidings = new Pipelines(openLane);
+    const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbour: 0 });
+    this.#crossShardPipelines = new PipelinePool(createForCoordinator);
+    this.#blockedPipelines = new PipelinePool(createForCoordinator);
   }
 
   /** True if any write is tracked, so that single-shard writes must also go through `chooseRoute`. */
   get isInUse(): boolean {
-    return this.#placed.length + this.#asideRanges.size > 0 || this.hasWaiting;
+    return this.#tracked.length + this.#detachedDeletions.size > 0 || this.hasWaiting;
   }
 
   get hasWaiting(): boolean {
@@ -116,49 +116,49 @@ export class WriteLanes {
    * @returns A cross-shard or blocked pipeline; 'plain' for the shard's plain pipeline; 'alone' for a new detached
    *   pipeline; or 'wait' if earlier writes must finish first.
    */
-  wayOf(
+  chooseRoute(
     call: WriteCall,
     commands: readonly Command[],
-    { hashes, shards, home }: Footprint,
+    { hashes, shards, coordinator }: Footprint,
     now: number,
   ): WritePipeline | 'plain' | 'alone' | 'wait' {
     const kind = commands[0]?.kind ?? 0;
     const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
-    if (this.#isDeleted(hasKeyIn)) return 'wait';
-    const lane = this.#laneBefore(hashes);
-    if (lane === 'wait') return lane;
-    const apart =
-      this.#apart.size === 0 ? undefined : shards.find(({ group }) => now < (this.#apart.get(group) ?? now));
-    if (call.isHeldUp && MAY_BE_WIDE.has(kind)) {
-      const siding = this.#sidings.of(apart ?? home);
-      return (lane ?? siding) === siding ? siding : 'wait';
+    if (this.#conflictsWithDeletion(hasKeyIn)) return 'wait';
+    const pipeline = this.#pipelineOfEarlierWrites(hashes);
+    if (pipeline === 'wait') return pipeline;
+    const isolatedShard =
+      this.#isolatedUntil.size === 0 ? undefined : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
+    if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
+      const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
+      return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
     }
-    if (call.isHeldUp) return lane === undefined ? 'alone' : 'wait';
-    if (lane === undefined) return shards.length > 1 ? this.#lanes.of(apart ?? home) : 'plain';
-    if (lane.silence.isLong(now) || (apart !== undefined && apart.group !== lane.group)) return 'wait';
-    return shards.length > 1 || this.#follows(hashes, kind) ? lane : 'wait';
+    if (call.isBlocked) return pipeline === undefined ? 'alone' : 'wait';
+    if (pipeline === undefined) return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
+    if (pipeline.stallDetector.isStalled(now) || (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)) return 'wait';
+    return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? pipeline : 'wait';
   }
 
   /** Returns true if `conflicts` holds for the range of a waiting or detached deletion. */
-  #isDeleted(meets: (range: Range) => boolean): boolean {
-    for (const range of this.#asideRanges.values()) if (meets(range)) return true;
-    return this.#waitingRanges.some(meets);
+  #conflictsWithDeletion(conflicts: (range: Range) => boolean): boolean {
+    for (const range of this.#detachedDeletions.values()) if (conflicts(range)) return true;
+    return this.#waitingRanges.some(conflicts);
   }
 
   /**
    * Returns the pipeline that holds the unfinished earlier writes to these keys, undefined if there are none, or 'wait'
    * if a new write cannot be queued after them.
    */
-  #laneBefore(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
-    let lane: WritePipeline | undefined;
+  #pipelineOfEarlierWrites(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
+    let pipeline: WritePipeline | undefined;
     for (const hash of hashes) {
       if (this.#waitingKeys.has(hash)) return 'wait';
-      const before = this.#openOf(hash)?.at(-1);
-      if (before === undefined) continue;
-      if (before.call.done || before.lane.isAside || before.lane !== (lane ?? before.lane)) return 'wait';
-      lane = before.lane;
+      const earlier = this.#unfinishedWrites(hash)?.at(-1);
+      if (earlier === undefined) continue;
+      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline)) return 'wait';
+      pipeline = earlier.pipeline;
     }
-    return lane;
+    return pipeline;
   }
 
   /**
@@ -166,56 +166,56 @@ export class WriteLanes {
    * follow only other single-shard writes there, or the key would never return to the plain pipeline. Appends are
    * excluded, because their whole value would be copied to the coordinator.
    */
-  #follows(hashes: readonly number[], kind: number): boolean {
-    const isWide = ({ shards, call }: Placed): boolean => shards.length > 1 && !call.done;
-    return MAY_BE_WIDE.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isWide));
+  #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
+    const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
+    return CROSS_SHARD_KINDS.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isPendingCrossShard));
   }
 
   get all(): WritePipeline[] {
-    return [...this.#lanes.all(), ...this.#sidings.all()];
+    return [...this.#crossShardPipelines.all(), ...this.#blockedPipelines.all()];
   }
 
-  flush(mayGoOn: () => boolean): void {
-    this.#lanes.flush(mayGoOn);
-    this.#sidings.flush(mayGoOn);
+  flush(canSend: () => boolean): void {
+    this.#crossShardPipelines.flush(canSend);
+    this.#blockedPipelines.flush(canSend);
   }
 
-  #openOf(hash: number): Placed[] | undefined {
-    const placed = this.#byKey.get(hash);
-    while (placed?.at(-1)?.call.isOpen === false) placed.pop();
-    return placed;
+  #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
+    const tracked = this.#byKey.get(hash);
+    while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
+    return tracked;
   }
 
   /** Adds a write to a cross-shard or blocked pipeline, and tracks it. If this throws, the write was not added. */
-  put(lane: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, home }: Footprint): void {
-    lane.put(call, withWidth(commands, COMMAND_FLAG.wide));
-    this.#note({ hashes, shards, home, call, lane });
+  enqueue(pipeline: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, coordinator }: Footprint): void {
+    pipeline.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.wide));
+    this.#track({ hashes, shards, coordinator, call, pipeline });
   }
 
   /** Tracks a write in a detached pipeline, so that later writes to its keys wait for its response. */
-  noteAside(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
-    const { deletion } = call.shape;
-    if (deletion === undefined) this.#note({ ...footprint, call, lane: pipeline });
-    else this.#asideRanges.set(call, deletion.rest);
+  trackDetached(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
+    const { deletion } = call.decoder;
+    if (deletion === undefined) this.#track({ ...footprint, call, pipeline });
+    else this.#detachedDeletions.set(call, deletion.remaining);
   }
 
   /**
    * Stops routing to a cross-shard or blocked pipeline, whose writes stay tracked. Returns false for any other
    * pipeline.
    */
-  end(pipeline: WritePipeline): boolean {
-    const lanes = [this.#lanes, this.#sidings].find((each) => each.find(pipeline.group) === pipeline);
-    lanes?.end(pipeline);
-    return lanes !== undefined;
+  removePipeline(pipeline: WritePipeline): boolean {
+    const pool = [this.#crossShardPipelines, this.#blockedPipelines].find((candidate) => candidate.find(pipeline.group) === pipeline);
+    pool?.remove(pipeline);
+    return pool !== undefined;
   }
 
-  #note(placed: Placed): void {
-    this.#placed.push(placed);
-    for (const hash of placed.hashes) if (!this.#byKey.get(hash)?.push(placed)) this.#byKey.set(hash, [placed]);
+  #track(tracked: TrackedWrite): void {
+    this.#tracked.push(tracked);
+    for (const hash of tracked.hashes) if (!this.#byKey.get(hash)?.push(tracked)) this.#byKey.set(hash, [tracked]);
   }
 
   /** Tracks a waiting write, so that later writes to its keys wait too. */
-  noteWaiting({ hashes, shards }: Footprint): void {
+  trackWaiting({ hashes, shards }: Footprint): void {
     for (const hash of hashes) this.#waitingKeys.add(hash);
     for (const shard of shards) this.#waitingShards.set(shard.group, shard);
   }
@@ -224,17 +224,17 @@ export class WriteLanes {
    * Returns true if a deletion of `range` must wait for earlier writes. Only the hashes of their keys are known, so the
    * check uses their shards.
    */
-  holdsDeletion(part: Range, order: number): boolean {
-    const meets = (range: Range): boolean => overlap(range, part);
+  blocksDeletion(part: Range, order: number): boolean {
+    const conflicts = (range: Range): boolean => overlaps(range, part);
     return (
-      this.#placed.some(({ call, shards }) => call.order < order && call.isOpen && shards.some(meets)) ||
-      [...this.#waitingShards.values()].some(meets) ||
-      this.#isDeleted(meets)
+      this.#tracked.some(({ call, shards }) => call.order < order && call.mayStillApply && shards.some(conflicts)) ||
+      [...this.#waitingShards.values()].some(conflicts) ||
+      this.#conflictsWithDeletion(conflicts)
     );
   }
 
   /** Tracks a waiting deletion, so that later writes to its range wait too. */
-  noteWaitingDeletion(range: Range): void {
+  trackWaitingDeletion(range: Range): void {
     this.#waitingRanges.push(range);
   }
 
@@ -249,28 +249,28 @@ export class WriteLanes {
    * Stops tracking writes that a pipeline has returned, and isolates `group` unless it is 0 (see
    * `PipelineOwner.onBlocked`). Returns the writes without their cross-shard flag.
    */
-  takeBack(loose: readonly LooseWrite[], group: number, now: number): LooseWrite[] {
-    const calls = new Set(loose.map(({ call }) => call));
-    this.#keep(this.#placed.filter(({ call }) => call.isOpen && !calls.has(call)));
-    for (const call of calls) this.#asideRanges.delete(call);
-    if (group !== 0) this.#apart.set(group, now + APART_MS);
-    return loose.map(({ call, commands }) => ({ call, commands: withWidth(commands, 0) }));
+  untrack(writes: readonly UnbatchedWrite[], group: number, now: number): UnbatchedWrite[] {
+    const calls = new Set(writes.map(({ call }) => call));
+    this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply && !calls.has(call)));
+    for (const call of calls) this.#detachedDeletions.delete(call);
+    if (group !== 0) this.#isolatedUntil.set(group, now + ISOLATION_MS);
+    return writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) }));
   }
 
   /** Removes finished writes. The index is rebuilt only when about half of the tracked writes are settled. */
-  sweep(): void {
-    for (const call of this.#asideRanges.keys()) if (!call.isOpen) this.#asideRanges.delete(call);
-    if (this.#placed[this.#placed.length >> 1]?.call.done) this.#keep(this.#placed.filter(({ call }) => call.isOpen));
+  prune(): void {
+    for (const call of this.#detachedDeletions.keys()) if (!call.mayStillApply) this.#detachedDeletions.delete(call);
+    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply));
   }
 
-  #keep(kept: readonly Placed[]): void {
-    this.#placed = [];
+  #rebuildIndex(kept: readonly TrackedWrite[]): void {
+    this.#tracked = [];
     this.#byKey.clear();
-    for (const placed of kept) this.#note(placed);
+    for (const tracked of kept) this.#track(tracked);
   }
 }
 
-function withWidth<C extends Command>(commands: readonly C[], flag: number): C[] {
+function withCrossShardFlag<C extends Command>(commands: readonly C[], flag: number): C[] {
   return commands.map((command, i) =>
     i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.wide) | flag },
   );

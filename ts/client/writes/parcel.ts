@@ -13,67 +13,67 @@ import {
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { Spares } from '../../proto/scratch.js';
-import type { WriteCall, WritePlace } from './call.js';
+import type { WriteCall, WriteLocation } from './call.js';
 
 /** A buffer that holds the encoded command headers and data of a batch. */
 interface CommandSource {
-  copyHeaders(target: Uint8Array, at: number, from: number, to: number): number;
-  copyData(target: Uint8Array, at: number, from: number, to: number): number;
+  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number;
+  copyData(target: Uint8Array, offset: number, from: number, to: number): number;
 }
 
 /** Reads the commands from an already built frame. */
 class FrameSource implements CommandSource {
   readonly frame: Buffer;
-  readonly #dataAt: number;
+  readonly #dataStart: number;
 
-  constructor(frame: Buffer, headers: number) {
+  constructor(frame: Buffer, headerCount: number) {
     this.frame = frame;
-    this.#dataAt = writeFrameDataAt(headers);
+    this.#dataStart = writeFrameDataAt(headerCount);
   }
 
-  copyHeaders(target: Uint8Array, at: number, from: number, to: number): number {
+  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number {
     const start = WRITE_FRAME_HEADERS_AT;
-    return this.#copy(target, at, start + from * COMMAND_HEADER_BYTES, start + to * COMMAND_HEADER_BYTES);
+    return this.#copy(target, offset, start + from * COMMAND_HEADER_BYTES, start + to * COMMAND_HEADER_BYTES);
   }
 
-  copyData(target: Uint8Array, at: number, from: number, to: number): number {
-    return this.#copy(target, at, this.#dataAt + from, this.#dataAt + to);
+  copyData(target: Uint8Array, offset: number, from: number, to: number): number {
+    return this.#copy(target, offset, this.#dataStart + from, this.#dataStart + to);
   }
 
-  #copy(target: Uint8Array, at: number, from: number, to: number): number {
-    this.frame.copy(target, at, from, to);
-    return at + to - from;
+  #copy(target: Uint8Array, offset: number, from: number, to: number): number {
+    this.frame.copy(target, offset, from, to);
+    return offset + to - from;
   }
 }
 
 /** A write that was taken out of its batch in order to be routed again. */
-export interface LooseWrite {
+export interface UnbatchedWrite {
   readonly call: WriteCall;
   readonly commands: readonly DecodedCommand[];
 }
 
 /** Decodes a frame back into individual writes. `calls` must be the calls with which the frame was sealed. */
-export function looseWrites(frame: Buffer, calls: readonly WriteCall[]): LooseWrite[] {
+export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): UnbatchedWrite[] {
   const commands = decodeCommands(frameBody(frame));
-  return calls.map((call) => ({ call, commands: commands.slice(call.headersFrom, call.headersFrom + call.headers) }));
+  return calls.map((call) => ({ call, commands: commands.slice(call.firstHeader, call.firstHeader + call.headerCount) }));
 }
 
 /**
  * The calls and encoded commands of one batch, independent of any session. The commands are in a scratch buffer while
  * the batch is open, and in a frame once it is sealed.
  */
-export class WriteParcel implements WritePlace {
+export class QueuedBatch implements WriteLocation {
   readonly #queue: WriteQueue;
   /** The batch's position in the queue. A requeued batch returns to this position. */
   readonly order: number;
   calls: WriteCall[] = [];
   /** The number of deleteRange commands in the batch. */
-  ranges = 0;
+  deleteRangeCount = 0;
   /** Undefined once the batch is sealed and accepts no more calls. */
   scratch: CommandScratch | undefined;
   #frame: FrameSource | undefined;
   /** True if the frame contains exactly the commands of `calls`. */
-  #whole = false;
+  #isFrameCurrent = false;
 
   constructor(queue: WriteQueue, order: number, scratch: CommandScratch | undefined) {
     this.#queue = queue;
@@ -81,13 +81,13 @@ export class WriteParcel implements WritePlace {
     this.scratch = scratch;
   }
 
-  get lastRefusal(): EraftError | undefined {
-    return this.#queue.lastRefusal();
+  get lastError(): EraftError | undefined {
+    return this.#queue.lastError();
   }
 
   /** Withdrawing a queued write is safe, because no copy of it can be applied. */
   withdraw(call: WriteCall): Outcome {
-    this.#queue.forget(call);
+    this.#queue.uncountCall(call);
     return 'not-applied';
   }
 
@@ -100,57 +100,57 @@ export class WriteParcel implements WritePlace {
   seal(): Buffer | undefined {
     const source: CommandSource | undefined = this.scratch ?? this.#frame;
     if (source === undefined) throw new Error('cannot seal a batch without commands');
-    let headers = 0;
+    let headerCount = 0;
     let dataBytes = 0;
-    let live = 0;
+    let liveCount = 0;
     for (const call of this.calls) {
-      if (call.done) continue;
-      headers += call.headers;
+      if (call.isSettled) continue;
+      headerCount += call.headerCount;
       dataBytes += call.dataBytes;
-      live++;
+      liveCount++;
     }
-    if (live === 0) return undefined;
-    if (this.#frame !== undefined && this.#whole && live === this.calls.length) return this.#frame.frame;
-    const frame = emptyWriteFrame(headers, dataBytes);
-    const dataAt = writeFrameDataAt(headers);
-    if (this.scratch !== undefined && live === this.calls.length) {
-      source.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headers);
-      source.copyData(frame, dataAt, 0, dataBytes);
+    if (liveCount === 0) return undefined;
+    if (this.#frame !== undefined && this.#isFrameCurrent && liveCount === this.calls.length) return this.#frame.frame;
+    const frame = emptyWriteFrame(headerCount, dataBytes);
+    const dataStart = writeFrameDataAt(headerCount);
+    if (this.scratch !== undefined && liveCount === this.calls.length) {
+      source.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headerCount);
+      source.copyData(frame, dataStart, 0, dataBytes);
     } else {
-      this.#compact(source, frame, dataAt);
+      this.#copyLiveCalls(source, frame, dataStart);
     }
-    this.#frame = new FrameSource(frame, headers);
-    this.#whole = true;
+    this.#frame = new FrameSource(frame, headerCount);
+    this.#isFrameCurrent = true;
     return frame;
   }
 
-  #compact(source: CommandSource, frame: Buffer, dataAt: number): void {
-    const live = this.calls.filter((call) => !call.done);
-    let headersTo = WRITE_FRAME_HEADERS_AT;
-    let dataTo = dataAt;
-    for (const call of live) {
-      const headersAt = (headersTo - WRITE_FRAME_HEADERS_AT) / COMMAND_HEADER_BYTES;
-      const bytesAt = dataTo - dataAt;
-      headersTo = source.copyHeaders(frame, headersTo, call.headersFrom, call.headersFrom + call.headers);
-      dataTo = source.copyData(frame, dataTo, call.dataFrom, call.dataFrom + call.dataBytes);
-      call.headersFrom = headersAt;
-      call.dataFrom = bytesAt;
+  #copyLiveCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
+    const liveCalls = this.calls.filter((call) => !call.isSettled);
+    let headerOffset = WRITE_FRAME_HEADERS_AT;
+    let dataOffset = dataStart;
+    for (const call of liveCalls) {
+      const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_AT) / COMMAND_HEADER_BYTES;
+      const newDataOffset = dataOffset - dataStart;
+      headerOffset = source.copyHeaders(frame, headerOffset, call.firstHeader, call.firstHeader + call.headerCount);
+      dataOffset = source.copyData(frame, dataOffset, call.dataOffset, call.dataOffset + call.dataBytes);
+      call.firstHeader = newFirstHeader;
+      call.dataOffset = newDataOffset;
     }
-    this.calls = live;
+    this.calls = liveCalls;
   }
 
   /** Returns the pending calls as individual writes. Their commands still point into this batch's frame. */
-  dissolve(): LooseWrite[] {
+  unbatch(): UnbatchedWrite[] {
     const frame = this.seal();
-    return frame === undefined ? [] : looseWrites(frame, this.calls);
+    return frame === undefined ? [] : unbatchWrites(frame, this.calls);
   }
 
   /** Returns a new batch with just one call of this sealed batch. */
-  alone(call: WriteCall): WriteParcel {
-    const parcel = new WriteParcel(this.#queue, this.order, undefined);
-    parcel.#frame = this.#frame;
-    parcel.calls = [call];
-    return parcel;
+  extractCall(call: WriteCall): QueuedBatch {
+    const batch = new QueuedBatch(this.#queue, this.order, undefined);
+    batch.#frame = this.#frame;
+    batch.calls = [call];
+    return batch;
   }
 }
 
@@ -158,131 +158,131 @@ export class WriteParcel implements WritePlace {
  * The size of the unsent writes of all groups, and a pool of encoding buffers. The router checks its limits against
  * this before it accepts a write.
  */
-export class Backlog {
+export class WriteBacklog {
   calls = 0;
   /** The encoded size of the writes. */
   bytes = 0;
-  readonly spares = new Spares(() => new CommandScratch());
+  readonly scratchPool = new Spares(() => new CommandScratch());
 
-  enter(call: WriteCall): void {
+  add(call: WriteCall): void {
     this.calls++;
-    this.bytes += weight(call);
+    this.bytes += encodedBytes(call);
   }
 
-  leave(call: WriteCall): void {
+  remove(call: WriteCall): void {
     this.calls--;
-    this.bytes -= weight(call);
+    this.bytes -= encodedBytes(call);
   }
 }
 
 /** A FIFO queue of unsent batches. New calls are added to the last batch. */
 export class WriteQueue {
-  readonly #parcels: WriteParcel[] = [];
-  readonly #backlog: Backlog;
-  #order = 0;
-  #calls = 0;
+  readonly #batches: QueuedBatch[] = [];
+  readonly #backlog: WriteBacklog;
+  #nextOrder = 0;
+  #pendingCalls = 0;
   /** Returns the most recent error that prevented sending. */
-  readonly lastRefusal: () => EraftError | undefined;
+  readonly lastError: () => EraftError | undefined;
 
-  constructor(backlog: Backlog, lastRefusal: () => EraftError | undefined) {
+  constructor(backlog: WriteBacklog, lastError: () => EraftError | undefined) {
     this.#backlog = backlog;
-    this.lastRefusal = lastRefusal;
+    this.lastError = lastError;
   }
 
-  get parcels(): readonly WriteParcel[] {
-    return this.#parcels;
+  get batches(): readonly QueuedBatch[] {
+    return this.#batches;
   }
 
   /** Returns the batch that accepts new calls, and starts one if necessary. */
-  open(): WriteParcel {
-    const last = this.#parcels.at(-1);
-    return last?.scratch === undefined ? this.openNew() : last;
+  currentBatch(): QueuedBatch {
+    const last = this.#batches.at(-1);
+    return last?.scratch === undefined ? this.startBatch() : last;
   }
 
   /** Starts a new batch, which receives all following calls. */
-  openNew(): WriteParcel {
-    const parcel = new WriteParcel(this, this.#order++, this.#backlog.spares.take());
-    this.#parcels.push(parcel);
-    return parcel;
+  startBatch(): QueuedBatch {
+    const batch = new QueuedBatch(this, this.#nextOrder++, this.#backlog.scratchPool.take());
+    this.#batches.push(batch);
+    return batch;
   }
 
   /** Registers a call whose commands were encoded into `batch`. */
-  enter(parcel: WriteParcel, call: WriteCall): void {
-    parcel.calls.push(call);
-    this.#count(parcel, call);
+  addCall(batch: QueuedBatch, call: WriteCall): void {
+    batch.calls.push(call);
+    this.#countCall(batch, call);
   }
 
-  #count(parcel: WriteParcel, call: WriteCall): void {
-    call.place = parcel;
-    this.#calls++;
-    this.#backlog.enter(call);
+  #countCall(batch: QueuedBatch, call: WriteCall): void {
+    call.location = batch;
+    this.#pendingCalls++;
+    this.#backlog.add(call);
   }
 
-  forget(call: WriteCall): void {
-    this.#calls--;
-    this.#backlog.leave(call);
+  uncountCall(call: WriteCall): void {
+    this.#pendingCalls--;
+    this.#backlog.remove(call);
   }
 
   /** True if the next batch contains a deleteRange command. */
-  get beginsWithRanges(): boolean {
-    return (this.#parcels[0]?.ranges ?? 0) > 0;
+  get nextHasDeleteRange(): boolean {
+    return (this.#batches[0]?.deleteRangeCount ?? 0) > 0;
   }
 
   /** Removes and seals the first batch that still has a pending call. */
-  take(): { parcel: WriteParcel; frame: Buffer } | undefined {
-    for (let parcel = this.#parcels.shift(); parcel !== undefined; parcel = this.#parcels.shift()) {
-      const frame = parcel.seal();
-      this.#recycle(parcel);
+  dequeue(): { batch: QueuedBatch; frame: Buffer } | undefined {
+    for (let batch = this.#batches.shift(); batch !== undefined; batch = this.#batches.shift()) {
+      const frame = batch.seal();
+      this.#releaseScratch(batch);
       if (frame === undefined) continue;
-      for (const call of parcel.calls) if (!call.done) this.forget(call);
-      return { parcel, frame };
+      for (const call of batch.calls) if (!call.isSettled) this.uncountCall(call);
+      return { batch, frame };
     }
     return undefined;
   }
 
-  #recycle(parcel: WriteParcel): void {
-    const { scratch } = parcel;
+  #releaseScratch(batch: QueuedBatch): void {
+    const { scratch } = batch;
     if (scratch === undefined) return;
-    parcel.scratch = undefined;
-    this.#backlog.spares.giveBack(scratch);
+    batch.scratch = undefined;
+    this.#backlog.scratchPool.giveBack(scratch);
   }
 
   /** Empties the queue, and returns its pending calls as individual writes. */
-  dissolve(): LooseWrite[] {
-    const loose: LooseWrite[] = [];
-    for (let taken = this.take(); taken !== undefined; taken = this.take()) loose.push(...taken.parcel.dissolve());
-    return loose;
+  drain(): UnbatchedWrite[] {
+    const writes: UnbatchedWrite[] = [];
+    for (let taken = this.dequeue(); taken !== undefined; taken = this.dequeue()) writes.push(...taken.batch.unbatch());
+    return writes;
   }
 
   /**
    * Returns a dequeued batch to its original position. The caller must be sure that no copy that was sent can ever be
    * applied.
    */
-  putBack(parcel: WriteParcel): void {
-    let at = this.#parcels.length;
-    while (at > 0 && (this.#parcels[at - 1]?.order ?? 0) > parcel.order) at--;
-    this.#parcels.splice(at, 0, parcel);
-    for (const call of parcel.calls) if (!call.done) this.#count(parcel, call);
+  requeue(batch: QueuedBatch): void {
+    let index = this.#batches.length;
+    while (index > 0 && (this.#batches[index - 1]?.order ?? 0) > batch.order) index--;
+    this.#batches.splice(index, 0, batch);
+    for (const call of batch.calls) if (!call.isSettled) this.#countCall(batch, call);
   }
 
   /** True if the queue holds no pending calls. */
   get isEmpty(): boolean {
-    return this.#calls === 0;
+    return this.#pendingCalls === 0;
   }
 }
 
 /** Returns the lowest `order` among the calls that may still be applied, or Infinity if there are none. */
-export function firstOrderOf(parcels: readonly WriteParcel[]): number {
+export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
   let first = Number.POSITIVE_INFINITY;
-  for (const { calls } of parcels) for (const { isOpen, order } of calls) if (isOpen && order < first) first = order;
+  for (const { calls } of batches) for (const { mayStillApply, order } of calls) if (mayStillApply && order < first) first = order;
   return first;
 }
 
-function weight(call: WriteCall): number {
-  return call.headers * COMMAND_HEADER_BYTES + call.dataBytes;
+function encodedBytes(call: WriteCall): number {
+  return call.headerCount * COMMAND_HEADER_BYTES + call.dataBytes;
 }
 
 /** Returns the size of a batch that contains only this call. */
-export function batchBytesAlone(call: WriteCall): number {
-  return BATCH_BYTES_EMPTY + weight(call);
+export function singleCallBatchBytes(call: WriteCall): number {
+  return BATCH_BYTES_EMPTY + encodedBytes(call);
 }

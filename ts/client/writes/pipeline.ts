@@ -26,73 +26,73 @@ import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table.js';
 import { Backoff } from '../backoff.js';
-import { isAboutReplica } from '../channel.js';
+import { isNodeFailure } from '../channel.js';
 import type { Command } from '../options.js';
-import type { PipelineParts } from '../pipeline-parts.js';
+import type { PipelineDeps } from '../pipeline-parts.js';
 import type { Shard } from '../shards.js';
-import { Lane, Silence, type Traffic } from '../traffic.js';
+import { GroupQuota, StallDetector, type InflightLimiter } from '../traffic.js';
 import type { WriteCall } from './call.js';
-import { WriteIntake } from './intake.js';
-import { type Backlog, firstOrderOf, type LooseWrite, type WriteParcel, WriteQueue } from './parcel.js';
-import { register } from './registration.js';
+import { WriteEncoder } from './intake.js';
+import { type WriteBacklog, earliestUnfinishedOrder, type UnbatchedWrite, type QueuedBatch, WriteQueue } from './parcel.js';
+import { registerSession } from './registration.js';
 import { SendWindow } from './send-window.js';
-import { type BatchOwner, WriteBatch, WriteSession, WriteSessions, writesOf } from './session.js';
-import { blame, settleApplied, settleForgotten } from './settle.js';
+import { type BatchOwner, SessionBatch, WriteSession, WriteSessions, writesInBatch } from './session.js';
+import { markBlockedCalls, settleApplied, settleWithoutStoredResults } from './settle.js';
 
 /** The pipeline's interface to the router. */
 export interface PipelineOwner {
-  readonly backlog: Backlog;
-  readonly traffic: Traffic;
+  readonly backlog: WriteBacklog;
+  readonly inflight: InflightLimiter;
   /** Returns writes to the router because `shard` has split. None of them was or will be applied in this group. */
-  notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void;
+  onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void;
   /**
    * Returns writes to the router because a transaction lock blocks them. None of them was or will be applied.
    *
    * @param group - The shard whose keys could not be locked, or 0 if no particular shard is the cause.
    */
-  heldUpBy(group: number, loose: readonly LooseWrite[]): void;
+  onBlocked(group: number, writes: readonly UnbatchedWrite[]): void;
   /**
    * Asks the router to detach a pipeline, because a transaction lock blocks one of its batches in doubt, possibly for a
    * long time.
    *
    * @param unfinished - All writes in the pipeline's sessions that may still be applied.
    */
-  setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void;
+  detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void;
   /** Returns a deleteRange call that has finished in this shard and must continue in the next. */
-  goOn(deletion: WriteCall): void;
+  continueDeletion(deletion: WriteCall): void;
 }
 
 export class WritePipeline implements BatchOwner {
   /** The shard descriptor with which calls are routed to this pipeline. */
   shard: Shard;
-  readonly silence = new Silence();
+  readonly stallDetector = new StallDetector();
   /** True if the pipeline accepts no new writes. Later writes to its keys wait, and all others use a new pipeline. */
-  isAside = false;
-  readonly #parts: PipelineParts;
+  isDetached = false;
+  readonly #deps: PipelineDeps;
   readonly #owner: PipelineOwner;
   readonly #queue: WriteQueue;
-  readonly #intake: WriteIntake;
+  readonly #encoder: WriteEncoder;
   readonly #backoff: Backoff;
   readonly #window = new SendWindow();
   /** Counts the copies in flight, including those of batches that have left their session. */
-  readonly #lane: Lane;
+  readonly #quota: GroupQuota;
   readonly #sessions = new WriteSessions();
-  #registering = false;
+  #isRegistering = false;
   /**
    * True if queued writes could overtake a batch of a retired session, and so must be routed again before they are
    * sent.
    */
   #mayOvertake = false;
-  #lastRefusal: EraftError | undefined;
+  #lastError: EraftError | undefined;
 
-  constructor(parts: PipelineParts, owner: PipelineOwner, shard: Shard) {
+  constructor(deps: PipelineDeps, owner: PipelineOwner, shard: Shard) {
     this.shard = shard;
-    this.#parts = parts;
+    this.#deps = deps;
     this.#owner = owner;
-    this.#queue = new WriteQueue(owner.backlog, () => this.lastRefusal);
-    this.#intake = new WriteIntake(parts.channel, this.#queue);
-    this.#backoff = new Backoff(parts.clock, parts.random, { firstMs: 10, mostMs: 1_000 });
-    this.#lane = new Lane(owner.traffic);
+    this.#queue = new WriteQueue(owner.backlog, () => this.lastError);
+    this.#encoder = new WriteEncoder(deps.channel, this.#queue);
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 10, maxMs: 1_000 });
+    this.#quota = new GroupQuota(owner.inflight);
   }
 
   get group(): number {
@@ -100,28 +100,28 @@ export class WritePipeline implements BatchOwner {
   }
 
   /** True if no caller is waiting for a write in this pipeline. */
-  get isIdle(): boolean {
+  get hasNoWaiters(): boolean {
     return this.#queue.isEmpty && !this.#sessions.isAwaited;
   }
 
   /** The lowest `WriteCall.order` among the writes that may still be applied, or Infinity if there are none. */
-  get firstOpen(): number {
-    return firstOrderOf([...this.#sessions.batches.map(({ parcel }) => parcel), ...this.#queue.parcels]);
+  get earliestUnfinishedOrder(): number {
+    return earliestUnfinishedOrder([...this.#sessions.batches.map(({ contents }) => contents), ...this.#queue.batches]);
   }
 
   /** True if nothing is queued or in flight, including batches in doubt whose callers have stopped waiting. */
-  get isQuiet(): boolean {
-    return this.#queue.isEmpty && !this.#registering && this.#sessions.isEmpty;
+  get isIdle(): boolean {
+    return this.#queue.isEmpty && !this.#isRegistering && this.#sessions.isEmpty;
   }
 
   /** The most recent error that prevented sending. */
-  get lastRefusal(): EraftError | undefined {
-    return this.#parts.channel.isUp ? this.#lastRefusal : (this.#parts.channel.lastReason ?? this.#lastRefusal);
+  get lastError(): EraftError | undefined {
+    return this.#deps.channel.isUp ? this.#lastError : (this.#deps.channel.lastDownReason ?? this.#lastError);
   }
 
   /** Adds a write to the queue. If this throws, the write was not added. */
-  put(call: WriteCall, commands: readonly Command[]): void {
-    this.#intake.put(call, commands);
+  enqueue(call: WriteCall, commands: readonly Command[]): void {
+    this.#encoder.enqueue(call, commands);
   }
 
   /**
@@ -129,26 +129,26 @@ export class WritePipeline implements BatchOwner {
    * backoff.
    */
   flush(): void {
-    const { channel } = this.#parts;
-    if (!channel.isUp || this.#backoff.waiting) return;
-    for (const session of this.#sessions.retired) this.#repeat(session);
-    if (this.#sessions.current !== undefined) this.#repeat(this.#sessions.current);
-    const mustWait = this.#sessions.hasOldCalls;
+    const { channel } = this.#deps;
+    if (!channel.isUp || this.#backoff.isWaiting) return;
+    for (const session of this.#sessions.retired) this.#resend(session);
+    if (this.#sessions.current !== undefined) this.#resend(this.#sessions.current);
+    const mustWait = this.#sessions.hasRetiredWaiters;
     if (mustWait) this.#mayOvertake = true;
-    else if (this.#mayOvertake) this.#sortAnew();
-    while (!this.#queue.isEmpty && this.#hasRoom() && channel.isUp && !this.#backoff.waiting) {
+    else if (this.#mayOvertake) this.#rerouteQueued();
+    while (!this.#queue.isEmpty && this.#hasCapacity() && channel.isUp && !this.#backoff.isWaiting) {
       if (this.#sessions.current === undefined) {
         this.#register();
         return;
       }
-      if (mustWait || this.#sessions.current.span > LIMITS.sessionWindow) return;
+      if (mustWait || this.#sessions.current.windowSpan > LIMITS.sessionWindow) return;
       // A log entry may contain only a few deleteRange commands, so send one such batch at a time. Later writes wait
       // behind it.
-      if (this.#queue.beginsWithRanges && this.#sessions.current.batches.some(({ parcel }) => parcel.ranges > 0))
+      if (this.#queue.nextHasDeleteRange && this.#sessions.current.batches.some(({ contents }) => contents.deleteRangeCount > 0))
         return;
-      const taken = this.#queue.take();
+      const taken = this.#queue.dequeue();
       if (taken === undefined) return;
-      this.#sendNew(this.#sessions.current, taken.parcel, taken.frame);
+      this.#sendNew(this.#sessions.current, taken.batch, taken.frame);
     }
   }
 
@@ -156,87 +156,87 @@ export class WritePipeline implements BatchOwner {
    * Returns the queued writes to the router. Batches of retired sessions may still be applied although their callers
    * have stopped waiting, and only the router can hold back later writes to the same keys.
    */
-  #sortAnew(): void {
+  #rerouteQueued(): void {
     this.#mayOvertake = false;
-    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.heldUpBy(0, this.#queue.dissolve());
+    if (this.#sessions.retired.length > 0 && !this.#queue.isEmpty) this.#owner.onBlocked(0, this.#queue.drain());
   }
 
-  #hasRoom(): boolean {
-    return this.#window.admits(this.#lane.bytes) && this.#lane.hasRoom;
+  #hasCapacity(): boolean {
+    return this.#window.canSend(this.#quota.bytes) && this.#quota.hasCapacity;
   }
 
-  #sendNew(session: WriteSession, parcel: WriteParcel, frame: Buffer): void {
+  #sendNew(session: WriteSession, contents: QueuedBatch, frame: Buffer): void {
     stampSession(frame, session, session.nextSequence, session.acknowledged);
-    const batch = new WriteBatch(this, session, parcel, frame, this.shard);
+    const batch = new SessionBatch(this, session, contents, frame, this.shard);
     session.nextSequence++;
     session.batches.push(batch);
     this.#send(batch);
   }
 
-  #repeat(session: WriteSession): void {
-    if (session.batches.every(({ outstanding }) => outstanding)) return;
-    for (const batch of session.toRepeat()) {
-      if (!this.#hasRoom() || !this.#parts.channel.isUp) return;
+  #resend(session: WriteSession): void {
+    if (session.batches.every(({ isInFlight }) => isInFlight)) return;
+    for (const batch of session.batchesToResend()) {
+      if (!this.#hasCapacity() || !this.#deps.channel.isUp) return;
       this.#send(batch);
     }
   }
 
-  #send(batch: WriteBatch): void {
-    const { channel, turn } = this.#parts;
-    batch.outstanding = true;
-    batch.gap = false;
+  #send(batch: SessionBatch): void {
+    const { channel, turn } = this.#deps;
+    batch.isInFlight = true;
+    batch.followsGap = false;
     batch.sentAt = turn.now();
-    this.#lane.enter(batch.frame.length);
+    this.#quota.acquire(batch.frame.length);
     const { deadline } = batch;
-    const patienceMs = deadline === 0 ? this.#parts.timeoutMs : deadline - turn.now();
+    const timeoutMs = deadline === 0 ? this.#deps.timeoutMs : deadline - turn.now();
     // Only the log can decide the outcome of a batch in doubt, so disable the stale-route check that could reject it
     // earlier.
     const neighbour = batch.maybeProposed ? 0 : batch.shard.neighbour;
-    channel.send(batch.frame, FRAME.write, this.group, patienceMs, batch, neighbour);
+    channel.send(batch.frame, FRAME.write, this.group, timeoutMs, batch, neighbour);
   }
 
   // Responses. Any of them may be for a batch that has already left its session.
 
-  onBatchAnswer(batch: WriteBatch, body: Uint8Array): void {
+  onBatchResponse(batch: SessionBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
     if (result.status === BATCH_STATUS.heldUp) {
-      this.#onKeyLent(batch, result);
+      this.#onKeyLocked(batch, result);
       return;
     }
-    const commands = batch.parcel.calls.length;
-    const tells =
+    const callCount = batch.contents.calls.length;
+    const hasResultCount =
       result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.forgotten && result.firstRevision > 0);
-    if (tells && result.count !== commands)
-      throw malformed(`${result.count} results for a batch of ${commands} commands`);
-    batch.outstanding = false;
-    this.#returned(batch);
-    this.#parts.turn.touch();
-    this.#window.answered(batch.frame.length, batch.sentAt, this.#parts.turn.now());
-    if (batch.left) return;
-    if (result.status === BATCH_STATUS.gap) this.#onGap(batch);
-    else if (result.status === BATCH_STATUS.notHere) this.#onNotHere(batch);
+    if (hasResultCount && result.count !== callCount)
+      throw malformed(`${result.count} results for a batch of ${callCount} commands`);
+    batch.isInFlight = false;
+    this.#releaseQuota(batch);
+    this.#deps.turn.scheduleEnd();
+    this.#window.onResponse(batch.frame.length, batch.sentAt, this.#deps.turn.now());
+    if (batch.hasLeftSession) return;
+    if (result.status === BATCH_STATUS.gap) this.#onSequenceGap(batch);
+    else if (result.status === BATCH_STATUS.notHere) this.#onStaleRoute(batch);
     else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.foreign)
       this.#onSessionUnknown(batch);
     else this.#onApplied(batch, result);
   }
 
-  #onApplied(batch: WriteBatch, result: ResultReader): void {
-    this.silence.end();
-    this.#sessions.forget(batch);
-    if (result.status === BATCH_STATUS.forgotten) settleForgotten(batch, result, this.#parts.pending);
-    else for (const call of settleApplied(batch, result, this.#parts.pending)) this.#again(batch, call);
-    this.#served();
+  #onApplied(batch: SessionBatch, result: ResultReader): void {
+    this.stallDetector.recordProgress();
+    this.#sessions.removeBatch(batch);
+    if (result.status === BATCH_STATUS.forgotten) settleWithoutStoredResults(batch, result, this.#deps.pending);
+    else for (const call of settleApplied(batch, result, this.#deps.pending)) this.#resubmit(batch, call);
+    this.#onProgress();
   }
 
-  #served(): void {
-    this.#lastRefusal = undefined;
+  #onProgress(): void {
+    this.#lastError = undefined;
     this.#backoff.reset();
-    this.#parts.turn.touch();
+    this.#deps.turn.scheduleEnd();
   }
 
-  #again(batch: WriteBatch, call: WriteCall): void {
-    if (call.shape.deletion === undefined) this.#queue.putBack(batch.parcel.alone(call));
-    else this.#owner.goOn(call);
+  #resubmit(batch: SessionBatch, call: WriteCall): void {
+    if (call.decoder.deletion === undefined) this.#queue.requeue(batch.contents.extractCall(call));
+    else this.#owner.continueDeletion(call);
   }
 
   /**
@@ -244,122 +244,122 @@ export class WritePipeline implements BatchOwner {
    * moved, or every copy was rejected. Later batches cannot be applied either, because they follow a gap. Earlier
    * batches are resent until they get a response.
    */
-  #onNotHere(batch: WriteBatch): void {
-    this.#owner.notHere(this, batch.shard, this.#dissolveFrom(batch));
+  #onStaleRoute(batch: SessionBatch): void {
+    this.#owner.onStaleRoute(this, batch.shard, this.#takeWritesFrom(batch));
   }
 
-  #dissolveFrom(batch: WriteBatch): LooseWrite[] {
-    this.#leaveSession(batch);
-    return this.#queue.dissolve();
+  #takeWritesFrom(batch: SessionBatch): UnbatchedWrite[] {
+    this.#requeueFrom(batch);
+    return this.#queue.drain();
   }
 
-  onBatchRefused(batch: WriteBatch, error: EraftError): void {
-    this.#returned(batch);
-    if (batch.left) return;
+  onBatchRejected(batch: SessionBatch, error: EraftError): void {
+    this.#releaseQuota(batch);
+    if (batch.hasLeftSession) return;
     if (error.code === 'ERAFT_SEQUENCE_GAP') {
-      this.#onGap(batch);
+      this.#onSequenceGap(batch);
       return;
     }
     if (error.code === 'ERAFT_NOT_HERE' && batch.certainlyNotProposed) {
-      this.#onNotHere(batch);
+      this.#onStaleRoute(batch);
       return;
     }
-    this.#lastRefusal = error;
+    this.#lastError = error;
     if (error.code === 'ERAFT_OVERLOADED' || error.code === 'ERAFT_TIMEOUT')
-      this.#window.tooMuch(batch.sentAt, this.#parts.turn.now());
+      this.#window.onCongestion(batch.sentAt, this.#deps.turn.now());
     if (error.outcome !== 'not-applied') batch.maybeProposed = true;
     // No retry can reach the log to learn the outcome.
     const staysInDoubt = batch.maybeProposed && error.code === 'ERAFT_FORBIDDEN';
-    if (batch.session.dead || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
-    else if (!error.retryable && !batch.maybeProposed && !isAboutReplica(error)) this.#refuse(batch, error);
-    else if (error.shard !== undefined && error.shard !== this.group) this.#onHeldUp(batch, error.shard);
-    else this.#pause(error);
+    if (batch.session.isExpired || staysInDoubt || error.code === 'ERAFT_SESSION_EXPIRED') this.#onSessionUnknown(batch);
+    else if (!error.retryable && !batch.maybeProposed && !isNodeFailure(error)) this.#rejectBatch(batch, error);
+    else if (error.shard !== undefined && error.shard !== this.group) this.#onBlocked(batch, error.shard);
+    else this.#retryLater(error);
     // Drop a blocked batch that has no waiting callers. Otherwise it could delay later batches for as long as a shard
     // is unavailable.
     const isStuck = error.code === 'ERAFT_KEY_LENT' || error.code === 'ERAFT_UNAVAILABLE';
-    if (isStuck && !batch.left && batch.certainlyNotProposed && !batch.isAwaited) {
-      this.#leaveSession(batch);
-      this.#parts.turn.touch();
+    if (isStuck && !batch.hasLeftSession && batch.certainlyNotProposed && !batch.isAwaited) {
+      this.#requeueFrom(batch);
+      this.#deps.turn.scheduleEnd();
     }
   }
 
-  #onKeyLent(batch: WriteBatch, result: ResultReader): void {
-    batch.onRefused(new EraftError('ERAFT_KEY_LENT', 'some of the keys are locked by a cross-shard transaction'));
-    if (batch.left) return;
+  #onKeyLocked(batch: SessionBatch, result: ResultReader): void {
+    batch.onRejected(new EraftError('ERAFT_KEY_LENT', 'some of the keys are locked by a cross-shard transaction'));
+    if (batch.hasLeftSession) return;
     if (batch.certainlyNotProposed) {
-      if (blame(batch, result)) this.#onHeldUp(batch, 0);
-    } else if (!this.isAside) this.#owner.setAside(this, this.#sessions.batches.flatMap(writesOf));
+      if (markBlockedCalls(batch, result)) this.#onBlocked(batch, 0);
+    } else if (!this.isDetached) this.#owner.detach(this, this.#sessions.batches.flatMap(writesInBatch));
   }
 
   /** Removes and returns the writes that have not been sent yet. */
-  takeQueued(): LooseWrite[] {
-    return this.#queue.dissolve();
+  drainQueue(): UnbatchedWrite[] {
+    return this.#queue.drain();
   }
 
   /** Retires the session of a blocked batch, so that later writes to other keys do not wait behind it. */
-  #onHeldUp(batch: WriteBatch, group: number): void {
+  #onBlocked(batch: SessionBatch, group: number): void {
     this.#retire(batch.session);
-    this.#pause(undefined);
-    this.#owner.heldUpBy(group, batch.certainlyNotProposed ? this.#dissolveFrom(batch) : []);
+    this.#retryLater(undefined);
+    this.#owner.onBlocked(group, batch.certainlyNotProposed ? this.#takeWritesFrom(batch) : []);
   }
 
-  onBatchLost(batch: WriteBatch): void {
-    this.#returned(batch);
-    if (!batch.left && batch.session.dead) this.#onSessionUnknown(batch);
+  onBatchLost(batch: SessionBatch): void {
+    this.#releaseQuota(batch);
+    if (!batch.hasLeftSession && batch.session.isExpired) this.#onSessionUnknown(batch);
   }
 
-  #returned(batch: WriteBatch): void {
-    this.#lane.leave(batch.frame.length);
+  #releaseQuota(batch: SessionBatch): void {
+    this.#quota.release(batch.frame.length);
   }
 
   /**
    * Handles a batch that arrived before an earlier one of its session. The earlier batch is already being resent, or
    * will be at the end of the turn.
    */
-  #onGap(batch: WriteBatch): void {
-    batch.gap = true;
-    if (batch.session.dead) this.#onSessionUnknown(batch);
-    else if (this.isAside && batch.certainlyNotProposed) this.#owner.heldUpBy(0, this.#dissolveFrom(batch));
-    else if (batch.session.batches[0] === batch) this.#pause(undefined);
-    else this.#parts.turn.touch();
+  #onSequenceGap(batch: SessionBatch): void {
+    batch.followsGap = true;
+    if (batch.session.isExpired) this.#onSessionUnknown(batch);
+    else if (this.isDetached && batch.certainlyNotProposed) this.#owner.onBlocked(0, this.#takeWritesFrom(batch));
+    else if (batch.session.batches[0] === batch) this.#retryLater(undefined);
+    else this.#deps.turn.scheduleEnd();
   }
 
   /** Rejects the calls of a batch that failed permanently. The gap that it leaves in the sequence ends the session. */
-  #refuse(batch: WriteBatch, error: EraftError): void {
-    for (const call of batch.parcel.calls) this.#parts.pending.reject(call, error);
-    this.#leaveSession(batch);
-    this.#parts.turn.touch();
+  #rejectBatch(batch: SessionBatch, error: EraftError): void {
+    for (const call of batch.contents.calls) this.#deps.pending.reject(call, error);
+    this.#requeueFrom(batch);
+    this.#deps.turn.scheduleEnd();
   }
 
   /**
    * Handles a session that the cluster has evicted. A batch whose copies were all rejected was not applied, and neither
    * was any later batch, so these are requeued. The calls of a batch in doubt fail with ERAFT_SESSION_EXPIRED.
    */
-  #onSessionUnknown(batch: WriteBatch): void {
+  #onSessionUnknown(batch: SessionBatch): void {
     const { session } = batch;
-    session.dead = true;
+    session.isExpired = true;
     this.#retire(session);
-    const certain = session.batches.find((other) => other.certainlyNotProposed);
-    if (certain !== undefined) this.#leaveSession(certain);
-    const expired = new EraftError(
+    const firstUnproposed = session.batches.find((other) => other.certainlyNotProposed);
+    if (firstUnproposed !== undefined) this.#requeueFrom(firstUnproposed);
+    const expiredError = new EraftError(
       'ERAFT_SESSION_EXPIRED',
       'the session has expired, so the outcome of the write is unknown; it may have been applied',
     );
     for (const other of [...session.batches]) {
-      if (other.outstanding) continue; // Its own response will decide it.
-      this.#sessions.forget(other);
-      for (const call of other.parcel.calls) this.#parts.pending.reject(call, expired);
+      if (other.isInFlight) continue; // Its own response will decide it.
+      this.#sessions.removeBatch(other);
+      for (const call of other.contents.calls) this.#deps.pending.reject(call, expiredError);
     }
-    this.#parts.turn.touch();
+    this.#deps.turn.scheduleEnd();
   }
 
   /**
    * Requeues `from` and all later batches for a new session. `from` must be certain never to be applied. Copies of
    * later batches that are still in flight are harmless, because they follow the gap that it leaves.
    */
-  #leaveSession(from: WriteBatch): void {
+  #requeueFrom(from: SessionBatch): void {
     const { session } = from;
-    for (const batch of session.cut(from)) this.#queue.putBack(batch.parcel);
+    for (const batch of session.removeFrom(from)) this.#queue.requeue(batch.contents);
     this.#retire(session);
   }
 
@@ -368,34 +368,34 @@ export class WritePipeline implements BatchOwner {
     this.#mayOvertake = true;
   }
 
-  withdrawFromBatch(batch: WriteBatch, call: WriteCall): Outcome {
-    if (!batch.certainlyNotProposed || batch.left) return 'unknown';
-    this.#leaveSession(batch);
-    return batch.parcel.withdraw(call);
+  withdrawFromBatch(batch: SessionBatch, call: WriteCall): Outcome {
+    if (!batch.certainlyNotProposed || batch.hasLeftSession) return 'unknown';
+    this.#requeueFrom(batch);
+    return batch.contents.withdraw(call);
   }
 
-  #pause(reason: EraftError | undefined): void {
-    if (reason !== undefined && isAboutReplica(reason)) this.#parts.channel.fail(reason);
+  #retryLater(reason: EraftError | undefined): void {
+    if (reason !== undefined && isNodeFailure(reason)) this.#deps.channel.fail(reason);
     this.#backoff.wait(() => this.flush());
   }
 
   // Session registration.
 
   #register(): void {
-    if (this.#registering) return;
-    this.#registering = true;
-    this.#lane.enter(0);
+    if (this.#isRegistering) return;
+    this.#isRegistering = true;
+    this.#quota.acquire(0);
     const { shard } = this;
-    register(this.#parts, shard, (outcome) => {
-      this.#registering = false;
-      this.#lane.leave(0);
-      if (outcome === 'not-here') this.#owner.notHere(this, shard, this.#queue.dissolve());
+    registerSession(this.#deps, shard, (outcome) => {
+      this.#isRegistering = false;
+      this.#quota.release(0);
+      if (outcome === 'not-here') this.#owner.onStaleRoute(this, shard, this.#queue.drain());
       else if (outcome instanceof WriteSession) {
         this.#sessions.current = outcome;
-        this.#served();
+        this.#onProgress();
       } else if (outcome !== 'lost') {
-        this.#lastRefusal = outcome;
-        this.#pause(outcome);
+        this.#lastError = outcome;
+        this.#retryLater(outcome);
       }
     });
   }

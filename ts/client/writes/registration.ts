@@ -4,43 +4,43 @@ import { drawSecret, registerFrame } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table.js';
-import type { Awaiting } from '../channel.js';
-import type { PipelineParts } from '../pipeline-parts.js';
+import type { ResponseHandler } from '../channel.js';
+import type { PipelineDeps } from '../pipeline-parts.js';
 import type { Shard } from '../shards.js';
 import { WriteSession } from './session.js';
 
-const PATIENCE_MS_MIN = 1_000;
+const TIMEOUT_MS_MIN = 1_000;
 
 /**
  * The result of a registration. If a session was created despite an error, it is never used and is eventually evicted.
  */
-export type Registered = WriteSession | EraftError | 'not-here' | 'lost';
+export type RegistrationResult = WriteSession | EraftError | 'not-here' | 'lost';
 
-export function register(parts: PipelineParts, shard: Shard, then: (outcome: Registered) => void): void {
-  const { pending, turn, timeoutMs, channel } = parts;
-  const secret = drawSecret(parts.secretRandom);
-  const answer: Awaiting = {
-    answerKind: FRAME.written,
-    onAnswer(body) {
+export function registerSession(deps: PipelineDeps, shard: Shard, callback: (outcome: RegistrationResult) => void): void {
+  const { pending, turn, timeoutMs, channel } = deps;
+  const secret = drawSecret(deps.secretRandom);
+  const handler: ResponseHandler = {
+    responseKind: FRAME.written,
+    onResponse(body) {
       const { status, firstRevision } = new ResultReader(body);
-      if (status === BATCH_STATUS.notHere) then('not-here');
+      if (status === BATCH_STATUS.notHere) callback('not-here');
       else if (status !== BATCH_STATUS.applied || firstRevision === 0) throw malformed('registration response without a session id');
-      else then(new WriteSession(firstRevision, secret));
+      else callback(new WriteSession(firstRevision, secret));
     },
-    onRefused(error) {
-      if (error.code === 'ERAFT_NOT_HERE') then('not-here');
-      else then(error.code === 'ERAFT_TIMEOUT' ? unconfirmed(shard, error) : error);
+    onRejected(error) {
+      if (error.code === 'ERAFT_NOT_HERE') callback('not-here');
+      else callback(error.code === 'ERAFT_TIMEOUT' ? registrationTimeoutError(shard, error) : error);
     },
-    onLost: () => then('lost'),
+    onLost: () => callback('lost'),
   };
   // Time out before the earliest call does, so that its error can name the cause. The minimum avoids registering
   // sessions that are abandoned at once.
-  const patienceMs = Math.min(timeoutMs, Math.max(PATIENCE_MS_MIN, pending.firstDeadline - turn.now()));
-  channel.send(registerFrame(secret), FRAME.write, shard.group, patienceMs, answer, shard.neighbour);
+  const requestTimeoutMs = Math.min(timeoutMs, Math.max(TIMEOUT_MS_MIN, pending.earliestDeadline - turn.now()));
+  channel.send(registerFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbour);
 }
 
 /** Converts a registration timeout into a `not-applied` error: the writes that wait for the session were never sent. */
-function unconfirmed({ group }: Shard, cause: EraftError): EraftError {
-  const why = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
-  return new EraftError('ERAFT_UNAVAILABLE', why, { cause });
+function registrationTimeoutError({ group }: Shard, cause: EraftError): EraftError {
+  const message = `shard ${group} is not committing writes and may have lost its quorum. Run eraft status to find unreachable nodes`;
+  return new EraftError('ERAFT_UNAVAILABLE', message, { cause });
 }

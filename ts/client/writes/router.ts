@@ -13,17 +13,17 @@
 // Tested:  test/client/shards-random.test.ts, against groups that split at random times.
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { ChannelUser } from '../channel.js';
+import type { ChannelListener } from '../channel.js';
 import type { Command } from '../options.js';
-import type { PipelineParts } from '../pipeline-parts.js';
-import { Pipelines } from '../pipelines.js';
-import { EMPTY_RANGE, overlap, partIn } from '../range.js';
-import type { Shard, Shards } from '../shards.js';
-import { Traffic } from '../traffic.js';
+import type { PipelineDeps } from '../pipeline-parts.js';
+import { PipelinePool } from '../pipelines.js';
+import { EMPTY_RANGE, overlaps, clampToShard } from '../range.js';
+import type { Shard, ClientShardMap } from '../shards.js';
+import { InflightLimiter } from '../traffic.js';
 import type { WriteCall } from './call.js';
-import type { Deletion } from './deletion.js';
-import { type Footprint, footprintOf, WriteLanes } from './lanes.js';
-import { Backlog, type LooseWrite } from './parcel.js';
+import type { RangeDeletion } from './deletion.js';
+import { type Footprint, computeFootprint, CrossShardWrites } from './lanes.js';
+import { WriteBacklog, type UnbatchedWrite } from './parcel.js';
 import { type PipelineOwner, WritePipeline } from './pipeline.js';
 import { WaitingWrites } from './waiting.js';
 
@@ -34,107 +34,107 @@ export interface WriteLimits {
   readonly queueBytesMax: number;
 }
 
-export class WriteRouter implements ChannelUser, PipelineOwner {
-  readonly backlog = new Backlog();
-  readonly traffic: Traffic;
-  readonly #parts: PipelineParts;
-  readonly #shards: Shards;
+export class WriteRouter implements ChannelListener, PipelineOwner {
+  readonly backlog = new WriteBacklog();
+  readonly inflight: InflightLimiter;
+  readonly #deps: PipelineDeps;
+  readonly #shardMap: ClientShardMap;
   readonly #limits: WriteLimits;
-  readonly #pipelines: Pipelines<WritePipeline>;
-  readonly #lanes: WriteLanes;
+  readonly #pipelines: PipelinePool<WritePipeline>;
+  readonly #crossShard: CrossShardWrites;
   /** Caches `earliestUnfinishedOrder` of the plain pipelines for the current turn, by group. */
-  readonly #firstPlain = new Map<number, number>();
+  readonly #earliestPlainOrder = new Map<number, number>();
   readonly #waiting: WaitingWrites;
   /** The pipelines whose shard has split. Later writes to their old range wait until they have drained. */
-  readonly #changing = new Set<WritePipeline>();
+  readonly #draining = new Set<WritePipeline>();
   /** The deleteRange calls that still have to visit further shards. */
-  readonly #deletions = new Map<WriteCall, Deletion>();
+  readonly #deletions = new Map<WriteCall, RangeDeletion>();
   /** True if a waiting write may have become routable. */
-  #mayGoOn = false;
-  #order = 0;
-  readonly #canSend = (): boolean => this.#parts.channel.isUp && !this.traffic.isFull;
+  #shouldReroute = false;
+  #lastOrder = 0;
+  readonly #canSend = (): boolean => this.#deps.channel.isUp && !this.inflight.isFull;
 
-  constructor(parts: PipelineParts, shards: Shards, limits: WriteLimits) {
-    const { channel } = parts;
-    this.#parts = parts;
-    this.#shards = shards;
+  constructor(deps: PipelineDeps, shards: ClientShardMap, limits: WriteLimits) {
+    const { channel } = deps;
+    this.#deps = deps;
+    this.#shardMap = shards;
     this.#limits = limits;
     this.#waiting = new WaitingWrites(channel, this.backlog);
-    this.#pipelines = new Pipelines((shard) => new WritePipeline(parts, this, shard));
-    this.#lanes = new WriteLanes((shard) => new WritePipeline(parts, this, shard));
+    this.#pipelines = new PipelinePool((shard) => new WritePipeline(deps, this, shard));
+    this.#crossShard = new CrossShardWrites((shard) => new WritePipeline(deps, this, shard));
     const framesMax = (): number => Math.min(channel.limits.inflightBatchesMax, LIMITS.sessionWindow);
-    this.traffic = new Traffic(framesMax, () => shards.only === undefined);
-    shards.listen(() => this.#onMap());
+    this.inflight = new InflightLimiter(framesMax, () => shards.onlyShard === undefined);
+    shards.onChange(() => this.#onShardMapChanged());
   }
 
   /** Accepts a write. If this throws, the write was not accepted. */
   submit(call: WriteCall, commands: readonly Command[], signal: AbortSignal | undefined): void {
     const { calls, bytes } = this.backlog;
-    if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#overloaded();
-    call.order = ++this.#order;
-    const { only } = this.#shards;
-    const isPlain = call.shape.deletion === undefined && !this.#holdsBack();
-    if (only !== undefined && isPlain)
-      this.#pipelines.of(only).put(call, commands); // Fast path: no routing is needed.
-    else if (!this.#place(call, commands, this.#isCrowded())) {
-      this.#waiting.take(call, commands);
-      this.#shards.ask();
+    if (calls >= this.#limits.queueCommandsMax || bytes >= this.#limits.queueBytesMax) throw this.#queueFullError();
+    call.order = ++this.#lastOrder;
+    const { onlyShard } = this.#shardMap;
+    const isPlain = call.decoder.deletion === undefined && !this.#hasBarriers();
+    if (onlyShard !== undefined && isPlain)
+      this.#pipelines.getOrCreate(onlyShard).enqueue(call, commands); // Fast path: no routing is needed.
+    else if (!this.#route(call, commands, this.#isQueueHalfFull())) {
+      this.#waiting.add(call, commands);
+      this.#shardMap.refreshIfStale();
     }
-    this.#parts.pending.add(call, signal);
-    this.#parts.turn.touch();
+    this.#deps.pending.add(call, signal);
+    this.#deps.turn.scheduleEnd();
   }
 
   /**
    * Adds a write to the right pipeline. Returns false if it has to wait. @throws EraftError if the pipeline rejects it.
    */
-  #place(call: WriteCall, commands: readonly Command[], isCrowded = false): boolean {
-    const { deletion } = call.shape;
-    if (deletion !== undefined) return this.#placeDeletion(call, deletion, isCrowded);
-    if (this.#shards.only === undefined && (commands.length > 1 || this.#lanes.isInUse || call.isHeldUp))
-      return this.#placeByKeys(call, commands, isCrowded);
-    return this.#placeIn(this.#shards.of(commands[0]?.key ?? ''), call, commands, isCrowded);
+  #route(call: WriteCall, commands: readonly Command[], isQueueHalfFull = false): boolean {
+    const { deletion } = call.decoder;
+    if (deletion !== undefined) return this.#routeDeletion(call, deletion, isQueueHalfFull);
+    if (this.#shardMap.onlyShard === undefined && (commands.length > 1 || this.#crossShard.isInUse || call.isBlocked))
+      return this.#routeByKeys(call, commands, isQueueHalfFull);
+    return this.#enqueuePlain(this.#shardMap.shardForKey(commands[0]?.key ?? ''), call, commands, isQueueHalfFull);
   }
 
-  #placeIn(shard: Shard, call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
-    const pipeline = this.#pipelines.of(shard);
-    pipeline.silence.admit(pipeline, this.#parts.turn.now(), isCrowded);
-    if (this.#holdsBack() && this.#isHeld(shard, call.order)) return false;
-    pipeline.put(call, commands);
-    if (this.#firstPlain.size > 0 && call.order < (this.#firstPlain.get(shard.group) ?? 0))
-      this.#firstPlain.set(shard.group, call.order);
+  #enqueuePlain(shard: Shard, call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): boolean {
+    const pipeline = this.#pipelines.getOrCreate(shard);
+    pipeline.stallDetector.admit(pipeline, this.#deps.turn.now(), isQueueHalfFull);
+    if (this.#hasBarriers() && this.#isBehindBarrier(shard, call.order)) return false;
+    pipeline.enqueue(call, commands);
+    if (this.#earliestPlainOrder.size > 0 && call.order < (this.#earliestPlainOrder.get(shard.group) ?? 0))
+      this.#earliestPlainOrder.set(shard.group, call.order);
     return true;
   }
 
-  #placeDeletion(call: WriteCall, deletion: Deletion, isCrowded: boolean): boolean {
-    const shard = this.#shards.only ?? this.#shards.edgeOf(deletion.rest, deletion.reverse);
-    deletion.enter(shard);
-    const commands = [deletion.commandIn(shard)];
-    const goesAlone = call.isHeldUp && this.#shards.only === undefined;
-    const isHeld =
-      this.#lanes.holdsDeletion(partIn(deletion.rest, shard), call.order) ||
-      (goesAlone && this.#isBehindPlain(shard, call.order));
-    let isPlaced = !isHeld;
-    if (isHeld) this.#lanes.noteWaitingDeletion(deletion.rest);
-    else if (goesAlone) this.#placeAlone(call, commands, { hashes: [], shards: [shard], home: shard });
-    else isPlaced = this.#placeIn(shard, call, commands, isCrowded);
-    if (deletion.beyond !== EMPTY_RANGE) this.#deletions.set(call, deletion);
+  #routeDeletion(call: WriteCall, deletion: RangeDeletion, isQueueHalfFull: boolean): boolean {
+    const shard = this.#shardMap.onlyShard ?? this.#shardMap.firstShardOf(deletion.remaining, deletion.reverse);
+    deletion.startShard(shard);
+    const commands = [deletion.commandFor(shard)];
+    const needsDetached = call.isBlocked && this.#shardMap.onlyShard === undefined;
+    const mustWait =
+      this.#crossShard.blocksDeletion(clampToShard(deletion.remaining, shard), call.order) ||
+      (needsDetached && this.#mustWaitForPlainWrites(shard, call.order));
+    let isRouted = !mustWait;
+    if (mustWait) this.#crossShard.trackWaitingDeletion(deletion.remaining);
+    else if (needsDetached) this.#enqueueDetached(call, commands, { hashes: [], shards: [shard], coordinator: shard });
+    else isRouted = this.#enqueuePlain(shard, call, commands, isQueueHalfFull);
+    if (deletion.afterCurrentShard !== EMPTY_RANGE) this.#deletions.set(call, deletion);
     else this.#deletions.delete(call);
-    return isPlaced;
+    return isRouted;
   }
 
   /** Routes a write that may span shards, or that may have to be ordered after a cross-shard write. */
-  #placeByKeys(call: WriteCall, commands: readonly Command[], isCrowded: boolean): boolean {
-    const [footprint, now] = [footprintOf(this.#shards, commands), this.#parts.turn.now()];
-    const way = this.#lanes.wayOf(call, commands, footprint, now);
-    if (way === 'plain') return this.#placeIn(footprint.home, call, commands, isCrowded);
-    if (way === 'wait' || footprint.shards.some((shard) => this.#isBehindPlain(shard, call.order))) {
-      this.#lanes.noteWaiting(footprint);
+  #routeByKeys(call: WriteCall, commands: readonly Command[], isQueueHalfFull: boolean): boolean {
+    const [footprint, now] = [computeFootprint(this.#shardMap, commands), this.#deps.turn.now()];
+    const route = this.#crossShard.chooseRoute(call, commands, footprint, now);
+    if (route === 'plain') return this.#enqueuePlain(footprint.coordinator, call, commands, isQueueHalfFull);
+    if (route === 'wait' || footprint.shards.some((shard) => this.#mustWaitForPlainWrites(shard, call.order))) {
+      this.#crossShard.trackWaiting(footprint);
       return false;
     }
-    if (way === 'alone') this.#placeAlone(call, commands, footprint);
+    if (route === 'alone') this.#enqueueDetached(call, commands, footprint);
     else {
-      way.silence.admit(way, now, isCrowded);
-      this.#lanes.put(way, call, commands, footprint);
+      route.stallDetector.admit(route, now, isQueueHalfFull);
+      this.#crossShard.enqueue(route, call, commands, footprint);
     }
     return true;
   }
@@ -143,24 +143,24 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
    * Gives a write its own detached pipeline. Used for a write that a transaction lock blocks and that cannot use a
    * blocked pipeline, such as a deleteRange.
    */
-  #placeAlone(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
-    const pipeline = this.#pipelines.besides(footprint.home);
-    pipeline.isAside = true;
-    pipeline.put(call, commands);
-    this.#lanes.noteAside(pipeline, call, footprint);
+  #enqueueDetached(call: WriteCall, commands: readonly Command[], footprint: Footprint): void {
+    const pipeline = this.#pipelines.createExtra(footprint.coordinator);
+    pipeline.isDetached = true;
+    pipeline.enqueue(call, commands);
+    this.#crossShard.trackDetached(pipeline, call, footprint);
   }
 
-  #isBehindPlain(shard: Shard, order: number): boolean {
-    const first =
-      this.#firstPlain.get(shard.group) ?? this.#pipelines.find(shard.group)?.firstOpen ?? Number.POSITIVE_INFINITY;
-    this.#firstPlain.set(shard.group, first);
-    return first < order || (this.#holdsBack() && this.#isHeld(shard, order));
+  #mustWaitForPlainWrites(shard: Shard, order: number): boolean {
+    const earliest =
+      this.#earliestPlainOrder.get(shard.group) ?? this.#pipelines.find(shard.group)?.earliestUnfinishedOrder ?? Number.POSITIVE_INFINITY;
+    this.#earliestPlainOrder.set(shard.group, earliest);
+    return earliest < order || (this.#hasBarriers() && this.#isBehindBarrier(shard, order));
   }
 
-  #isCrowded(): boolean {
+  #isQueueHalfFull(): boolean {
     const { calls, bytes } = this.backlog;
     return (
-      this.#shards.only === undefined &&
+      this.#shardMap.onlyShard === undefined &&
       (2 * calls >= this.#limits.queueCommandsMax || 2 * bytes >= this.#limits.queueBytesMax)
     );
   }
@@ -169,24 +169,24 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
    * Returns true if a draining pipeline or a multi-shard deletion may hold back writes. This is rare, and the check is
    * cheap because every write runs it.
    */
-  #holdsBack(): boolean {
-    return this.#changing.size > 0 || this.#deletions.size > 0;
+  #hasBarriers(): boolean {
+    return this.#draining.size > 0 || this.#deletions.size > 0;
   }
 
   /** Returns true if a write to this shard must wait for a draining pipeline or an earlier deletion. */
-  #isHeld(shard: Shard, order: number): boolean {
-    for (const pipeline of this.#changing) if (overlap(pipeline.shard, shard)) return true;
-    for (const [before, { beyond }] of this.#deletions) if (before.order < order && overlap(beyond, shard)) return true;
+  #isBehindBarrier(shard: Shard, order: number): boolean {
+    for (const pipeline of this.#draining) if (overlaps(pipeline.shard, shard)) return true;
+    for (const [deletionCall, { afterCurrentShard }] of this.#deletions) if (deletionCall.order < order && overlaps(afterCurrentShard, shard)) return true;
     return false;
   }
 
   /** Sends the queued writes. Called at the end of a turn. */
   flush(): void {
-    if (this.#firstPlain.size > 0) this.#firstPlain.clear();
-    this.#lanes.sweep();
-    this.#mayGoOn ||= this.#lanes.hasWaiting;
-    if (this.#holdsBack() || this.#mayGoOn) this.#sort();
-    this.#lanes.flush(this.#canSend);
+    if (this.#earliestPlainOrder.size > 0) this.#earliestPlainOrder.clear();
+    this.#crossShard.prune();
+    this.#shouldReroute ||= this.#crossShard.hasWaiting;
+    if (this.#hasBarriers() || this.#shouldReroute) this.#rerouteWaiting();
+    this.#crossShard.flush(this.#canSend);
     this.#pipelines.flush(this.#canSend);
   }
 
@@ -194,28 +194,28 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
    * Lifts the barriers of drained pipelines and finished deletions, then tries to route the waiting writes in call
    * order.
    */
-  #sort(): void {
-    for (const pipeline of this.#changing) {
+  #rerouteWaiting(): void {
+    for (const pipeline of this.#draining) {
       // The writes of a detached pipeline are tracked by key instead.
-      const isOver = pipeline.isIdle || pipeline.isAside;
-      if (!isOver || this.#shards.isDoubted(pipeline.shard)) continue;
-      this.#changing.delete(pipeline);
-      this.#renew(pipeline);
-      this.#mayGoOn = true;
+      const isDrained = pipeline.hasNoWaiters || pipeline.isDetached;
+      if (!isDrained || this.#shardMap.isStale(pipeline.shard)) continue;
+      this.#draining.delete(pipeline);
+      this.#updatePipelineShard(pipeline);
+      this.#shouldReroute = true;
     }
     for (const call of this.#deletions.keys()) {
-      if (!call.done) continue;
+      if (!call.isSettled) continue;
       this.#deletions.delete(call);
-      this.#mayGoOn = true;
+      this.#shouldReroute = true;
     }
-    if (!this.#mayGoOn) return;
-    this.#mayGoOn = false;
-    this.#lanes.clearWaiting();
-    this.#waiting.offer((call, commands) => {
+    if (!this.#shouldReroute) return;
+    this.#shouldReroute = false;
+    this.#crossShard.clearWaiting();
+    this.#waiting.routeAll((call, commands) => {
       try {
-        return this.#place(call, commands);
+        return this.#route(call, commands);
       } catch (error) {
-        this.#parts.pending.reject(call, error);
+        this.#deps.pending.reject(call, error);
         return true;
       }
     });
@@ -225,77 +225,77 @@ export class WriteRouter implements ChannelUser, PipelineOwner {
    * Updates a drained pipeline to its group's smaller range, or removes it if another group now has the start of the
    * range.
    */
-  #renew(pipeline: WritePipeline): void {
-    const shard = this.#shards.of(pipeline.shard.first);
+  #updatePipelineShard(pipeline: WritePipeline): void {
+    const shard = this.#shardMap.shardForKey(pipeline.shard.first);
     if (shard.group === pipeline.group) pipeline.shard = shard;
-    else this.#pipelines.end(pipeline);
+    else this.#pipelines.remove(pipeline);
   }
 
-  #onMap(): void {
-    for (const pipeline of this.#pipelines.inUse())
-      if (!this.#shards.isCurrent(pipeline.shard)) this.#changing.add(pipeline);
-    this.#mayGoOn = true;
-    this.#sort(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
-    this.#parts.turn.touch();
+  #onShardMapChanged(): void {
+    for (const pipeline of this.#pipelines.registered())
+      if (!this.#shardMap.isCurrent(pipeline.shard)) this.#draining.add(pipeline);
+    this.#shouldReroute = true;
+    this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the waiting writes.
+    this.#deps.turn.scheduleEnd();
   }
 
-  notHere(from: WritePipeline, shard: Shard, loose: readonly LooseWrite[]): void {
-    this.#changing.add(from);
-    this.#takeBack(loose);
-    this.#mayGoOn = true;
-    this.#shards.doubt(shard);
-    this.#parts.turn.touch();
+  onStaleRoute(from: WritePipeline, shard: Shard, writes: readonly UnbatchedWrite[]): void {
+    this.#draining.add(from);
+    this.#returnToWaiting(writes);
+    this.#shouldReroute = true;
+    this.#shardMap.markStale(shard);
+    this.#deps.turn.scheduleEnd();
   }
 
-  heldUpBy(group: number, loose: readonly LooseWrite[]): void {
-    this.#takeBack(loose, group);
-    this.#mayGoOn = true;
-    this.#sort(); // Reroute immediately, so that a new call cannot overtake the returned writes.
-    this.#shards.askOnce(); // The cause may be a split that this client has not seen yet.
-    this.#parts.turn.touch();
+  onBlocked(group: number, writes: readonly UnbatchedWrite[]): void {
+    this.#returnToWaiting(writes, group);
+    this.#shouldReroute = true;
+    this.#rerouteWaiting(); // Reroute immediately, so that a new call cannot overtake the returned writes.
+    this.#shardMap.refresh(); // The cause may be a split that this client has not seen yet.
+    this.#deps.turn.scheduleEnd();
   }
 
-  setAside(pipeline: WritePipeline, open: readonly LooseWrite[]): void {
-    if (this.#shards.only !== undefined) {
-      this.#shards.askOnce(); // A transaction lock implies several shards, so the map is out of date.
+  detach(pipeline: WritePipeline, unfinished: readonly UnbatchedWrite[]): void {
+    if (this.#shardMap.onlyShard !== undefined) {
+      this.#shardMap.refresh(); // A transaction lock implies several shards, so the map is out of date.
       return;
     }
-    pipeline.isAside = true;
-    if (!this.#lanes.end(pipeline)) {
-      this.#pipelines.end(pipeline);
-      this.#firstPlain.clear();
-      for (const { call, commands } of open) this.#lanes.noteAside(pipeline, call, footprintOf(this.#shards, commands));
+    pipeline.isDetached = true;
+    if (!this.#crossShard.removePipeline(pipeline)) {
+      this.#pipelines.remove(pipeline);
+      this.#earliestPlainOrder.clear();
+      for (const { call, commands } of unfinished) this.#crossShard.trackDetached(pipeline, call, computeFootprint(this.#shardMap, commands));
     }
-    this.heldUpBy(0, pipeline.takeQueued());
+    this.onBlocked(0, pipeline.drainQueue());
   }
 
-  #takeBack(loose: readonly LooseWrite[], obstacle = 0): void {
-    this.#waiting.takeBack(this.#lanes.takeBack(loose, obstacle, this.#parts.turn.now()));
+  #returnToWaiting(writes: readonly UnbatchedWrite[], blockingGroup = 0): void {
+    this.#waiting.addReturned(this.#crossShard.untrack(writes, blockingGroup, this.#deps.turn.now()));
   }
 
-  goOn(deletion: WriteCall): void {
-    deletion.isHeldUp = false;
-    this.#takeBack([{ call: deletion, commands: [] }]);
-    this.#mayGoOn = true;
-    this.#parts.turn.touch();
+  continueDeletion(deletion: WriteCall): void {
+    deletion.isBlocked = false;
+    this.#returnToWaiting([{ call: deletion, commands: [] }]);
+    this.#shouldReroute = true;
+    this.#deps.turn.scheduleEnd();
   }
 
-  get #all(): WritePipeline[] {
-    return [...this.#pipelines.all(), ...this.#lanes.all];
+  get #allPipelines(): WritePipeline[] {
+    return [...this.#pipelines.all(), ...this.#crossShard.all];
   }
 
   onUp(): void {
-    for (const pipeline of this.#all) pipeline.onUp();
-    this.#parts.turn.touch();
+    for (const pipeline of this.#allPipelines) pipeline.onUp();
+    this.#deps.turn.scheduleEnd();
   }
 
   onEnded(): void {
-    for (const pipeline of this.#all) pipeline.onEnded();
+    for (const pipeline of this.#allPipelines) pipeline.onEnded();
   }
 
-  #overloaded(): EraftError {
+  #queueFullError(): EraftError {
     const { calls, bytes } = this.backlog;
-    const text = `the client's write queue is full with ${calls} writes and ${bytes} bytes (see queueCommandsMax and queueBytesMax). Retry later`;
-    return new EraftError('ERAFT_OVERLOADED', text, { bytes, bytesMax: this.#limits.queueBytesMax });
+    const message = `the client's write queue is full with ${calls} writes and ${bytes} bytes (see queueCommandsMax and queueBytesMax). Retry later`;
+    return new EraftError('ERAFT_OVERLOADED', message, { bytes, bytesMax: this.#limits.queueBytesMax });
   }
 }

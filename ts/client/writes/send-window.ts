@@ -6,7 +6,7 @@ import { KiB, MiB } from '../../base/limits.js';
  */
 export const INFLIGHT_BYTES_MAX = 16 * MiB;
 const INFLIGHT_BYTES_MIN = 64 * KiB;
-const INFLIGHT_BYTES_FIRST = 2 * MiB;
+const INFLIGHT_BYTES_INITIAL = 2 * MiB;
 
 /** A response that takes longer than this indicates congestion. */
 const SLOW_MS = 500;
@@ -21,23 +21,23 @@ const SLOW_MS = 500;
  * since the bottleneck is a queue that all clients share.
  */
 export class SendWindow {
-  #bytes = INFLIGHT_BYTES_FIRST;
-  #cutAt = Number.NEGATIVE_INFINITY;
+  #windowBytes = INFLIGHT_BYTES_INITIAL;
+  #lastShrunkAt = Number.NEGATIVE_INFINITY;
 
   /** Returns true if another frame may be sent. This is always the case when nothing is in flight. */
-  admits(unanswered: number): boolean {
-    return unanswered < this.#bytes;
+  canSend(inflightBytes: number): boolean {
+    return inflightBytes < this.#windowBytes;
   }
 
-  answered(bytes: number, sentAt: number, now: number): void {
-    if (now - sentAt > SLOW_MS) this.tooMuch(sentAt, now);
-    else if (this.#bytes < INFLIGHT_BYTES_MAX) this.#bytes = Math.min(INFLIGHT_BYTES_MAX, this.#bytes + bytes / 4);
+  onResponse(bytes: number, sentAt: number, now: number): void {
+    if (now - sentAt > SLOW_MS) this.onCongestion(sentAt, now);
+    else if (this.#windowBytes < INFLIGHT_BYTES_MAX) this.#windowBytes = Math.min(INFLIGHT_BYTES_MAX, this.#windowBytes + bytes / 4);
   }
 
   /** Halves the window, unless it has already been halved since `sentAt`. */
-  tooMuch(sentAt: number, now: number): void {
-    if (sentAt <= this.#cutAt) return;
-    this.#cutAt = now;
-    this.#bytes = Math.max(INFLIGHT_BYTES_MIN, this.#bytes / 2);
+  onCongestion(sentAt: number, now: number): void {
+    if (sentAt <= this.#lastShrunkAt) return;
+    this.#lastShrunkAt = now;
+    this.#windowBytes = Math.max(INFLIGHT_BYTES_MIN, this.#windowBytes / 2);
   }
 }

@@ -3,101 +3,101 @@
 import type { EraftError, Outcome } from '../../base/errors.js';
 import type { SessionName } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
-import type { Awaiting } from '../channel.js';
+import type { ResponseHandler } from '../channel.js';
 import type { Shard } from '../shards.js';
-import type { WriteCall, WritePlace } from './call.js';
-import { type LooseWrite, looseWrites, type WriteParcel } from './parcel.js';
+import type { WriteCall, WriteLocation } from './call.js';
+import { type UnbatchedWrite, unbatchWrites, type QueuedBatch } from './parcel.js';
 
 /** The batch's interface to its pipeline. */
 export interface BatchOwner {
-  readonly lastRefusal: EraftError | undefined;
-  onBatchAnswer(batch: WriteBatch, body: Uint8Array): void;
-  onBatchRefused(batch: WriteBatch, error: EraftError): void;
-  onBatchLost(batch: WriteBatch): void;
-  withdrawFromBatch(batch: WriteBatch, call: WriteCall): Outcome;
+  readonly lastError: EraftError | undefined;
+  onBatchResponse(batch: SessionBatch, body: Uint8Array): void;
+  onBatchRejected(batch: SessionBatch, error: EraftError): void;
+  onBatchLost(batch: SessionBatch): void;
+  withdrawFromBatch(batch: SessionBatch, call: WriteCall): Outcome;
 }
 
 /**
  * A batch that has been assigned a sequence number in a session. Its bytes do not change while any transmitted copy may
  * still reach the log.
  */
-export class WriteBatch implements Awaiting, WritePlace {
-  readonly answerKind = FRAME.written;
+export class SessionBatch implements ResponseHandler, WriteLocation {
+  readonly responseKind = FRAME.written;
   readonly #owner: BatchOwner;
   readonly session: WriteSession;
   readonly sequence: number;
-  readonly parcel: WriteParcel;
+  readonly contents: QueuedBatch;
   readonly frame: Buffer;
   /** The shard descriptor with which its calls were routed. */
   readonly shard: Shard;
   /** True if a copy was sent on the current connection and has no response yet. */
-  outstanding = false;
+  isInFlight = false;
   /** The time at which the last copy was sent. */
   sentAt = 0;
   /** True if a copy was lost or failed with an unknown outcome, so that the batch may be in the log now or later. */
   maybeProposed = false;
   /** True if the last copy was rejected because it arrived before an earlier batch of the session. */
-  gap = false;
+  followsGap = false;
   /** True once the batch is removed from its session. Later responses to its copies are ignored. */
-  left = false;
+  hasLeftSession = false;
 
-  constructor(owner: BatchOwner, session: WriteSession, parcel: WriteParcel, frame: Buffer, shard: Shard) {
+  constructor(owner: BatchOwner, session: WriteSession, contents: QueuedBatch, frame: Buffer, shard: Shard) {
     this.#owner = owner;
     this.session = session;
     this.sequence = session.nextSequence;
-    this.parcel = parcel;
+    this.contents = contents;
     this.frame = frame;
     this.shard = shard;
-    for (const call of parcel.calls) call.place = this;
+    for (const call of contents.calls) call.location = this;
   }
 
   /** True if every copy was rejected as `not-applied`, so that the batch is not in the log and cannot get there. */
   get certainlyNotProposed(): boolean {
-    return !this.outstanding && !this.maybeProposed;
+    return !this.isInFlight && !this.maybeProposed;
   }
 
   get isInDoubt(): boolean {
-    return !this.left;
+    return !this.hasLeftSession;
   }
 
   get isAwaited(): boolean {
-    return this.parcel.calls.some((call) => !call.done);
+    return this.contents.calls.some((call) => !call.isSettled);
   }
 
   /** The latest deadline among the pending calls, or 0 if none is pending. */
   get deadline(): number {
     let deadline = 0;
-    for (const call of this.parcel.calls) if (!call.done && call.deadline > deadline) deadline = call.deadline;
+    for (const call of this.contents.calls) if (!call.isSettled && call.deadline > deadline) deadline = call.deadline;
     return deadline;
   }
 
-  get lastRefusal(): EraftError | undefined {
-    return this.#owner.lastRefusal;
+  get lastError(): EraftError | undefined {
+    return this.#owner.lastError;
   }
 
   withdraw(call: WriteCall): Outcome {
     return this.#owner.withdrawFromBatch(this, call);
   }
 
-  onAnswer(body: Uint8Array): void {
-    this.#owner.onBatchAnswer(this, body);
+  onResponse(body: Uint8Array): void {
+    this.#owner.onBatchResponse(this, body);
   }
 
-  onRefused(error: EraftError): void {
-    this.outstanding = false;
-    this.#owner.onBatchRefused(this, error);
+  onRejected(error: EraftError): void {
+    this.isInFlight = false;
+    this.#owner.onBatchRejected(this, error);
   }
 
   onLost(): void {
-    this.outstanding = false;
+    this.isInFlight = false;
     this.maybeProposed = true;
     this.#owner.onBatchLost(this);
   }
 }
 
 /** Returns all writes of a batch, including those whose calls are already settled. */
-export function writesOf({ frame, parcel }: WriteBatch): LooseWrite[] {
-  return looseWrites(frame, parcel.calls);
+export function writesInBatch({ frame, contents }: SessionBatch): UnbatchedWrite[] {
+  return unbatchWrites(frame, contents.calls);
 }
 
 /** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
@@ -107,12 +107,12 @@ export class WriteSession implements SessionName {
   readonly secret: Uint8Array;
   nextSequence = 1;
   /** The batches without a result, in sequence order. */
-  readonly batches: WriteBatch[] = [];
+  readonly batches: SessionBatch[] = [];
   /**
    * True if the cluster has reported the session as unknown. Batches that are not yet in the log can no longer be
    * applied.
    */
-  dead = false;
+  isExpired = false;
 
   constructor(id: number, secret: Uint8Array) {
     this.id = id;
@@ -128,7 +128,7 @@ export class WriteSession implements SessionName {
   }
 
   /** The number of sequence numbers from the oldest unacknowledged batch through the next new batch. */
-  get span(): number {
+  get windowSpan(): number {
     return this.nextSequence - this.acknowledged;
   }
 
@@ -141,33 +141,33 @@ export class WriteSession implements SessionName {
    * Yields, in order, the batches that have no result and are not in flight. The caller must send each one before it
    * requests the next.
    */
-  *toRepeat(): Iterable<WriteBatch> {
-    let earlierOutstanding = false;
-    let repeated = false;
+  *batchesToResend(): Iterable<SessionBatch> {
+    let isEarlierInFlight = false;
+    let hasResent = false;
     for (const batch of [...this.batches]) {
-      if (batch.left) continue;
-      if (batch.outstanding) {
-        earlierOutstanding = true;
+      if (batch.hasLeftSession) continue;
+      if (batch.isInFlight) {
+        isEarlierInFlight = true;
         continue;
       }
       // This batch would hit the same gap again, unless an earlier batch was just resent ahead of it.
-      if (batch.gap && earlierOutstanding && !repeated) continue;
-      repeated = true;
+      if (batch.followsGap && isEarlierInFlight && !hasResent) continue;
+      hasResent = true;
       yield batch;
     }
   }
 
-  remove(batch: WriteBatch): void {
-    const at = this.batches.indexOf(batch);
-    if (at >= 0) this.batches.splice(at, 1);
+  remove(batch: SessionBatch): void {
+    const index = this.batches.indexOf(batch);
+    if (index >= 0) this.batches.splice(index, 1);
   }
 
   /** Removes and returns `from` and all later batches. */
-  cut(from: WriteBatch): WriteBatch[] {
-    const at = this.batches.indexOf(from);
-    const cut = at < 0 ? [] : this.batches.splice(at);
-    for (const batch of cut) batch.left = true;
-    return cut;
+  removeFrom(from: SessionBatch): SessionBatch[] {
+    const index = this.batches.indexOf(from);
+    const removed = index < 0 ? [] : this.batches.splice(index);
+    for (const batch of removed) batch.hasLeftSession = true;
+    return removed;
   }
 }
 
@@ -178,7 +178,7 @@ export class WriteSessions {
   /** Sessions that receive no new batches, but still have batches in doubt. */
   retired: WriteSession[] = [];
 
-  get batches(): WriteBatch[] {
+  get batches(): SessionBatch[] {
     return [...this.retired, this.current].flatMap((session) => session?.batches ?? []);
   }
 
@@ -187,10 +187,10 @@ export class WriteSessions {
   }
 
   get isAwaited(): boolean {
-    return this.current?.isAwaited === true || this.hasOldCalls;
+    return this.current?.isAwaited === true || this.hasRetiredWaiters;
   }
 
-  get hasOldCalls(): boolean {
+  get hasRetiredWaiters(): boolean {
     return this.retired.length > 0 && this.retired.some((session) => session.isAwaited);
   }
 
@@ -202,9 +202,9 @@ export class WriteSessions {
     if (session.batches.length === 0) this.retired = this.retired.filter((other) => other !== session);
   }
 
-  forget(batch: WriteBatch): void {
+  removeBatch(batch: SessionBatch): void {
     batch.session.remove(batch);
-    batch.left = true;
+    batch.hasLeftSession = true;
     if (batch.session !== this.current) this.retire(batch.session);
   }
 }

@@ -2,8 +2,8 @@
 import { EraftError } from '../../base/errors.js';
 import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import type { PendingCalls } from '../call.js';
-import { appliedWithoutResult, EntryLeftOut, skipConditions, type WriteCall } from './call.js';
-import type { WriteBatch } from './session.js';
+import { appliedWithoutResult, EntriesOmittedError, skipConditions, type WriteCall } from './call.js';
+import type { SessionBatch } from './session.js';
 
 /**
  * Settles the calls of an applied batch.
@@ -12,9 +12,9 @@ import type { WriteBatch } from './session.js';
  *   conditions failed but whose entries did not fit in the response. Such a transaction changed nothing, so it is safe
  *   to repeat.
  */
-export function settleApplied(batch: WriteBatch, result: ResultReader, pending: PendingCalls): WriteCall[] {
-  const again: WriteCall[] = [];
-  const { calls } = batch.parcel;
+export function settleApplied(batch: SessionBatch, result: ResultReader, pending: PendingCalls): WriteCall[] {
+  const toResubmit: WriteCall[] = [];
+  const { calls } = batch.contents;
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
     if (call === undefined) break;
@@ -24,14 +24,14 @@ export function settleApplied(batch: WriteBatch, result: ResultReader, pending: 
       continue;
     }
     result.next();
-    if (call.done) skipConditions(result);
-    else if (!settleOne(call, result, revision, calls.length === 1, pending)) again.push(call);
+    if (call.isSettled) skipConditions(result);
+    else if (!settleOne(call, result, revision, calls.length === 1, pending)) toResubmit.push(call);
   }
-  return again;
+  return toResubmit;
 }
 
 function settleBlind(call: WriteCall, revision: number, pending: PendingCalls): void {
-  if (call.shape.blind) {
+  if (call.decoder.isBlind) {
     if (pending.settle(call)) call.resolve({ revision });
   } else {
     pending.reject(call, appliedWithoutResult(revision, 'the node sent no result'));
@@ -43,24 +43,24 @@ function settleOne(
   call: WriteCall,
   result: ResultReader,
   revision: number,
-  alone: boolean,
+  isOnlyCall: boolean,
   pending: PendingCalls,
 ): boolean {
   let value: unknown;
   try {
-    value = call.shape.read(call, result, revision);
+    value = call.decoder.decode(call, result, revision);
   } catch (error) {
-    if (error instanceof EntryLeftOut && !alone) return false;
-    pending.reject(call, errorOf(error, revision));
+    if (error instanceof EntriesOmittedError && !isOnlyCall) return false;
+    pending.reject(call, toCallError(error, revision));
     return true;
   }
-  if (call.shape.deletion?.isOver === false) return false;
+  if (call.decoder.deletion?.isComplete === false) return false;
   if (pending.settle(call)) call.resolve(value);
   return true;
 }
 
-function errorOf(error: unknown, revision: number): unknown {
-  if (error instanceof EntryLeftOut)
+function toCallError(error: unknown, revision: number): unknown {
+  if (error instanceof EntriesOmittedError)
     return new EraftError(
       'ERAFT_FRAME_TOO_LARGE',
       'conditions failed and nothing was changed, but their entries are too large for one response. Use fewer conditions on large values',
@@ -74,13 +74,13 @@ function errorOf(error: unknown, revision: number): unknown {
  * Settles a batch that was applied earlier, and whose results the cluster no longer stores. Writes that return only a
  * revision still succeed, because it can be derived from the batch's first revision.
  */
-export function settleForgotten(batch: WriteBatch, result: ResultReader, pending: PendingCalls): void {
-  const { calls } = batch.parcel;
+export function settleWithoutStoredResults(batch: SessionBatch, result: ResultReader, pending: PendingCalls): void {
+  const { calls } = batch.contents;
   for (let i = 0; i < calls.length; i++) {
     const call = calls[i];
-    if (call === undefined || call.done) continue;
+    if (call === undefined || call.isSettled) continue;
     const revision = result.firstRevision === 0 ? 0 : result.firstRevision + i;
-    if (call.shape.blind && revision > 0) {
+    if (call.decoder.isBlind && revision > 0) {
       if (pending.settle(call)) call.resolve({ revision });
     } else {
       pending.reject(
@@ -92,10 +92,10 @@ export function settleForgotten(batch: WriteBatch, result: ResultReader, pending
 }
 
 /** Marks the calls whose keys are locked by a transaction. Returns true if any of them was not marked before. */
-export function blame({ parcel }: WriteBatch, result: ResultReader): boolean {
-  const guilty = parcel.calls.filter(
-    (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isHeldUp,
+export function markBlockedCalls({ contents }: SessionBatch, result: ResultReader): boolean {
+  const newlyBlocked = contents.calls.filter(
+    (call) => result.next() && result.commandStatus !== COMMAND_STATUS.ok && !call.isBlocked,
   );
-  for (const call of guilty) call.isHeldUp = true;
-  return guilty.length > 0;
+  for (const call of newlyBlocked) call.isBlocked = true;
+  return newlyBlocked.length > 0;
 }

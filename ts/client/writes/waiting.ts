@@ -2,16 +2,16 @@
 import { EraftError } from '../../base/errors.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
-import type { WriteCall, WritePlace } from './call.js';
-import { WriteIntake } from './intake.js';
-import { type Backlog, type LooseWrite, WriteQueue } from './parcel.js';
+import type { WriteCall, WriteLocation } from './call.js';
+import { WriteEncoder } from './intake.js';
+import { type WriteBacklog, type UnbatchedWrite, WriteQueue } from './parcel.js';
 
-export class WaitingWrites implements WritePlace {
+export class WaitingWrites implements WriteLocation {
   readonly #channel: Channel;
-  readonly #backlog: Backlog;
+  readonly #backlog: WriteBacklog;
   #writes = new Map<WriteCall, readonly Command[]>();
 
-  constructor(channel: Channel, backlog: Backlog) {
+  constructor(channel: Channel, backlog: WriteBacklog) {
     this.#channel = channel;
     this.#backlog = backlog;
   }
@@ -24,45 +24,45 @@ export class WaitingWrites implements WritePlace {
    * Adds a new write. It passes through a temporary queue, so that it is validated and copied like any other write.
    * @throws EraftError if it exceeds a size limit.
    */
-  take(call: WriteCall, commands: readonly Command[]): void {
+  add(call: WriteCall, commands: readonly Command[]): void {
     const queue = new WriteQueue(this.#backlog, () => undefined);
-    new WriteIntake(this.#channel, queue).put(call, commands);
-    for (const loose of queue.dissolve()) this.#enter(loose);
+    new WriteEncoder(this.#channel, queue).enqueue(call, commands);
+    for (const write of queue.drain()) this.#insert(write);
   }
 
   /** Adds writes that a pipeline has returned, and restores call order. */
-  takeBack(writes: readonly LooseWrite[]): void {
-    for (const loose of writes) this.#enter(loose);
+  addReturned(writes: readonly UnbatchedWrite[]): void {
+    for (const write of writes) this.#insert(write);
     this.#writes = new Map([...this.#writes].sort(([a], [b]) => a.order - b.order));
   }
 
-  #enter({ call, commands }: LooseWrite): void {
-    call.place = this;
+  #insert({ call, commands }: UnbatchedWrite): void {
+    call.location = this;
     this.#writes.set(call, commands);
-    this.#backlog.enter(call);
+    this.#backlog.add(call);
   }
 
   /**
    * Calls `tryRoute` for each write in order, and removes those for which it returns true. A write does not count
    * towards the backlog during its `tryRoute` call.
    */
-  offer(place: (call: WriteCall, commands: readonly Command[]) => boolean): void {
+  routeAll(tryRoute: (call: WriteCall, commands: readonly Command[]) => boolean): void {
     for (const [call, commands] of this.#writes) {
-      this.#backlog.leave(call);
-      if (place(call, commands)) this.#writes.delete(call);
-      else this.#backlog.enter(call);
+      this.#backlog.remove(call);
+      if (tryRoute(call, commands)) this.#writes.delete(call);
+      else this.#backlog.add(call);
     }
   }
 
   withdraw(call: WriteCall): 'not-applied' {
     this.#writes.delete(call);
-    this.#backlog.leave(call);
+    this.#backlog.remove(call);
     return 'not-applied';
   }
 
-  get lastRefusal(): EraftError | undefined {
-    if (!this.#channel.isUp) return this.#channel.lastReason;
-    const why = "waiting for earlier writes to complete, or for the new location of the key's shard";
-    return new EraftError('ERAFT_UNAVAILABLE', why);
+  get lastError(): EraftError | undefined {
+    if (!this.#channel.isUp) return this.#channel.lastDownReason;
+    const reason = "waiting for earlier writes to complete, or for the new location of the key's shard";
+    return new EraftError('ERAFT_UNAVAILABLE', reason);
   }
 }

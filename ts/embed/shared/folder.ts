@@ -17,8 +17,8 @@ import { systemClock } from '../../base/clock.js';
 import { emitSafely } from '../../base/emit.js';
 import { EraftError, isErrorCode } from '../../base/errors.js';
 import { KiB, MiB } from '../../base/limits.js';
-import { LINKED_DEFAULTS } from '../../client/linked-key-value.js';
-import { type FrameService, LocalLink } from '../../client/local-link.js';
+import { CALL_DEFAULTS } from '../../client/linked-key-value.js';
+import { type FrameService, LocalTransport } from '../../client/local-link.js';
 import { closedError } from '../../client/view.js';
 import { SEGMENT_BYTES_MIN } from '../../host/options.js';
 import { ReplicaNode, type ReplicaOptions } from '../../kv/replica.js';
@@ -50,7 +50,7 @@ const PORT_MS = 1_000;
 const clock = systemClock({ keepAlive: false });
 
 export class SharedFolder implements Home {
-  readonly link = new LocalLink(undefined);
+  readonly link = new LocalTransport(undefined);
   readonly events = new EventEmitter<HomeEvents>();
   facts: News = {
     replica: 0,
@@ -90,7 +90,7 @@ export class SharedFolder implements Home {
    * `KvNode.open`.
    */
   static async open(options: ReplicaOptions, timeoutMs: number | undefined): Promise<SharedFolder> {
-    const folder = new SharedFolder(options, timeoutMs ?? LINKED_DEFAULTS.timeoutMs);
+    const folder = new SharedFolder(options, timeoutMs ?? CALL_DEFAULTS.timeoutMs);
     try {
       await folder.#opened(timeoutMs ?? OPEN_MS);
       // Throw, because no listener for the 'failed' event exists yet.
@@ -202,7 +202,7 @@ export class SharedFolder implements Home {
     const wasThere = (await visit?.over) === true;
     this.#visit = undefined;
     this.#isUp = false;
-    this.link.leave(this.#away());
+    this.link.detach(this.#away());
     return wasThere;
   }
 
@@ -245,7 +245,7 @@ export class SharedFolder implements Home {
     this.facts = news;
     if (!this.#isUp) {
       this.#isUp = true;
-      this.link.arrive(from);
+      this.link.attach(from);
       const { node } = this;
       if (node !== undefined && this.#measuring !== undefined) this.#measured(node.metrics());
       if (node !== undefined) emitSafely(this.events, 'takeover', node);

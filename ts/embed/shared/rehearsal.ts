@@ -4,8 +4,8 @@ import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
-import { LinkedKeyValue } from '../../client/linked-key-value.js';
-import { LocalLink } from '../../client/local-link.js';
+import { KeyValueClient } from '../../client/linked-key-value.js';
+import { LocalTransport } from '../../client/local-link.js';
 import { ReplicaNode } from '../../kv/replica.js';
 import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
 import { FOLDER } from './socket-file.js';
@@ -36,7 +36,7 @@ export async function rehearse(dir: string): Promise<void> {
       storage: { cacheBytes: MiB, memtableBytes: MiB },
       environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memory }) },
     });
-    await using kv = new LinkedKeyValue({ link: new LocalLink(node.service) });
+    await using kv = new KeyValueClient({ transport: new LocalTransport(node.service) });
     await kv.put('key', '');
     await kv.get('key');
     node.service.status();

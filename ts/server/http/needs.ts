@@ -1,6 +1,6 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 import { operationCommand } from '../../client/options.js';
-import { BOUNDS, rangeOf } from '../../client/range.js';
+import { BOUNDS, parseRange } from '../../client/range.js';
 import { ADMIN, asStale, type Need, needOfKey, OBSERVE } from '../../kv/access/access.js';
 import type { Exchange } from './exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
@@ -43,5 +43,5 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
 function needOfQuery(right: 'read' | 'write', query: Query): Need {
   const key = query.bytes('key');
   if (key !== undefined) return needOfKey(right, key);
-  return { right, keys: rangeOf(query.given(BOUNDS)) };
+  return { right, keys: parseRange(query.given(BOUNDS)) };
 }

@@ -2,7 +2,7 @@
 
 import { UINT32_MAX } from '../../base/limits.js';
 import type { Cluster, Configuration } from '../../client/admin/cluster.js';
-import { configurationJson, doubtOfMove } from '../../client/admin/placement.js';
+import { configurationJson, moveWarning } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { chosenOf, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
@@ -56,7 +56,7 @@ export async function changeShards({ request, served, signal }: Exchange): Promi
 async function move(cluster: Cluster, query: Query, options: CallOptions): Promise<Configuration> {
   const id = query.neededInteger('id', UINT32_MAX);
   const to = nodesOf(query);
-  const doubt = query.flag('force') ? '' : doubtOfMove(await cluster.shards(options), id, to);
+  const doubt = query.flag('force') ? '' : moveWarning(await cluster.shards(options), id, to);
   if (doubt === '') return await cluster.move(id, to, options);
   throw badRequest(`${doubt}, and would be unavailable while one of its nodes is down; list three nodes, or add force=true`);
 }

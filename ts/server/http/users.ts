@@ -1,8 +1,8 @@
 // /v1/users and /v1/whoami: manages users and their tokens, and identifies the caller.
 
 import type { Users } from '../../client/admin/users.js';
-import { LinkedKeyValue } from '../../client/linked-key-value.js';
-import { LocalLink } from '../../client/local-link.js';
+import { KeyValueClient } from '../../client/linked-key-value.js';
+import { LocalTransport } from '../../client/local-link.js';
 import { checkedRights, type Rights, TOKEN_MS_MAX } from '../../proto/users.js';
 import { type Exchange, timeoutOf } from './exchange.js';
 import { type Answer, json } from './problem.js';
@@ -30,10 +30,10 @@ export async function listUsers({ request, served, signal }: Exchange): Promise<
  */
 export async function changeUsers(exchange: Exchange): Promise<Answer> {
   const { served, caller } = exchange;
-  const link = new LocalLink({
+  const link = new LocalTransport({
     handle: (frame, from) => served.service.handle(frame, Object.assign(from, { caller })),
   });
-  await using own = new LinkedKeyValue({ link });
+  await using own = new KeyValueClient({ transport: link });
   return await change(own.users, exchange);
 }
 

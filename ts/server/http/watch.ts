@@ -6,8 +6,8 @@ import { clearInterval, setInterval } from '../../base/timers.js';
 import { onAbort } from '../../client/abort.js';
 import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { jsonChange } from '../../client/watches/change-json.js';
-import { shardsIn } from '../../client/watches/cursor.js';
+import { changeToJson } from '../../client/watches/change-json.js';
+import { countCursorShards } from '../../client/watches/cursor.js';
 import type { FrontRequest } from '../fronts/front.js';
 import { deliver, type Exchange, headAlone, timeoutOf } from './exchange.js';
 import { type Answer, answerOf } from './problem.js';
@@ -42,7 +42,7 @@ export async function watch(exchange: Exchange): Promise<Answer | undefined> {
       const retry = response.started ? '' : RETRY;
       if (!response.started) response.start(200, HEADERS);
       isIdle = false;
-      await deliver(exchange, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(jsonChange))}\n\n`);
+      await deliver(exchange, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
       if (response.aborted) break;
       isIdle = true;
     }
@@ -76,7 +76,7 @@ function watchOptions({ request, body, served }: Exchange): WatchOptions {
   const query = new Query(request.query, [...KEYS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
   // Each shard in the cursor causes a request that is retried indefinitely, so limit the number of unknown shards.
-  if (cursor !== undefined && shardsIn(cursor) > served.service.shardCount + UNKNOWN_SHARDS_MAX)
+  if (cursor !== undefined && countCursorShards(cursor) > served.service.shardCount + UNKNOWN_SHARDS_MAX)
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
       'the cursor lists more shards than the shard map of this node contains; retry later, or restart the watch without the cursor',
