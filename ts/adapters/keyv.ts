@@ -2,8 +2,8 @@
 // adapter that implements all of the methods below.
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
-import { deleteAll, putFor, readEach, writeEach } from './many.js';
-import { Connection, type Source } from './source.js';
+import { deleteAll, putWithTtl, readEach, writeEach } from './many.js';
+import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
@@ -29,7 +29,7 @@ export class KeyvEraft extends EventEmitter {
   readonly opts = { dialect: 'etcd', url: '' };
   /** The namespace, which Keyv sets. */
   namespace?: string;
-  readonly #connection: Connection<'utf8', 'utf8'>;
+  readonly #connection: LazyStore<'utf8', 'utf8'>;
   readonly #prefix: string;
 
   /**
@@ -38,7 +38,7 @@ export class KeyvEraft extends EventEmitter {
    */
   constructor(source: Source, { prefix = 'keyv:' }: KeyvEraftOptions = {}) {
     super();
-    this.#connection = new Connection(source, 'utf8', 'utf8');
+    this.#connection = new LazyStore(source, 'utf8', 'utf8');
     this.#prefix = prefix;
   }
 
@@ -49,7 +49,7 @@ export class KeyvEraft extends EventEmitter {
 
   /** Returns the serialized value of each key, or `undefined` for a missing key. The reads are not atomic. */
   getMany<Value = string>(keys: string[]): Promise<(Value | undefined)[]> {
-    return this.#each(readEach, keys, (kv, space, key) => kv.get(space + key) as Promise<Value | undefined>);
+    return this.#forEachItem(readEach, keys, (kv, keyPrefix, key) => kv.get(keyPrefix + key) as Promise<Value | undefined>);
   }
 
   /** Checks whether the key exists. */
@@ -59,7 +59,7 @@ export class KeyvEraft extends EventEmitter {
 
   /** Checks for each key whether it exists. The reads are not atomic. */
   hasMany(keys: string[]): Promise<boolean[]> {
-    return this.#each(readEach, keys, (kv, space, key) => kv.has(space + key));
+    return this.#forEachItem(readEach, keys, (kv, keyPrefix, key) => kv.has(keyPrefix + key));
   }
 
   /**
@@ -78,7 +78,7 @@ export class KeyvEraft extends EventEmitter {
    * error's outcome is `unknown`.
    */
   async setMany(entries: { key: string; value: string; ttl?: number }[]): Promise<void> {
-    await this.#each(writeEach, entries, (kv, space, { key, value, ttl }) => putFor(kv, space + key, value, ttl));
+    await this.#forEachItem(writeEach, entries, (kv, keyPrefix, { key, value, ttl }) => putWithTtl(kv, keyPrefix + key, value, ttl));
     // Keyv passes this array on to its caller, although its adapter type declares no result.
     return entries.map(() => true) as never;
   }
@@ -90,15 +90,15 @@ export class KeyvEraft extends EventEmitter {
 
   /** Deletes several keys, and returns whether all of them existed. Not atomic. */
   async deleteMany(keys: string[]): Promise<boolean> {
-    const results = await this.#each(writeEach, keys, (kv, space, key) =>
-      kv.transact([{ delete: space + key }], { when: [{ key: space + key, exists: true }] }),
+    const results = await this.#forEachItem(writeEach, keys, (kv, keyPrefix, key) =>
+      kv.transact([{ delete: keyPrefix + key }], { when: [{ key: keyPrefix + key, exists: true }] }),
     );
     return results.every(({ ok }) => ok);
   }
 
   /** Deletes all keys in the adapter's namespace. Not atomic. */
   async clear(): Promise<void> {
-    const prefix = this.#space();
+    const prefix = this.#namespacePrefix();
     await deleteAll(await this.#connection.open(), { prefix });
   }
 
@@ -108,7 +108,7 @@ export class KeyvEraft extends EventEmitter {
    * @param namespace - Default: the adapter's namespace.
    */
   async *iterator<Value = string>(namespace?: string): AsyncGenerator<[string, Awaited<Value>], void> {
-    const prefix = this.#space(namespace);
+    const prefix = this.#namespacePrefix(namespace);
     for await (const { key, value } of (await this.#connection.open()).scan({ prefix }))
       yield [key.slice(prefix.length), value as Awaited<Value>];
   }
@@ -122,21 +122,21 @@ export class KeyvEraft extends EventEmitter {
    * Runs `call` for every item. The store is obtained once, so that an operation that `disconnect` interrupts does not
    * reopen it.
    */
-  async #each<T, R>(
-    each: typeof readEach,
+  async #forEachItem<T, R>(
+    runAll: typeof readEach,
     items: T[],
-    call: (kv: KeyValue<string, string>, space: string, item: T) => Promise<R>,
+    call: (kv: KeyValue<string, string>, keyPrefix: string, item: T) => Promise<R>,
   ): Promise<R[]> {
-    const space = this.#space();
+    const keyPrefix = this.#namespacePrefix();
     const kv = await this.#connection.open();
-    return await each(items, (item) => call(kv, space, item));
+    return await runAll(items, (item) => call(kv, keyPrefix, item));
   }
 
   /**
    * Returns the key prefix for a namespace; Keyv itself does not always prefix its keys. The namespace is escaped, so
    * that no namespace's prefix is a prefix of another's, even if it contains a colon.
    */
-  #space(namespace = this.namespace ?? ''): string {
+  #namespacePrefix(namespace = this.namespace ?? ''): string {
     return `${this.#prefix}${encodeURIComponent(namespace)}:`;
   }
 }

@@ -15,18 +15,18 @@ export interface IteratorOptions extends LevelRange {
   values: boolean;
 }
 
-type Pair = [key: Uint8Array | undefined, value: Uint8Array | undefined];
+type LevelEntry = [key: Uint8Array | undefined, value: Uint8Array | undefined];
 
 /** Pages start small and grow: a caller that seeks often needs few entries, and a sequential reader needs many. */
 const PAGE_ENTRIES = { first: 16, max: 4_096 };
 
 /** Wraps `bytes` in a Buffer without copying. */
-export function bufferOf(bytes: Uint8Array): Buffer {
+export function asBuffer(bytes: Uint8Array): Buffer {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
 }
 
 /** Converts a Level range to scan options under `prefix`. In Level, `gte` overrides `gt` and `lte` overrides `lt`. */
-export function scanRange(prefix: Uint8Array, range: LevelRange): ScanOptions {
+export function toScanOptions(prefix: Uint8Array, range: LevelRange): ScanOptions {
   const scan: ScanOptions = { prefix, reverse: range.reverse };
   for (const name of [range.gte ? 'gte' : 'gt', range.lte ? 'lte' : 'lt'] as const) {
     const bound = range[name];
@@ -45,30 +45,30 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
   readonly #options: IteratorOptions;
   readonly #range: ScanOptions;
   /** The part of the range that has not been fetched yet. Undefined when the iterator is exhausted. */
-  #rest: ScanOptions | undefined;
-  #page: Pair[] = [];
-  #at = 0;
-  #pageEntries = PAGE_ENTRIES.first;
+  #remaining: ScanOptions | undefined;
+  #page: LevelEntry[] = [];
+  #pageIndex = 0;
+  #nextPageEntries = PAGE_ENTRIES.first;
 
   constructor(db: object, options: IteratorOptions, kv: Promise<KeyValue>, prefix: Uint8Array) {
     super(db, options);
     this.#kv = kv;
     this.#prefix = prefix;
     this.#options = options;
-    this.#range = { ...scanRange(prefix, options), keysOnly: !options.values };
-    this.#rest = this.#range;
+    this.#range = { ...toScanOptions(prefix, options), keysOnly: !options.values };
+    this.#remaining = this.#range;
   }
 
-  protected async _next(): Promise<Pair | undefined> {
-    if (this.#at >= this.#page.length) await this.#fetch(1);
-    return this.#page[this.#at++];
+  protected async _next(): Promise<LevelEntry | undefined> {
+    if (this.#pageIndex >= this.#page.length) await this.#fetch(1);
+    return this.#page[this.#pageIndex++];
   }
 
-  protected async _nextv(size: number): Promise<Pair[]> {
-    if (this.#at >= this.#page.length) await this.#fetch(size);
-    const pairs = this.#page.slice(this.#at, this.#at + size);
-    this.#at += pairs.length;
-    return pairs;
+  protected async _nextv(size: number): Promise<LevelEntry[]> {
+    if (this.#pageIndex >= this.#page.length) await this.#fetch(size);
+    const entries = this.#page.slice(this.#pageIndex, this.#pageIndex + size);
+    this.#pageIndex += entries.length;
+    return entries;
   }
 
   /** Moves to `target`. A target outside the iterator's range ends the iteration. */
@@ -76,25 +76,25 @@ export class LevelIterator extends AbstractIterator<object, Uint8Array, Uint8Arr
     const key = Buffer.concat([this.#prefix, target]);
     const { first, end } = parseRange(this.#range);
     const isWithin = compareBytes(first, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0);
-    this.#rest = isWithin ? { ...this.#range, [this.#options.reverse ? 'lte' : 'gte']: key } : undefined;
+    this.#remaining = isWithin ? { ...this.#range, [this.#options.reverse ? 'lte' : 'gte']: key } : undefined;
     this.#page = [];
-    this.#pageEntries = PAGE_ENTRIES.first;
+    this.#nextPageEntries = PAGE_ENTRIES.first;
   }
 
-  async #fetch(wanted: number): Promise<void> {
-    if (this.#rest === undefined) return;
+  async #fetch(minEntries: number): Promise<void> {
+    if (this.#remaining === undefined) return;
     const { keys, values, reverse } = this.#options;
-    const limit = Math.min(Math.max(wanted, this.#pageEntries), PAGE_ENTRIES.max, this.limit - this.count);
-    this.#pageEntries = 4 * limit;
-    for await (const page of (await this.#kv).scan({ ...this.#rest, limit }).pages()) {
-      this.#rest = { ...this.#range, [reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
+    const limit = Math.min(Math.max(minEntries, this.#nextPageEntries), PAGE_ENTRIES.max, this.limit - this.count);
+    this.#nextPageEntries = 4 * limit;
+    for await (const page of (await this.#kv).scan({ ...this.#remaining, limit }).pages()) {
+      this.#remaining = { ...this.#range, [reverse ? 'lt' : 'gt']: page.at(-1)?.key.slice() };
       this.#page = page.map(({ key, value }) => [
-        keys ? bufferOf(key).subarray(this.#prefix.length) : undefined,
-        values ? bufferOf(value) : undefined,
+        keys ? asBuffer(key).subarray(this.#prefix.length) : undefined,
+        values ? asBuffer(value) : undefined,
       ]);
-      this.#at = 0;
+      this.#pageIndex = 0;
       return;
     }
-    this.#rest = undefined;
+    this.#remaining = undefined;
   }
 }

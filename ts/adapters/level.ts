@@ -5,9 +5,9 @@ import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { UnderWay } from '../base/under-way.js';
 import type { KeyValue } from '../client/key-value.js';
-import { bufferOf, type IteratorOptions, LevelIterator, type LevelRange, scanRange } from './level-iterator.js';
+import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { deleteAll, readEach } from './many.js';
-import { Connection, type Source } from './source.js';
+import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
@@ -34,7 +34,7 @@ const MANIFEST = {
 };
 
 /** The errors of a getMany that is too large to be atomic. Its keys are then read individually. */
-const TOO_WIDE = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
+const TOO_LARGE_CODES = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
 
 /**
  * An abstract-level database that is backed by a `Store` or `Client`. Reads are linearizable, writes are durable, and a
@@ -45,7 +45,7 @@ const TOO_WIDE = ['ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE'];
  * await db.put('user/1', { name: 'Ada' });
  */
 export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | Uint8Array | string, K, V> {
-  readonly #connection: Connection<'bytes', 'bytes'>;
+  readonly #connection: LazyStore<'bytes', 'bytes'>;
   readonly #prefix: Uint8Array;
   /**
    * Set by `_open`, which Level calls before any other method. It is not a promise, because calls must reach the store
@@ -53,7 +53,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    */
   #kv!: KeyValue;
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
-  readonly #underWay = new UnderWay();
+  readonly #inFlight = new UnderWay();
 
   /**
    * @param source - An open `Store` or `Client`, or a function that opens one.
@@ -61,7 +61,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    */
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
     demandBytes(prefix, 'prefix');
-    const connection = new Connection(source, 'bytes', 'bytes');
+    const connection = new LazyStore(source, 'bytes', 'bytes');
     super(MANIFEST, options);
     this.#connection = connection;
     this.#prefix = copyBytes(prefix);
@@ -72,57 +72,57 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _close(): Promise<void> {
-    await Promise.allSettled(this.#underWay.all);
+    await Promise.allSettled(this.#inFlight.all);
     await this.#connection.close();
   }
 
   protected async _get(key: Uint8Array): Promise<Buffer | undefined> {
-    const value = await this.#kv.get(this.#stored(key));
-    return value && bufferOf(value);
+    const value = await this.#kv.get(this.#prefixed(key));
+    return value && asBuffer(value);
   }
 
   protected async _getMany(keys: Uint8Array[]): Promise<(Buffer | undefined)[]> {
-    const values = await this.#underWay.track(this.#valuesOf(keys.map((key) => this.#stored(key))));
-    return values.map((value) => value && bufferOf(value));
+    const values = await this.#inFlight.track(this.#readValues(keys.map((key) => this.#prefixed(key))));
+    return values.map((value) => value && asBuffer(value));
   }
 
-  async #valuesOf(stored: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
+  async #readValues(storedKeys: Uint8Array[]): Promise<(Uint8Array | undefined)[]> {
     const kv = this.#kv;
     try {
-      return (await kv.getMany(stored)).map((entry) => entry?.value);
+      return (await kv.getMany(storedKeys)).map((entry) => entry?.value);
     } catch (error) {
-      if (!EraftError.is(error) || !TOO_WIDE.includes(error.code)) throw error;
-      return readEach(stored, (key) => kv.get(key));
+      if (!EraftError.is(error) || !TOO_LARGE_CODES.includes(error.code)) throw error;
+      return readEach(storedKeys, (key) => kv.get(key));
     }
   }
 
   protected async _has(key: Uint8Array): Promise<boolean> {
-    return await this.#kv.has(this.#stored(key));
+    return await this.#kv.has(this.#prefixed(key));
   }
 
   protected _hasMany(keys: Uint8Array[]): Promise<boolean[]> {
-    const stored = keys.map((key) => this.#stored(key));
-    return this.#underWay.track(readEach(stored, (key) => this.#kv.has(key)));
+    const storedKeys = keys.map((key) => this.#prefixed(key));
+    return this.#inFlight.track(readEach(storedKeys, (key) => this.#kv.has(key)));
   }
 
   protected async _put(key: Uint8Array, value: Uint8Array): Promise<void> {
-    await this.#kv.put(this.#stored(key), value);
+    await this.#kv.put(this.#prefixed(key), value);
   }
 
   protected async _del(key: Uint8Array): Promise<void> {
-    await this.#kv.delete(this.#stored(key));
+    await this.#kv.delete(this.#prefixed(key));
   }
 
   protected async _batch(operations: BatchOperation[]): Promise<void> {
-    const ours = operations.map((op) =>
-      op.type === 'put' ? { put: this.#stored(op.key), value: op.value } : { delete: this.#stored(op.key) },
+    const eraftOperations = operations.map((op) =>
+      op.type === 'put' ? { put: this.#prefixed(op.key), value: op.value } : { delete: this.#prefixed(op.key) },
     );
-    await this.#kv.transact(ours);
+    await this.#kv.transact(eraftOperations);
   }
 
   protected async _clear(range: LevelRange): Promise<void> {
-    await this.#underWay.track(
-      deleteAll(this.#kv, scanRange(this.#prefix, range), range.limit < 0 ? undefined : range.limit),
+    await this.#inFlight.track(
+      deleteAll(this.#kv, toScanOptions(this.#prefix, range), range.limit < 0 ? undefined : range.limit),
     );
   }
 
@@ -130,7 +130,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
     return new LevelIterator(this, options, this.#connection.open(), this.#prefix);
   }
 
-  #stored(key: Uint8Array): Uint8Array {
+  #prefixed(key: Uint8Array): Uint8Array {
     return Buffer.concat([this.#prefix, key]);
   }
 }

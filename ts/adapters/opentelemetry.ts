@@ -42,67 +42,67 @@ export function instrument(options: InstrumentOptions = {}): () => void {
   demandKnownOptions('instrument', options, '', { '': ['tracerProvider', 'keys'] });
   const { tracerProvider = trace, keys = false } = options;
   const tracer = tracerProvider.getTracer('eraft', VERSION);
-  const stops = [
-    follow(
+  const unsubscribers = [
+    subscribe(
       CALLS,
-      (call) => startCall(tracer, call, keys),
-      (span, call) => settleCall(span, call, keys),
+      (call) => startCallSpan(tracer, call, keys),
+      (span, call) => recordCallResult(span, call, keys),
     ),
-    follow(REQUESTS, (request) => startRequest(tracer, request), settleRequest),
+    subscribe(REQUESTS, (request) => startRequestSpan(tracer, request), recordRequestResult),
   ];
   return () => {
-    for (const stop of stops) stop();
+    for (const unsubscribe of unsubscribers) unsubscribe();
   };
 }
 
-function follow<M>(
+function subscribe<M>(
   channel: Tracing<M>,
   start: (message: M) => Span,
-  settle: (span: Span, message: M) => void,
+  recordResult: (span: Span, message: M) => void,
 ): () => void {
-  const open = new Map<M, Span>();
-  let isOn = true;
-  const leaveWhenDone = (): void => {
-    if (!isOn && open.size === 0) channel.unsubscribe(handlers);
+  const openSpans = new Map<M, Span>();
+  let isEnabled = true;
+  const unsubscribeIfDone = (): void => {
+    if (!isEnabled && openSpans.size === 0) channel.unsubscribe(handlers);
   };
   const handlers = {
     start(message: M): void {
-      if (isOn) open.set(message, start(message));
+      if (isEnabled) openSpans.set(message, start(message));
     },
     asyncStart(message: M): void {
-      const span = open.get(message);
+      const span = openSpans.get(message);
       if (span === undefined) return;
-      open.delete(message);
-      settle(span, message);
+      openSpans.delete(message);
+      recordResult(span, message);
       span.end();
-      leaveWhenDone();
+      unsubscribeIfDone();
     },
   };
   channel.subscribe(handlers);
   return () => {
-    isOn = false;
-    leaveWhenDone();
+    isEnabled = false;
+    unsubscribeIfDone();
   };
 }
 
-function startCall(tracer: Tracer, { source, operation, key }: TracedCall, keys: boolean): Span {
+function startCallSpan(tracer: Tracer, { source, operation, key }: TracedCall, includeKeys: boolean): Span {
   const kind = source === 'Client' ? SpanKind.CLIENT : SpanKind.INTERNAL;
   const attributes = { 'db.system.name': 'eraft', 'db.operation.name': operation };
   const span = tracer.startSpan(`eraft ${operation}`, { kind, attributes });
-  if (keys && (typeof key === 'string' || key instanceof Uint8Array))
+  if (includeKeys && (typeof key === 'string' || key instanceof Uint8Array))
     span.setAttribute('eraft.key', Buffer.from(key.slice(0, KEY_LENGTH_MAX)).toString());
   return span;
 }
 
-function settleCall(span: Span, call: TracedCall, keys: boolean): void {
+function recordCallResult(span: Span, call: TracedCall, includeKeys: boolean): void {
   if (!('error' in call)) return;
   const { error } = call;
-  span.setStatus({ code: SpanStatusCode.ERROR, ...(keys && error instanceof Error && { message: error.message }) });
+  span.setStatus({ code: SpanStatusCode.ERROR, ...(includeKeys && error instanceof Error && { message: error.message }) });
   if (!EraftError.is(error)) span.setAttribute('error.type', error instanceof Error ? error.name : '_OTHER');
   else span.setAttributes({ 'error.type': error.code, ...(error.outcome && { 'eraft.outcome': error.outcome }) });
 }
 
-function startRequest(tracer: Tracer, { method, route, traceparent, tracestate }: TracedRequest): Span {
+function startRequestSpan(tracer: Tracer, { method, route, traceparent, tracestate }: TracedRequest): Span {
   // Do not use the active context: it is the one in which the server started listening.
   const parent = propagation.extract(ROOT_CONTEXT, { traceparent, tracestate });
   const isKnown = METHODS.has(method);
@@ -111,7 +111,7 @@ function startRequest(tracer: Tracer, { method, route, traceparent, tracestate }
   return tracer.startSpan(name, { kind: SpanKind.SERVER, attributes }, parent);
 }
 
-function settleRequest(span: Span, { result: status = 500 }: TracedRequest): void {
+function recordRequestResult(span: Span, { result: status = 500 }: TracedRequest): void {
   span.setAttribute('http.response.status_code', status);
   if (status >= 500) span.setAttribute('error.type', String(status)).setStatus({ code: SpanStatusCode.ERROR });
 }

@@ -14,21 +14,21 @@ type AnyStore = KeyValue<unknown, unknown>;
 export type Source = AnyStore | (() => Promise<AnyStore>);
 
 /** Opens an adapter's store on first use, as a typed handle with the adapter's encodings. */
-export class Connection<A extends EncodingName, B extends EncodingName> {
+export class LazyStore<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName> {
   readonly #source: Source;
-  readonly #encodings: readonly [A, B];
-  #opened: Promise<KeyValue<Encoding[A], Encoding[B]>> | undefined;
+  readonly #encodings: readonly [KeyEncoding, ValueEncoding];
+  #opened: Promise<KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>> | undefined;
 
   /** @throws TypeError if `source` is neither a store nor a function. */
-  constructor(source: Source, key: A, value: B) {
+  constructor(source: Source, keyEncoding: KeyEncoding, valueEncoding: ValueEncoding) {
     if (typeof source !== 'function' && typeof source?.as !== 'function')
       throw new TypeError('an adapter needs a Store, a Client, or a function that opens one. Is an await missing?');
     this.#source = source;
-    this.#encodings = [key, value];
+    this.#encodings = [keyEncoding, valueEncoding];
   }
 
   /** Returns the store, opening it if necessary. After a failure or `close`, the next call opens it again. */
-  open(): Promise<KeyValue<Encoding[A], Encoding[B]>> {
+  open(): Promise<KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]>> {
     if (this.#opened !== undefined) return this.#opened;
     const source = this.#source;
     const opened = Promise.resolve(typeof source === 'function' ? source() : source).then((store) =>

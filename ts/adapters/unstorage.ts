@@ -2,8 +2,8 @@
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
 import { isHistoryLost, isTransientError } from '../client/watches/history.js';
-import { deleteAll, putFor } from './many.js';
-import { Connection, type Source } from './source.js';
+import { deleteAll, putWithTtl } from './many.js';
+import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';
 
@@ -34,15 +34,15 @@ export interface EraftDriverOptions {
 export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDriverOptions> {
   const { store, prefix = 'unstorage:', ttl = 0, onWatchError = (error) => process.emitWarning(error) } = options;
   if (store === undefined) throw new TypeError('the store option is required: eraftDriver({ store })');
-  const connection = new Connection(store, 'utf8', 'bytes');
+  const connection = new LazyStore(store, 'utf8', 'bytes');
   const watches = new Set<Unwatch>();
   const get = async (key: string): Promise<Buffer | null> => {
     const value = await (await connection.open()).get(prefix + key);
     return value === undefined ? null : Buffer.from(value.buffer, value.byteOffset, value.length);
   };
-  const set = async (key: string, value: Bytes | ArrayBuffer, o?: TransactionOptions): Promise<void> => {
+  const set = async (key: string, value: Bytes | ArrayBuffer, itemOptions?: TransactionOptions): Promise<void> => {
     const bytes = value instanceof ArrayBuffer ? new Uint8Array(value) : value;
-    await putFor(await connection.open(), prefix + key, bytes, 1_000 * (o?.ttl ?? ttl));
+    await putWithTtl(await connection.open(), prefix + key, bytes, 1_000 * (itemOptions?.ttl ?? ttl));
   };
   return {
     name: 'eraft',
@@ -64,13 +64,13 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
     },
     clear: async (base = '') => deleteAll(await connection.open(), { prefix: prefix + base }),
     async watch(callback) {
-      const end = new AbortController();
+      const controller = new AbortController();
       const unwatch = (): void => {
         watches.delete(unwatch);
-        end.abort();
+        controller.abort();
       };
       watches.add(unwatch);
-      await follow(await connection.open(), { prefix, signal: end.signal }, callback, onWatchError);
+      await startWatch(await connection.open(), { prefix, signal: controller.signal }, callback, onWatchError);
       return unwatch;
     },
     async dispose() {
@@ -84,18 +84,18 @@ export default function eraftDriver(options: EraftDriverOptions): Driver<EraftDr
  * Passes changes to `callback`, and restarts the watch after transient errors or missed changes. Resolves when the
  * watch has started.
  */
-function follow(
+function startWatch(
   kv: KeyValue<string, unknown>,
   range: { prefix: string; signal: AbortSignal },
   callback: WatchCallback,
   onError: (error: Error) => void,
 ): Promise<void> {
-  return new Promise((begun, failed) => {
-    let hasBegun = false;
+  return new Promise((resolve, reject) => {
+    let hasStarted = false;
     const run = async (): Promise<void> => {
       for await (const { changes } of kv.watch(range).batches()) {
-        hasBegun = true;
-        begun();
+        hasStarted = true;
+        resolve();
         for (const change of changes) {
           if (!('key' in change)) continue;
           // In a microtask, an exception from the listener becomes an uncaught exception and does not end the watch.
@@ -105,12 +105,12 @@ function follow(
         }
       }
     };
-    const again = (error: Error): void => {
-      if (!hasBegun) failed(error);
-      if (!hasBegun || range.signal.aborted) return;
+    const handleError = (error: Error): void => {
+      if (!hasStarted) reject(error);
+      if (!hasStarted || range.signal.aborted) return;
       if (!isTransientError(error)) onError(error);
-      if (isHistoryLost(error) || isTransientError(error)) run().catch(again);
+      if (isHistoryLost(error) || isTransientError(error)) run().catch(handleError);
     };
-    run().then(begun, again);
+    run().then(resolve, handleError);
   });
 }
