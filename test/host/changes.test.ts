@@ -1,7 +1,7 @@
 // How a leader turns a membership request into a target configuration, or rejects it.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Changes, changed } from '../../ts/host/members/changes.js';
+import { MembershipChanges, applyChange } from '../../ts/host/members/changes.js';
 import { foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -18,8 +18,8 @@ const conf: GroupConf = {
 };
 
 function replace(id: number, by: number, ...away: readonly number[]): readonly number[] | null {
-  const view = { isConnected: (one: number) => !away.includes(one), keepsUp: (one: number) => !away.includes(one) };
-  const found = changed(conf, { what: 'replace', id, by }, view);
+  const view = { isConnected: (one: number) => !away.includes(one), isCaughtUp: (one: number) => !away.includes(one) };
+  const found = applyChange(conf, { what: 'replace', id, by }, view);
   return found && [...found.members].filter(([, { role }]) => role === ROLE.voter).map(([one]) => one);
 }
 
@@ -38,8 +38,8 @@ test('removing the only voter promotes a learner once it has caught up, and fail
   const role = (id: number): number => (id === 3 ? ROLE.voter : ROLE.learner);
   const members = new Map([3, 4, 5].map((id) => [id, { uid: `${id}`, role: role(id), address: '' }]));
   const leave = (...ready: readonly number[]): unknown => {
-    const view = { isConnected: () => true, keepsUp: (id: number) => ready.includes(id) };
-    const found = changed({ ...conf, members, nextId: 6 }, { what: 'remove', id: 3 }, view);
+    const view = { isConnected: () => true, isCaughtUp: (id: number) => ready.includes(id) };
+    const found = applyChange({ ...conf, members, nextId: 6 }, { what: 'remove', id: 3 }, view);
     return found && [...found.members].map(([id, member]) => [id, member.role]);
   };
   assert.equal(leave(), null);
@@ -48,14 +48,14 @@ test('removing the only voter promotes a learner once it has caught up, and fail
     [5, ROLE.voter],
   ]);
   const alone = { ...conf, members: new Map([...members].slice(0, 1)) };
-  const view = { isConnected: () => true, keepsUp: () => true };
-  assert.throws(() => changed(alone, { what: 'remove', id: 3 }, view), { code: 'ERAFT_BAD_REQUEST' });
+  const view = { isConnected: () => true, isCaughtUp: () => true };
+  assert.throws(() => applyChange(alone, { what: 'remove', id: 3 }, view), { code: 'ERAFT_BAD_REQUEST' });
 });
 
 test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
   const place = (nodes: readonly number[], ...away: readonly number[]): readonly number[] | null => {
-    const view = { isConnected: (id: number) => !away.includes(id), keepsUp: () => true };
-    const found = changed(conf, { what: 'place', nodes }, view);
+    const view = { isConnected: (id: number) => !away.includes(id), isCaughtUp: () => true };
+    const found = applyChange(conf, { what: 'place', nodes }, view);
     return found && [...found.members.keys()];
   };
   assert.deepEqual(place([3]), [3]);
@@ -65,7 +65,7 @@ test('a shard does not move to a set of nodes without a reachable quorum, even i
 });
 
 test('a removal fails with an error that names the nodes if another initial node has never started', () => {
-  const view = { isConnected: (id: number) => id < 4, keepsUp: (id: number) => id < 4 };
+  const view = { isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
   const founded = (...met: readonly number[]): GroupConf => {
     const { members, ...rest } = foundedBy([1, 2, 3, 4, 5]);
     return {
@@ -73,7 +73,7 @@ test('a removal fails with an error that names the nodes if another initial node
       members: new Map([...members].map(([id, m]) => [id, met.includes(id) ? { ...m, uid: `${id}` } : m])),
     };
   };
-  const remove = (conf: GroupConf, id: number): GroupConf | null => changed(conf, { what: 'remove', id }, view);
+  const remove = (conf: GroupConf, id: number): GroupConf | null => applyChange(conf, { what: 'remove', id }, view);
   const circle = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(founded(1, 2, 3), 4), circle);
   assert.throws(() => remove(founded(1, 2, 3), 5), circle);
@@ -86,9 +86,9 @@ test('a removal fails with an error that names the nodes if another initial node
 });
 
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
-  const view = { isConnected: () => true, keepsUp: () => true };
-  const changes = new Changes();
-  for (const id of [3, 4]) changes.ask({ what: 'remove', id }, () => true, assert.ifError);
+  const view = { isConnected: () => true, isCaughtUp: () => true };
+  const changes = new MembershipChanges();
+  for (const id of [3, 4]) changes.request({ what: 'remove', id }, () => true, assert.ifError);
   const membersAfterNext = (mayBegin: (wanted: GroupConf) => boolean): number[] => [
     ...(changes.next(conf, view, mayBegin)?.members.keys() ?? []),
   ];

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CommitNews } from '../../ts/host/peers/commit-news.js';
-import { Tide } from '../../ts/host/tide.js';
+import { CommitPiggyback } from '../../ts/host/peers/commit-news.js';
+import { CoalescingTimer } from '../../ts/host/tide.js';
 import type { Heartbeat, Message } from '../../ts/raft/messages.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
@@ -29,15 +29,15 @@ const told = (messages: readonly Message[]): string[] =>
 function bench() {
   const time = new VirtualTime();
   let woken = 0;
-  const news = new CommitNews(new Tide(new ProcessClock(time)), 50, () => woken++);
+  const news = new CommitPiggyback(new CoalescingTimer(new ProcessClock(time)), 50, () => woken++);
   return { time, news, woken: () => woken };
 }
 
 test('a heartbeat that carries only a commit index is held, and dropped if an append follows', () => {
   const { time, news, woken } = bench();
-  assert.deepEqual(told(news.pass([append(2, 0), append(3, 0)])), ['append to 2: 0', 'append to 3: 0']);
-  assert.deepEqual(news.pass([heartbeat(2, 1), heartbeat(3, 1)]), []);
-  assert.deepEqual(told(news.pass([append(2, 1)])), ['append to 2: 1']);
+  assert.deepEqual(told(news.filterOutgoing([append(2, 0), append(3, 0)])), ['append to 2: 0', 'append to 3: 0']);
+  assert.deepEqual(news.filterOutgoing([heartbeat(2, 1), heartbeat(3, 1)]), []);
+  assert.deepEqual(told(news.filterOutgoing([append(2, 1)])), ['append to 2: 1']);
   assert.deepEqual(news.takeDue(), [], 'no held heartbeat is due yet');
   time.runTo(100);
   assert.equal(woken(), 1, 'all followers share one timer');
@@ -47,11 +47,11 @@ test('a heartbeat that carries only a commit index is held, and dropped if an ap
 
 test('of several held heartbeats only the latest is sent, and a later one starts a new timer', () => {
   const { time, news, woken } = bench();
-  news.pass([append(2, 0)]);
-  for (const commit of [1, 2, 3]) news.pass([heartbeat(2, commit)]);
+  news.filterOutgoing([append(2, 0)]);
+  for (const commit of [1, 2, 3]) news.filterOutgoing([heartbeat(2, commit)]);
   time.runTo(50);
   assert.deepEqual(told(news.takeDue()), ['heartbeat to 2: 3']);
-  news.pass([heartbeat(2, 4)]);
+  news.filterOutgoing([heartbeat(2, 4)]);
   time.runTo(100);
   assert.deepEqual(told(news.takeDue()), ['heartbeat to 2: 4']);
   assert.equal(woken(), 2);
@@ -59,17 +59,17 @@ test('of several held heartbeats only the latest is sent, and a later one starts
 
 test("a heartbeat is sent immediately if it is the term's first message or carries a new ReadIndex round", () => {
   const { news } = bench();
-  assert.deepEqual(told(news.pass([heartbeat(2, 1)])), ['heartbeat to 2: 1']);
-  assert.deepEqual(told(news.pass([heartbeat(2, 1, 1)])), ['heartbeat to 2: 1']);
-  assert.deepEqual(told(news.pass([heartbeat(2, 1, 2)])), ['heartbeat to 2: 1']);
-  assert.deepEqual(news.pass([heartbeat(2, 2, 2)]), []);
-  assert.deepEqual(told(news.pass([heartbeat(2, 2, 2, 4)])), ['heartbeat to 2: 2'], 'a new term is sent even if the round is unchanged');
+  assert.deepEqual(told(news.filterOutgoing([heartbeat(2, 1)])), ['heartbeat to 2: 1']);
+  assert.deepEqual(told(news.filterOutgoing([heartbeat(2, 1, 1)])), ['heartbeat to 2: 1']);
+  assert.deepEqual(told(news.filterOutgoing([heartbeat(2, 1, 2)])), ['heartbeat to 2: 1']);
+  assert.deepEqual(news.filterOutgoing([heartbeat(2, 2, 2)]), []);
+  assert.deepEqual(told(news.filterOutgoing([heartbeat(2, 2, 2, 4)])), ['heartbeat to 2: 2'], 'a new term is sent even if the round is unchanged');
 });
 
 test('after stop, a held heartbeat does not fire the timer', () => {
   const { time, news, woken } = bench();
-  news.pass([append(2, 0)]);
-  news.pass([heartbeat(2, 1)]);
+  news.filterOutgoing([append(2, 0)]);
+  news.filterOutgoing([heartbeat(2, 1)]);
   news.stop();
   time.runTo(100);
   assert.equal(woken(), 0);
@@ -77,11 +77,11 @@ test('after stop, a held heartbeat does not fire the timer', () => {
 
 test('with many groups, held heartbeats wait longer and are released together, within one tick', () => {
   const time = new VirtualTime();
-  const tide = new Tide(new ProcessClock(time));
+  const tide = new CoalescingTimer(new ProcessClock(time));
   const wokenAt = new Set<number>();
-  const groups = Array.from({ length: 64 }, () => new CommitNews(tide, 50, () => wokenAt.add(time.now())));
+  const groups = Array.from({ length: 64 }, () => new CommitPiggyback(tide, 50, () => wokenAt.add(time.now())));
   for (const [i, count] of [64, 64, 1, 1].entries()) {
-    for (const news of groups.slice(0, count)) news.pass([append(2, i), heartbeat(2, i + 1)]);
+    for (const news of groups.slice(0, count)) news.filterOutgoing([append(2, i), heartbeat(2, i + 1)]);
     time.runTo(100 * (i + 1));
   }
   assert.deepEqual([...wokenAt], [5, 150, 250, 305]);

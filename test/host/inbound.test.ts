@@ -2,8 +2,8 @@
 // replica.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Inbound } from '../../ts/host/log/inbound.js';
-import { Buffers, Stage } from '../../ts/host/log/stage.js';
+import { InboundAppends } from '../../ts/host/log/inbound.js';
+import { BufferPool, StagingArea } from '../../ts/host/log/stage.js';
 import { encodeGroupConf, foundedBy } from '../../ts/proto/group-conf.js';
 import type { Append } from '../../ts/raft/messages.js';
 import {
@@ -42,7 +42,7 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, truncatable: 0, round: 0 };
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
-  new Inbound({ inspectRecords } as LogStore, new Stage(), { version: '1.0.0', levelMin: 1, levelMax: 2 }, new Buffers()).take(
+  new InboundAppends({ inspectRecords } as LogStore, new StagingArea(), { version: '1.0.0', levelMin: 1, levelMax: 2 }, new BufferPool()).accept(
     { group: 1, message, entries, start: 0, end: bytes },
     tail,
     end,

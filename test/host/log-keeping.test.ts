@@ -1,17 +1,17 @@
 // The log retention policy: up to which index the log is compacted.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { cutTo, type LogKept } from '../../ts/host/log/keeping.js';
+import { compactionIndex, type RetentionInput } from '../../ts/host/log/keeping.js';
 
 /**
  * Returns the compaction index for a log of 100 entries of 10 bytes each. By default, the store has flushed all entries
  * and the slowest member has 20.
  */
 function kept(
-  o: Partial<Omit<LogKept, 'limits' | 'node'>> & Partial<LogKept['limits']> & { truncatable?: number },
+  o: Partial<Omit<RetentionInput, 'limits' | 'raft'>> & Partial<RetentionInput['limits']> & { truncatable?: number },
 ): number {
   const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, truncatable = 20, ...rest } = o;
-  const node = {
+  const raft = {
     truncatable,
     firstIndex: 1,
     lastIndex: 100,
@@ -19,13 +19,13 @@ function kept(
     startOfLast: (bytes: number) => 100 - Math.floor(bytes / 10),
   };
   const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
-  return cutTo({
-    node,
-    total: { groups: 1, bytes: 1_000, entries: 100 },
+  return compactionIndex({
+    raft,
+    total: { groupCount: 1, bytes: 1_000, entries: 100 },
     limits,
     flushed: 100,
-    keepsLogFrom: Number.POSITIVE_INFINITY,
-    logTimes: 2,
+    retainAfterIndex: Number.POSITIVE_INFINITY,
+    logLimitFactor: 2,
     requested: false,
     ...rest,
   });
@@ -54,21 +54,21 @@ test("the log is never compacted past the store's flushed index", () => {
 });
 
 test('during a snapshot transfer, the log after the snapshot is retained up to twice the limit', () => {
-  assert.equal(kept({ maxLogBytes: 999, keepsLogFrom: 50 }), 50);
-  assert.equal(kept({ maxLogBytes: -1, requested: true, keepsLogFrom: 50 }), 50);
-  assert.equal(kept({ maxLogBytes: 499, keepsLogFrom: 50 }), 76);
+  assert.equal(kept({ maxLogBytes: 999, retainAfterIndex: 50 }), 50);
+  assert.equal(kept({ maxLogBytes: -1, requested: true, retainAfterIndex: 50 }), 50);
+  assert.equal(kept({ maxLogBytes: 499, retainAfterIndex: 50 }), 76);
   assert.equal(
-    kept({ maxLogBytes: 499, keepsLogFrom: 50, logTimes: 4 }),
+    kept({ maxLogBytes: 499, retainAfterIndex: 50, logLimitFactor: 4 }),
     50,
     'the limit is extended after a snapshot became obsolete',
   );
-  assert.equal(kept({ maxLogEntries: 49, keepsLogFrom: 50 }), 76);
-  assert.equal(kept({ keepsLogFrom: 5 }), 5, 'entries are retained even if all other members have them');
+  assert.equal(kept({ maxLogEntries: 49, retainAfterIndex: 50 }), 76);
+  assert.equal(kept({ retainAfterIndex: 5 }), 5, 'entries are retained even if all other members have them');
 });
 
 test('with several groups, the limits and the trailing bytes are shared among them', () => {
-  assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 } }), 20);
-  assert.equal(kept({ total: { groups: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }), 97);
-  const beside = { total: { groups: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
+  assert.equal(kept({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 } }), 20);
+  assert.equal(kept({ total: { groupCount: 10, bytes: 10_000, entries: 1_000 }, maxLogBytes: 9_999 }), 97);
+  const beside = { total: { groupCount: 2, bytes: 1_000_000, entries: 1_000 }, trailingLogBytes: 4_000 };
   assert.equal(kept(beside), 20, 'a small log is retained even if another group exceeds the limit');
 });

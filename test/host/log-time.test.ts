@@ -3,12 +3,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
-import { Group } from '../../ts/host/group.js';
-import type { GroupOptions } from '../../ts/host/group-options.js';
-import { Buffers } from '../../ts/host/log/stage.js';
-import { Changes } from '../../ts/host/members/changes.js';
+import { RaftDriver } from '../../ts/host/group.js';
+import type { RaftDriverOptions } from '../../ts/host/group-options.js';
+import { BufferPool } from '../../ts/host/log/stage.js';
+import { MembershipChanges } from '../../ts/host/members/changes.js';
 import { Membership } from '../../ts/host/members/membership.js';
-import { REPLICA_LIMITS } from '../../ts/host/options.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { GroupRecovery } from '../../ts/storage/index.js';
 
@@ -40,30 +40,30 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
   const options = {
     id: 1,
     log,
-    machine: { appliedIndex: () => 20 },
+    stateMachine: { appliedIndex: () => 20 },
     membership: new Membership({
-      ...{ drawn: '', id: 1, uid: '0'.repeat(16), blank: false, saved: undefined, index: 0 },
-      ...{ founders: [1], addresses: new Map(), build: BUILD },
+      ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
+      ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
     }),
-    changes: new Changes(),
+    changes: new MembershipChanges(),
     isConnected: () => false,
     levelMaxOf: () => 0,
     outbox: { add: () => undefined },
-    buffers: new Buffers(),
+    bufferPool: new BufferPool(),
     clock: new ProcessClock(new VirtualTime()),
     logger: SILENT,
-    limits: REPLICA_LIMITS,
+    limits: DEFAULT_NODE_LIMITS,
     tickMs: 50,
     electionTicks: 10,
     heartbeatTicks: 2,
-    jitter: () => 0,
-    wake: () => undefined,
+    electionJitter: () => 0,
+    schedule: () => undefined,
   };
-  const group = new Group(options as unknown as GroupOptions, recovery);
+  const group = new RaftDriver(options as unknown as RaftDriverOptions, recovery);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
-    group.node.tick();
-    group.work();
-    group.durable(1);
+    group.raft.tick();
+    group.processReady();
+    group.onDurable(1);
   }
   const [time] = times;
   assert.ok(time !== undefined, 'the replica did not become the leader');

@@ -28,8 +28,8 @@ function hello(from: Membership, to: number): PeerHello {
     to,
     clientAddress: '',
     peerAddress: '',
-    blank: from.standing !== 'member',
-    knownUid: from.knownUid(to),
+    blank: from.state !== 'member',
+    knownUid: from.durableUidOf(to),
     boot: '1'.repeat(16),
     knownBoots: [],
     continues: null,
@@ -58,8 +58,8 @@ interface Start {
   readonly own?: string;
 }
 
-function replica(id: number, founders: readonly number[], { blank = false, saved, own = uid(id) }: Start): Membership {
-  return new Membership({ drawn: '', id, uid: own, blank, founders, addresses: new Map(), saved, index: 0, build });
+function replica(id: number, initialNodeIds: readonly number[], { blank: isUninitialized = false, saved: savedConf, own = uid(id) }: Start): Membership {
+  return new Membership({ clusterIdCandidate: '', id, uid: own, isUninitialized, initialNodeIds, addresses: new Map(), savedConf, index: 0, build });
 }
 
 const fresh = (id: number, founders: readonly number[], saved?: Uint8Array, own = uid(id)): Membership =>
@@ -67,7 +67,7 @@ const fresh = (id: number, founders: readonly number[], saved?: Uint8Array, own 
 
 test('a standalone store is admitted without confirmation from any peer', () => {
   const alone = fresh(1, [1]);
-  assert.deepEqual([alone.standing, alone.askedOf, alone.mayBeAdmitted], ['blank', 0, true]);
+  assert.deepEqual([alone.state, alone.requiredConfirmations, alone.mayBeAdmitted], ['blank', 0, true]);
 });
 
 test("a peer's confirmation counts only once the peer has persisted the directory id", () => {
@@ -75,7 +75,7 @@ test("a peer's confirmation counts only once the peer has persisted the director
   assert.ok(b.onHello(hello(a, 2)), 'the hello changes state that must be persisted');
   a.onHello(hello(b, 1));
   assert.equal(a.mayBeAdmitted, false, 'the peer has recorded the id, but not durably');
-  b.saved(b.encode());
+  b.onSaved(b.encode());
   a.onHello(hello(b, 1));
   assert.equal(a.mayBeAdmitted, true);
 });
@@ -124,7 +124,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
       [2, null],
     ]),
   );
-  assert.equal(fresh(1, [1, 2], saved).standing, 'stranger');
+  assert.equal(fresh(1, [1, 2], saved).state, 'stranger');
   const member = replica(1, [1, 2], {});
   member.adopt(
     conf([
@@ -133,7 +133,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
     ]),
     5,
   );
-  assert.equal(member.standing, 'stranger');
+  assert.equal(member.state, 'stranger');
 });
 
 test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
@@ -141,7 +141,7 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
   leader.onHello(hello(fresh(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
   const lived = replica(3, [1, 2, 3], {});
   leader.onHello(hello(lived, 1));
-  const proposed = leader.propose(away) ?? assert.fail();
+  const proposed = leader.pendingUpdate(away) ?? assert.fail();
   assert.deepEqual(
     proposed,
     conf([
@@ -151,9 +151,9 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
     ]),
   );
   leader.adopt(proposed, 5);
-  assert.equal(leader.propose(away), null);
-  leader.newLeadership();
-  assert.notEqual(leader.propose(away), null);
+  assert.equal(leader.pendingUpdate(away), null);
+  leader.onBecomeLeader();
+  assert.notEqual(leader.pendingUpdate(away), null);
 });
 
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
@@ -162,7 +162,7 @@ test('the feature level rises to the lowest level of all members, including lear
   const levelWith = (level: number, others: readonly [number, number, number]): number => {
     const now = build.levels[level - 1] ?? assert.fail();
     leader.adopt({ ...leader.conf, members, level: now }, leader.index + 1);
-    return leader.propose((id) => others[id - 2] ?? 0)?.level.number ?? level;
+    return leader.pendingUpdate((id) => others[id - 2] ?? 0)?.level.number ?? level;
   };
   const cases: readonly (readonly [now: number, others: readonly [number, number, number], next: number])[] = [
     [1, [1, 3, 3], 1],
@@ -188,7 +188,7 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
     ]),
   );
   const a = replica(1, [1], { saved });
-  const bytes = a.noting(
+  const bytes = a.encodeWithSnapshotConf(
     conf([
       [1, uid(1)],
       [2, uid(22)],
@@ -196,10 +196,10 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
       [5, uid(5)],
     ]),
   );
-  assert.deepEqual([a.uidOf(3), a.knownUid(3)], [null, null], 'the id is not used before it is durable');
-  a.note(decodeGroupConf(bytes), 5);
-  assert.ok(a.saved(bytes));
-  assert.deepEqual([a.uidOf(2), a.knownUid(3), a.uidOf(4), a.uidOf(5)], [uid(2), uid(3), null, undefined]);
+  assert.deepEqual([a.uidOf(3), a.durableUidOf(3)], [null, null], 'the id is not used before it is durable');
+  a.adoptSnapshotConf(decodeGroupConf(bytes), 5);
+  assert.ok(a.onSaved(bytes));
+  assert.deepEqual([a.uidOf(2), a.durableUidOf(3), a.uidOf(4), a.uidOf(5)], [uid(2), uid(3), null, undefined]);
 });
 
 // Checks the safety claim of membership.ts with random schedules: nodes exchange hellos in any order, snapshots carry
@@ -226,20 +226,20 @@ test('of two data directories with the same node id, at most one is ever admitte
           b.onHello(ofA);
           a.onHello(ofB);
           for (const one of [a, b]) {
-            if (saves) one.saved(one.encode());
+            if (saves) one.onSaved(one.encode());
             if (one.mayBeAdmitted) one.admit();
           }
-          if (!sends || a.standing !== 'member' || b.standing !== 'member') continue;
-          const noted = b.noting(decodeGroupConf(a.encode()));
-          b.note(decodeGroupConf(noted), 0);
-          b.saved(noted);
+          if (!sends || a.state !== 'member' || b.state !== 'member') continue;
+          const noted = b.encodeWithSnapshotConf(decodeGroupConf(a.encode()));
+          b.adoptSnapshotConf(decodeGroupConf(noted), 0);
+          b.onSaved(noted);
         }
       };
       meet(first);
-      const lived = replicas.get(1)?.standing === 'member';
+      const lived = replicas.get(1)?.state === 'member';
       replicas.set(1, fresh(1, voters, undefined, uid(0xbad)));
       meet(second);
-      if (lived) assert.notEqual(replicas.get(1)?.standing, 'member');
+      if (lived) assert.notEqual(replicas.get(1)?.state, 'member');
     }),
     { numRuns: 400 },
   );

@@ -1,12 +1,12 @@
 // An in-memory implementation of SnapshotFiles. Operations complete only when the test calls `runCallbacks`.
 import { EraftError } from '../../ts/base/errors.js';
-import type { AnnouncedSnapshot, Done, SnapshotFiles, SnapshotInfo } from '../../ts/host/snapshots/files.js';
+import type { OfferedSnapshot, Callback, SnapshotFiles, SnapshotInfo } from '../../ts/host/snapshots/files.js';
 import type { SnapshotPoint } from '../../ts/raft/index.js';
 
 /** The snapshot files that survive a restart. */
 export interface SnapshotDisk {
   complete: { info: SnapshotInfo; chunks: Uint8Array[] } | null;
-  partial: { announced: AnnouncedSnapshot; chunks: Uint8Array[] } | null;
+  partial: { announced: OfferedSnapshot; chunks: Uint8Array[] } | null;
 }
 
 export const emptyDisk = (): SnapshotDisk => ({ complete: null, partial: null });
@@ -60,15 +60,15 @@ export class MemorySnapshots implements SnapshotFiles {
     return this.disk.complete?.info ?? null;
   }
 
-  hold(id: string): void {
+  pin(id: string): void {
     this.held.push(id);
   }
 
-  release(id: string): void {
+  unpin(id: string): void {
     this.held.splice(this.held.indexOf(id), 1);
   }
 
-  make(done: Done<SnapshotInfo>): void {
+  create(done: Callback<SnapshotInfo>): void {
     this.makes += 1;
     this.#answer(done, () => {
       this.disk.complete = this.next;
@@ -76,30 +76,30 @@ export class MemorySnapshots implements SnapshotFiles {
     });
   }
 
-  openStream(done: Done<number>): void {
+  openStream(done: Callback<number>): void {
     this.#answer(done, () => 1);
   }
 
-  readStream(_stream: number, done: Done<Uint8Array>): void {
+  readStream(_stream: number, done: Callback<Uint8Array>): void {
     this.#answer(done, () => new Uint8Array(0));
   }
 
   closeStream(): void {}
 
-  read(id: string, chunk: number, done: Done<Uint8Array>): void {
+  read(id: string, chunk: number, done: Callback<Uint8Array>): void {
     this.reads.push(chunk);
     const { complete } = this.disk;
     this.#answer(done, () => (complete?.info.id === id ? (complete.chunks[chunk] as Uint8Array) : new Uint8Array(0)));
   }
 
-  receive(announced: AnnouncedSnapshot, done: Done<number>): void {
+  receive(announced: OfferedSnapshot, done: Callback<number>): void {
     if (this.disk.partial?.announced.id !== announced.id) this.disk.partial = { announced, chunks: [] };
     this.#answer(done, () =>
       this.latest()?.id === announced.id ? announced.chunks : (this.disk.partial?.chunks.length ?? 0),
     );
   }
 
-  receiveChunk(chunk: number, bytes: Uint8Array, done: Done<number>): void {
+  receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
     const copy = new Uint8Array(bytes);
     this.#answer(done, () => {
       const { partial } = this.disk;
@@ -115,14 +115,14 @@ export class MemorySnapshots implements SnapshotFiles {
     });
   }
 
-  install(point: SnapshotPoint, _conf: Uint8Array, done: Done<true>): void {
+  install(point: SnapshotPoint, _conf: Uint8Array, done: Callback<true>): void {
     this.#answer(done, () => {
       this.installed.push(point);
       return true as const;
     });
   }
 
-  #answer<T>(done: Done<T>, value: () => T): void {
+  #answer<T>(done: Callback<T>, value: () => T): void {
     this.#answers.push(() => {
       const { failure } = this;
       this.failure = null;

@@ -2,7 +2,7 @@
 // older copy of its data directory.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Openings } from '../../ts/host/members/openings.js';
+import { Incarnations } from '../../ts/host/members/openings.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
@@ -23,9 +23,9 @@ class Folder {
     return this.openings.at(-1) ?? '0'.repeat(16);
   }
 
-  open(number: number): Openings {
+  open(number: number): Incarnations {
     this.openings.push(number.toString(16).padStart(16, '0'));
-    return new Openings(this, '');
+    return new Incarnations(this, '');
   }
 
   copy(): Folder {
@@ -48,16 +48,16 @@ class Folder {
 const uidOf = (id: number): string => `${id}`.repeat(16);
 
 /** Returns the hello that node `from` sends to node `to`. */
-function say(from: number, one: Openings, to: number, uid = uidOf(from)): PeerHello {
-  const { boot } = one;
-  const said = { replica: from, uid, boot, knownBoots: one.knownOf(to, uidOf(to)), continues: one.continuedFrom(to) };
+function say(from: number, one: Incarnations, to: number, uid = uidOf(from)): PeerHello {
+  const { current } = one;
+  const said = { replica: from, uid, boot: current, knownBoots: one.incarnationsOf(to, uidOf(to)), continues: one.confirmFor(to) };
   return said as PeerHello;
 }
 
 /**
  * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
  */
-function hello(from: number, one: Openings, to: number, other: Openings, uid = uidOf(from)): string {
+function hello(from: number, one: Incarnations, to: number, other: Incarnations, uid = uidOf(from)): string {
   return other.onHello(say(from, one, to, uid));
 }
 
@@ -69,7 +69,7 @@ test('a node that restarts repeatedly on the same data directory detects no roll
     if (life % 3 === 0) continue; // This incarnation contacts no peer.
     if (life === 5) two = second.open(105);
     assert.deepEqual([hello(1, one, 2, two), hello(2, two, 1, one), hello(1, one, 2, two)], ['', '', '']);
-    assert.equal(two.knownOf(1, uidOf(1)).at(-1), one.boot);
+    assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
   }
 });
 
@@ -80,13 +80,13 @@ test("when two hellos cross, the node sends another one so that its peer records
   const one = first.open(2);
   const crossing = [say(1, one, 2), say(2, two, 1)] as const;
   two.onHello(crossing[0]);
-  assert.ok(!one.owesHello(2), 'no further hello is needed before one has been received');
+  assert.ok(!one.needsNewHello(2), 'no further hello is needed before one has been received');
   one.onHello(crossing[1]);
-  assert.notEqual(two.knownOf(1, uidOf(1)).at(-1), one.boot);
-  assert.ok(one.owesHello(2));
+  assert.notEqual(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
+  assert.ok(one.needsNewHello(2));
   hello(1, one, 2, two);
-  assert.equal(two.knownOf(1, uidOf(1)).at(-1), one.boot);
-  assert.ok(!one.owesHello(2));
+  assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
+  assert.ok(!one.needsNewHello(2));
 });
 
 test('a node started from an older copy detects the rollback on every start until it is repaired', () => {
@@ -107,10 +107,10 @@ test('a node started from an older copy detects the rollback on every start unti
       assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
     }
     if (start === 3) continue;
-    copied.accountForAll();
+    copied.markAllRecovered();
     assert.equal(hello(2, two, 1, copied), '');
     hello(1, copied, 2, two);
-    assert.equal(two.knownOf(1, uidOf(1)).at(-1), copied.boot);
+    assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), copied.current);
   }
   assert.equal(hello(2, two, 1, old.open(5)), '', 'the start after the repair detects no rollback');
 });
@@ -122,7 +122,7 @@ test('a completed repair is remembered, even if the node restarts before it cont
   hello(1, first.open(1), 2, two);
   const copied = old.open(2);
   assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
-  copied.accountForAll();
+  copied.markAllRecovered();
   assert.equal(hello(2, two, 1, old.open(3)), '');
 });
 
@@ -148,7 +148,7 @@ test("after a repair, an older copy of a peer's directory does not cause another
   const one = old.open(4);
   assertGolden('older copy of a data directory', maskNumbers(hello(3, three, 1, one)));
   hello(2, second.open(104), 1, one);
-  one.accountForAll();
+  one.markAllRecovered();
   assert.equal(hello(2, otherOld.open(105), 1, one), '');
 });
 
@@ -156,8 +156,8 @@ test('incarnations recorded for one directory id are not reported to a node with
   const [first, second] = [new Folder(), new Folder()];
   const two = second.open(100);
   hello(1, first.open(1), 2, two);
-  assert.deepEqual(two.knownOf(1, 'f'.repeat(16)), []);
+  assert.deepEqual(two.incarnationsOf(1, 'f'.repeat(16)), []);
   const fresh = new Folder().open(7);
   hello(1, fresh, 2, two, 'f'.repeat(16));
-  assert.deepEqual(two.knownOf(1, 'f'.repeat(16)), [fresh.boot]);
+  assert.deepEqual(two.incarnationsOf(1, 'f'.repeat(16)), [fresh.current]);
 });

@@ -1,7 +1,7 @@
 // The order of work within a turn, and the batching of proposals by group commit.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HOST_TIMES } from '../../ts/host/options.js';
+import { DEFAULT_RAFT_TIMEOUTS } from '../../ts/host/options.js';
 import { putFrame } from '../support/simulated/frames.js';
 import { base64, groupAt, of, place, until } from '../support/simulated/shards.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
@@ -98,8 +98,8 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   await using sim = await Simulation.start({ seed: 415 });
   const leader = sim.untilLeader();
   await place(sim, leader, { what: 'split', key: base64('m') });
-  const lasts = (): (number | undefined)[] => [2, 3].map((id) => groupAt(sim, leader, id)?.node.lastIndex);
-  await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isCurrent === true), 'both shards have a leader');
+  const lasts = (): (number | undefined)[] => [2, 3].map((id) => groupAt(sim, leader, id)?.raft.lastIndex);
+  await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isEstablishedLeader === true), 'both shards have a leader');
   const [left = 0, right = 0] = lasts();
   for (const other of sim.ids) if (other !== leader) sim.hub.cut(other, leader);
   sim.process(leader).stalled = true;
@@ -109,5 +109,5 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   asker.send(leader, of(3, putFrame([{ key: 'x', value: '1' }])));
   sim.run(1);
   assert.deepEqual(lasts(), [left + 1, right]);
-  sim.until(() => lasts()[1] === right + 1, 'an entry of the other shard', HOST_TIMES.heartbeatIntervalMs);
+  sim.until(() => lasts()[1] === right + 1, 'an entry of the other shard', DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs);
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type AppendSource, Outbox } from '../../ts/host/peers/outbox.js';
-import { Tags } from '../../ts/host/tags.js';
+import { RequestTags } from '../../ts/host/tags.js';
 import { decodeRaftFrame, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import type { LogStore } from '../../ts/storage/index.js';
@@ -18,7 +18,7 @@ class Bench {
   readonly lost: number[] = [];
   /** The frame payloads passed to the network, each with the callback that reports that it was written. */
   readonly tails: { part: Uint8Array; gone: (() => void) | undefined }[] = [];
-  readonly tags = new Tags();
+  readonly tags = new RequestTags();
   readonly fetched: { from: number; to: number; tag: number }[] = [];
   readonly outbox: Outbox;
   memoryFrom = 1;
@@ -53,8 +53,8 @@ class Bench {
     id: 1,
     epoch: 3,
     mayStillSend: (_: Append, epoch: number) => this.mayStillSend && epoch === 3,
-    isHeld: ({ last }: Append) => last <= this.held,
-    onLost: (to: number) => this.lost.push(to),
+    isAcknowledged: ({ last }: Append) => last <= this.held,
+    onSendFailed: (to: number) => this.lost.push(to),
   };
 
   bytes(from: number, to: number): Uint8Array {

@@ -2,8 +2,8 @@
 // sends the next snapshot faster.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { cutTo } from '../../ts/host/log/keeping.js';
-import { Patience } from '../../ts/host/snapshots/patience.js';
+import { compactionIndex } from '../../ts/host/log/keeping.js';
+import { SnapshotLogRetention } from '../../ts/host/snapshots/patience.js';
 
 const MiB = 2 ** 20;
 
@@ -13,33 +13,33 @@ const MiB = 2 ** 20;
  * not enough.
  */
 function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogBytes: number): number | undefined {
-  const patience = new Patience();
+  const patience = new SnapshotLogRetention();
   const log = { first: 1, last: 100, match: 0 };
   const node = {
     role: 'leader',
     progress: () => [{ id: 2, match: log.match }],
     startOfLast: (bytes: number) => log.last - Math.floor(bytes / MiB),
-  } as unknown as Parameters<Patience['look']>[0];
+  } as unknown as Parameters<SnapshotLogRetention['update']>[0];
   const pass = (seconds: number): void => {
     log.last += Math.round(writtenPerSecond * seconds);
-    patience.look(node, 9 * MiB);
-    const { keepsLogFrom, logTimes } = patience;
+    patience.update(node, 9 * MiB);
+    const { retainAfterIndex, logLimitFactor } = patience;
     const { first: firstIndex, last: lastIndex } = log;
     const kept = { ...node, truncatable: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
     const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
-    const total = { groups: 1, bytes: kept.logBytes, entries: lastIndex - firstIndex + 1 };
-    const to = cutTo({ node: kept, total, limits, flushed: lastIndex, keepsLogFrom, logTimes, requested: false });
+    const total = { groupCount: 1, bytes: kept.logBytes, entries: lastIndex - firstIndex + 1 };
+    const to = compactionIndex({ raft: kept, total, limits, flushed: lastIndex, retainAfterIndex, logLimitFactor, requested: false });
     log.first = Math.max(log.first, to + 1);
   };
   for (let snapshots = 1; snapshots <= 50; snapshots++) {
     const index = log.last;
-    patience.begin(2, index);
-    for (let sent = 0; sent < 60 && index >= log.first - 1; sent += 0.1 * snapshotPerSecond * patience.rateTimes(2))
+    patience.onTransferStarted(2, index);
+    for (let sent = 0; sent < 60 && index >= log.first - 1; sent += 0.1 * snapshotPerSecond * patience.rateLimitFactor(2))
       pass(0.1);
     if (index < log.first - 1) continue; // The log was compacted past the snapshot.
     log.match = index;
     while (log.match >= log.first - 1) {
-      if (patience.keepsLogFrom === Number.POSITIVE_INFINITY) return snapshots;
+      if (patience.retainAfterIndex === Number.POSITIVE_INFINITY) return snapshots;
       log.match = Math.min(log.last, log.match + 5);
       pass(0.1);
     }
@@ -54,52 +54,52 @@ test('a follower eventually catches up even with a low snapshot rate and a small
 });
 
 test('extra retention is capped, and ends when the replica is no longer the leader', () => {
-  const patience = new Patience();
-  assert.deepEqual([patience.keepsLogFrom, patience.logTimes, patience.rateTimes(2)], [Number.POSITIVE_INFINITY, 2, 1]);
-  for (let i = 0; i < 20; i++) patience.begin(2, 100 + i);
-  assert.deepEqual([patience.keepsLogFrom, patience.logTimes, patience.rateTimes(3)], [119, 8, 1]);
+  const patience = new SnapshotLogRetention();
+  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(2)], [Number.POSITIVE_INFINITY, 2, 1]);
+  for (let i = 0; i < 20; i++) patience.onTransferStarted(2, 100 + i);
+  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(3)], [119, 8, 1]);
   const node = { role: 'follower', progress: () => [], startOfLast: () => 0 } as unknown as Parameters<
-    Patience['look']
+    SnapshotLogRetention['update']
   >[0];
-  patience.look(node, 0); // Another replica is now the leader.
-  assert.equal(patience.keepsLogFrom, Number.POSITIVE_INFINITY);
+  patience.update(node, 0); // Another replica is now the leader.
+  assert.equal(patience.retainAfterIndex, Number.POSITIVE_INFINITY);
 });
 
 test('resending the same snapshot does not raise the log limit or the rate limit', () => {
-  const patience = new Patience();
-  for (let i = 0; i < 2_000; i++) patience.begin(2, 100);
-  assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [2, 1]);
+  const patience = new SnapshotLogRetention();
+  for (let i = 0; i < 2_000; i++) patience.onTransferStarted(2, 100);
+  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [2, 1]);
 });
 
 test('the log is retained while a snapshot is created, and its limit doubles for each obsolete snapshot', () => {
-  const patience = new Patience();
-  patience.wait(2, 0, 100);
-  patience.wait(2, 0, 150); // A repeated request while the snapshot is being created.
-  assert.deepEqual([patience.keepsLogFrom, patience.logTimes], [100, 2]);
+  const patience = new SnapshotLogRetention();
+  patience.onAwaitingSnapshot(2, 0, 100);
+  patience.onAwaitingSnapshot(2, 0, 150); // A repeated request while the snapshot is being created.
+  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor], [100, 2]);
   for (const [latest, times] of [
     [120, 4],
     [220, 8],
     [320, 8],
   ] as const) {
-    patience.wait(2, latest, latest + 80);
-    assert.deepEqual([patience.keepsLogFrom, patience.logTimes], [latest + 80, times]);
+    patience.onAwaitingSnapshot(2, latest, latest + 80);
+    assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor], [latest + 80, times]);
   }
-  patience.begin(2, 450);
-  assert.equal(patience.keepsLogFrom, 450);
+  patience.onTransferStarted(2, 450);
+  assert.equal(patience.retainAfterIndex, 450);
 });
 
 test('waiting for a snapshot and then sending it counts as one attempt', () => {
-  const patience = new Patience();
-  patience.wait(2, 0, 100);
-  patience.begin(2, 110);
-  assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [2, 1]);
-  patience.wait(2, 110, 200); // The log was compacted past the first snapshot.
-  patience.begin(2, 210);
-  assert.deepEqual([patience.logTimes, patience.rateTimes(2)], [4, 2]);
+  const patience = new SnapshotLogRetention();
+  patience.onAwaitingSnapshot(2, 0, 100);
+  patience.onTransferStarted(2, 110);
+  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [2, 1]);
+  patience.onAwaitingSnapshot(2, 110, 200); // The log was compacted past the first snapshot.
+  patience.onTransferStarted(2, 210);
+  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [4, 2]);
 });
 
 test('a snapshot that predates the current configuration does not raise the limits', () => {
-  const patience = new Patience();
-  for (let i = 0; i < 100; i++) patience.wait(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
-  assert.deepEqual([patience.keepsLogFrom, patience.logTimes, patience.rateTimes(2)], [91, 2, 1]);
+  const patience = new SnapshotLogRetention();
+  for (let i = 0; i < 100; i++) patience.onAwaitingSnapshot(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
+  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(2)], [91, 2, 1]);
 });

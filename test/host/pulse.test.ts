@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LogClock } from '../../ts/host/log/log-clock.js';
-import { Pulse } from '../../ts/host/pulse.js';
+import { Ticker } from '../../ts/host/pulse.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 
 test('after a process pause, pending messages run first, and then a single tick that reports the pause', () => {
   const time = new VirtualTime();
   const clock = new ProcessClock(time);
   const seen: string[] = [];
-  const pulse = new Pulse(clock, 50, 200, (_, afterPause) => seen.push(afterPause ? 'after a pause' : 'tick'));
+  const pulse = new Ticker(clock, 50, 200, (_, afterPause) => seen.push(afterPause ? 'after a pause' : 'tick'));
   pulse.start();
   time.runTo(210);
   assert.deepEqual(seen, ['tick', 'tick', 'tick', 'tick']);

@@ -1,8 +1,8 @@
 // Log repair: the conditions under which a replica with a corrupt log may vote again.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Repair } from '../../ts/host/members/repair.js';
-import { Witnesses } from '../../ts/host/members/witnesses.js';
+import { LogRepair } from '../../ts/host/members/repair.js';
+import { RecoveryQuorum } from '../../ts/host/members/witnesses.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import { RaftNode } from '../../ts/raft/raft-node.js';
@@ -46,12 +46,12 @@ function hello(replica: number, term: number, more: Partial<PeerHello> = {}): Pe
 }
 
 /** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
-function founders(n: number): Witnesses {
-  return new Witnesses(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
+function founders(n: number): RecoveryQuorum {
+  return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
 }
 
 /** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
-function damaged(commit = 4): { node: RaftNode; repair: Repair } {
+function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
   const node = new RaftNode(
     {
       id: 1,
@@ -77,7 +77,7 @@ function damaged(commit = 4): { node: RaftNode; repair: Repair } {
     },
   );
   node.mayCampaign(false);
-  return { node, repair: new Repair(DAMAGE, founders(3)) };
+  return { node, repair: new LogRepair(DAMAGE, founders(3)) };
 }
 
 /** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
@@ -88,7 +88,7 @@ function append(term: number, last: number, commit: number): Append {
 }
 
 /** Delivers a message and completes the resulting writes. */
-function hear(node: RaftNode, repair: Repair, m: Message): void {
+function hear(node: RaftNode, repair: LogRepair, m: Message): void {
   repair.onMessage(m);
   node.step(m);
   settle(node);
@@ -109,7 +109,7 @@ function vote(node: RaftNode, from: number, term: number): boolean {
 
 test('a replica without corruption needs no repair', () => {
   const { node } = damaged();
-  const repair = new Repair(undefined, founders(3));
+  const repair = new LogRepair(undefined, founders(3));
   assert.deepEqual([repair.phase, repair.problem, repair.advance(node, true)], ['whole', '', false]);
 });
 
@@ -153,9 +153,9 @@ test("the repair ends once the replica has the leader's committed entries and co
   assert.equal(repair.advance(node, true), false, 'the committed entries 8 and 9 are still missing');
 
   hear(node, repair, append(6, 9, 9));
-  repair.onMembers(4);
+  repair.onConfAdopted(4);
   assert.equal(repair.advance(node, true), false, 'the lost entries may have changed the configuration');
-  repair.onMembers(9);
+  repair.onConfAdopted(9);
   assert.equal(repair.advance(node, true), true);
   assert.equal(repair.phase, 'noting');
   assert.equal(repair.advance(node, false), false, 'the vote for this term is not durable yet');
@@ -176,7 +176,7 @@ test('a configuration entry from the leader completes the catch-up, even at an i
   const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 }));
   hear(node, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
   assert.deepEqual([node.lastIndex, node.commit], [3, 3]);
-  repair.onMembers(3);
+  repair.onConfAdopted(3);
   assert.equal(repair.advance(node, true), true);
   assert.equal(repair.phase, 'noting');
 });
@@ -205,7 +205,7 @@ test("a commit index from an earlier term's leader does not complete the repair"
 
 test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
   const asked = (known: boolean): number => {
-    const repair = new Repair({ ...DAMAGE, known }, founders(5));
+    const repair = new LogRepair({ ...DAMAGE, known }, founders(5));
     for (let peer = 2; ; peer++) {
       repair.onHello(hello(peer, 3));
       if (repair.advance(damaged().node, true)) return peer - 1;
@@ -216,7 +216,7 @@ test('if the extent of the loss is unknown, the recovery quorum consists of all 
 
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
   const witnesses = founders(3);
-  const repair = new Repair({ ...DAMAGE, known: true }, witnesses);
+  const repair = new LogRepair({ ...DAMAGE, known: true }, witnesses);
   const { node } = damaged();
   // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));

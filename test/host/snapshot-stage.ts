@@ -1,7 +1,7 @@
 // A harness for snapshot transfers: a leader's sender and its followers' receivers, with a network and disks that the
 // test controls.
 import { SILENT } from '../../ts/base/logger.js';
-import { REPLICA_LIMITS, type ReplicaLimits } from '../../ts/host/options.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
 import { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
 import { SnapshotSender } from '../../ts/host/snapshots/sender.js';
 import { SnapshotTraffic } from '../../ts/host/snapshots/traffic.js';
@@ -31,7 +31,7 @@ export class Stage {
   readonly full = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
   readonly disks = new Map<number, MemorySnapshots>();
-  readonly limits: ReplicaLimits;
+  readonly limits: NodeLimits;
   queued = 0;
   wants = 0;
   commit = 0;
@@ -41,8 +41,8 @@ export class Stage {
   files: MemorySnapshots;
   readonly needy = new Set<number>();
 
-  constructor(disk: SnapshotDisk, limits: Partial<ReplicaLimits> = {}, followers = [2]) {
-    this.limits = { ...REPLICA_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
+  constructor(disk: SnapshotDisk, limits: Partial<NodeLimits> = {}, followers = [2]) {
+    this.limits = { ...DEFAULT_NODE_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
     this.traffic = new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now());
     this.files = new MemorySnapshots(disk);
     this.sender = this.startSender();
@@ -54,7 +54,7 @@ export class Stage {
     this.files = new MemorySnapshots(this.files.disk);
     this.sender = new SnapshotSender({
       group: 1,
-      node: {
+      raft: {
         term: 5,
         role: 'leader',
         get firstIndex() {
@@ -73,9 +73,9 @@ export class Stage {
       random: () => 0,
       logger: SILENT,
       limits: this.limits,
-      traffic: this.traffic,
-      want: () => this.wants++,
-      sent: () => undefined,
+      snapshotTraffic: this.traffic,
+      requestSnapshot: () => this.wants++,
+      requestNetworkFlush: () => undefined,
     });
     return this.sender;
   }
@@ -83,7 +83,7 @@ export class Stage {
   startReceiver(id: number, disk: SnapshotDisk): SnapshotReceiver {
     const stage = this;
     const files = new MemorySnapshots(disk);
-    const node = {
+    const raft = {
       term: 5,
       leader: 1,
       get commit() {
@@ -92,8 +92,8 @@ export class Stage {
       installing: false,
       termAt: () => 0,
     };
-    const options = { group: 1, node, files, network: this.network(id), clock: this.clock, logger: SILENT };
-    const receiver = new SnapshotReceiver({ ...options, traffic: this.traffic, sent: () => undefined });
+    const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT };
+    const receiver = new SnapshotReceiver({ ...options, snapshotTraffic: this.traffic, requestNetworkFlush: () => undefined });
     this.receivers.set(id, receiver);
     this.disks.set(id, files);
     return receiver;
@@ -101,7 +101,7 @@ export class Stage {
 
   need(id: number): void {
     this.needy.add(id);
-    this.sender.need(id);
+    this.sender.enqueue(id);
   }
 
   /**
@@ -123,7 +123,7 @@ export class Stage {
 
   arrive({ from, to, kind, head, tail }: Sent): void {
     if (this.down.has(from) || this.down.has(to)) return;
-    if (kind === PEER_FRAME.snapshotWant) this.sender.onWant(from, decodeSnapshotWant(head));
+    if (kind === PEER_FRAME.snapshotWant) this.sender.onResponse(from, decodeSnapshotWant(head));
     else if (kind === PEER_FRAME.snapshotOffer) this.receivers.get(to)?.onOffer(from, decodeSnapshotOffer(head));
     else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
   }

@@ -153,10 +153,10 @@ describe('snapshot transfer', () => {
     stage.firstIndex = 42;
     stage.need(2);
     stage.run();
-    assert.deepEqual([stage.wants > 0, stage.log.length, stage.sender.keepsLogFrom], [true, 0, 42]);
+    assert.deepEqual([stage.wants > 0, stage.log.length, stage.sender.retainAfterIndex], [true, 0, 42]);
     Object.assign(stage.files.disk, diskWithSnapshot(44, 4, 3, 100, 2));
     stage.run();
-    assert.deepEqual([stage.offered, stage.sender.keepsLogFrom], [[2], 44]);
+    assert.deepEqual([stage.offered, stage.sender.retainAfterIndex], [[2], 44]);
   });
 
   test('an unreadable or corrupt chunk fails the transfer, and a later attempt succeeds', () => {
@@ -230,8 +230,8 @@ describe('snapshot receiver', () => {
     const receiver = stage.receivers.get(2) as SnapshotReceiver;
     assert.equal(files.held.length, 1);
     files.disk.complete = diskWithSnapshot(30, 4, 2, 10, 9).complete;
-    assert.equal(receiver.held({ index: 40, term: 4 })?.index, 40);
-    receiver.onInstalled(true);
+    assert.equal(receiver.findComplete({ index: 40, term: 4 })?.index, 40);
+    receiver.onInstallFinished(true);
     assert.deepEqual(files.held, []);
   });
 

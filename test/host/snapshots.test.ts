@@ -4,10 +4,10 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { SILENT } from '../../ts/base/logger.js';
 import { Applier } from '../../ts/host/log/applier.js';
-import { REPLICA_LIMITS } from '../../ts/host/options.js';
-import { Snapshots } from '../../ts/host/snapshots/snapshots.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
+import { SnapshotManager } from '../../ts/host/snapshots/snapshots.js';
 import { SnapshotTraffic } from '../../ts/host/snapshots/traffic.js';
-import { Tide } from '../../ts/host/tide.js';
+import { CoalescingTimer } from '../../ts/host/tide.js';
 import type { RaftNode } from '../../ts/raft/index.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
@@ -21,7 +21,7 @@ class Fixture {
   readonly told: string[] = [];
   readonly files: MemorySnapshots;
   readonly applier: Applier;
-  readonly snapshots: Snapshots;
+  readonly snapshots: SnapshotManager;
 
   constructor(disk: SnapshotDisk) {
     this.files = new MemorySnapshots(disk);
@@ -29,7 +29,7 @@ class Fixture {
       apply: (_: number, to: number) => this.runs.push(to) === 0,
       appliedIndex: () => this.applied,
     } as unknown as StateMachine;
-    this.applier = new Applier(machine, 1, 10, REPLICA_LIMITS, () => undefined, new Tide(this.clock));
+    this.applier = new Applier(machine, 1, 10, DEFAULT_NODE_LIMITS, () => undefined, new CoalescingTimer(this.clock));
     const node = {
       term: 5,
       firstIndex: 1,
@@ -39,35 +39,35 @@ class Fixture {
       wantsSnapshot: () => true,
     };
     const network = { connected: () => true, send: (to: number) => this.told.push(`offered to ${to}`) > 0 };
-    this.snapshots = new Snapshots({
+    this.snapshots = new SnapshotManager({
       group: 1,
-      node: node as unknown as RaftNode,
+      raft: node as unknown as RaftNode,
       applier: this.applier,
       files: this.files,
       network: network as unknown as Network,
       clock: this.clock,
       random: () => 0,
       logger: SILENT,
-      limits: REPLICA_LIMITS,
-      traffic: new SnapshotTraffic(1_000, this.clock.now()),
-      sent: () => undefined,
+      limits: DEFAULT_NODE_LIMITS,
+      snapshotTraffic: new SnapshotTraffic(1_000, this.clock.now()),
+      requestNetworkFlush: () => undefined,
       fail: (error) => this.told.push(`fatal ${error.code}`),
       confIndex: () => 0,
-      noting: (conf) => conf,
+      confForSnapshot: (conf) => conf,
       onInstalled: (info) => this.told.push(`installed ${info.index}`),
     });
   }
 
   /** Commits the entries up to `to` and requests that they are applied immediately. */
   apply(to: number): void {
-    this.applier.allow(to, 100);
-    this.applier.demand();
+    this.applier.allowUpTo(to, 100);
+    this.applier.requestApply();
     this.applier.run(() => false);
   }
 
   turn(): void {
     this.files.run();
-    this.applier.progress(this.applied);
+    this.applier.pollProgress(this.applied);
     this.snapshots.advance();
   }
 }
@@ -85,8 +85,8 @@ test('an install waits for the apply batch in progress, and blocks later batches
   f.turn();
   assert.deepEqual([f.runs, f.files.installed, f.told], [[12], [{ index: 40, term: 4 }], ['installed 40']]);
   f.applied = 40; // This index comes from the snapshot, not from an apply batch.
-  assert.equal(f.applier.progress(f.applied), false);
-  f.applier.restart(40);
+  assert.equal(f.applier.pollProgress(f.applied), false);
+  f.applier.resetTo(40);
   f.apply(41);
   assert.deepEqual([f.applier.applied, f.runs], [40, [12, 41]]);
 });
@@ -116,17 +116,17 @@ test('concurrent requests share a snapshot if it covers their applied index, and
   const f = new Fixture(emptyDisk());
   f.files.next = diskWithSnapshot(10, 4, 3, 10).complete;
   const made: (number | undefined)[] = [];
-  for (let i = 0; i < 2; i++) f.snapshots.make((_, info) => made.push(info?.index));
-  assert.deepEqual([f.files.makes, f.snapshots.keepsLogFrom], [1, 10]);
+  for (let i = 0; i < 2; i++) f.snapshots.create((_, info) => made.push(info?.index));
+  assert.deepEqual([f.files.makes, f.snapshots.retainAfterIndex], [1, 10]);
   f.turn();
-  assert.deepEqual([made, f.snapshots.keepsLogFrom], [[10, 10], Number.POSITIVE_INFINITY]);
+  assert.deepEqual([made, f.snapshots.retainAfterIndex], [[10, 10], Number.POSITIVE_INFINITY]);
   f.apply(12);
-  f.snapshots.make((_, info) => made.push(info?.index)); // Entry 12 is not applied yet.
+  f.snapshots.create((_, info) => made.push(info?.index)); // Entry 12 is not applied yet.
   f.applied = 12;
-  f.applier.progress(f.applied);
-  for (let i = 0; i < 2; i++) f.snapshots.make((_, info) => made.push(info?.index));
+  f.applier.pollProgress(f.applied);
+  for (let i = 0; i < 2; i++) f.snapshots.create((_, info) => made.push(info?.index));
   f.turn();
-  assert.deepEqual([made, f.files.makes, f.snapshots.keepsLogFrom], [[10, 10, 10], 3, 12]);
+  assert.deepEqual([made, f.files.makes, f.snapshots.retainAfterIndex], [[10, 10, 10], 3, 12]);
   f.files.next = diskWithSnapshot(12, 4, 3, 10).complete;
   f.turn();
   assert.deepEqual([made, f.files.makes], [[10, 10, 10, 12, 12], 3]);
@@ -135,7 +135,7 @@ test('concurrent requests share a snapshot if it covers their applied index, and
 test('a snapshot whose creation finishes after the replica has stopped is not offered', () => {
   for (const stopped of [false, true]) {
     const f = new Fixture(emptyDisk());
-    f.snapshots.sender.need(2);
+    f.snapshots.sender.enqueue(2);
     f.turn(); // No snapshot exists, so one is created.
     assert.deepEqual([f.files.makes, f.told], [1, []]);
     f.files.next = diskWithSnapshot(40, 4, 3, 10).complete;

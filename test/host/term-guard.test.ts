@@ -7,15 +7,15 @@ test('a term jump explained by weeks of elections is accepted, but one that coul
   const time = new VirtualTime();
   let own = 7;
   const guard = new TermGuard(new ProcessClock(time), () => own);
-  assert.ok(guard.admits(3));
+  assert.ok(guard.isPlausible(3));
   const weeks = 6 * 7 * 24 * 3_600 * 1_000; // One election per millisecond.
-  assert.ok(guard.admits(own + weeks));
-  assert.ok(!guard.admits(Number.MAX_SAFE_INTEGER));
-  assert.ok(!guard.admits(own + 2 ** 33));
+  assert.ok(guard.isPlausible(own + weeks));
+  assert.ok(!guard.isPlausible(Number.MAX_SAFE_INTEGER));
+  assert.ok(!guard.isPlausible(own + 2 ** 33));
   // Once the allowance is used up, it refills by one term per millisecond.
   own += 2 ** 32;
-  assert.ok(!guard.admits(own + 1));
+  assert.ok(!guard.isPlausible(own + 1));
   time.runTo(time.now() + 1_000);
-  assert.ok(guard.admits(own + 1_000));
-  assert.ok(!guard.admits(own + 1_001));
+  assert.ok(guard.isPlausible(own + 1_000));
+  assert.ok(!guard.isPlausible(own + 1_001));
 });

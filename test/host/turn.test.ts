@@ -5,10 +5,10 @@ import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { Applier } from '../../ts/host/log/applier.js';
 import { Proposals } from '../../ts/host/log/proposals.js';
-import { Buffers, Slab, Stage } from '../../ts/host/log/stage.js';
-import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS } from '../../ts/host/options.js';
-import { Tags } from '../../ts/host/tags.js';
-import { Tide } from '../../ts/host/tide.js';
+import { BufferPool, Slab, StagingArea } from '../../ts/host/log/stage.js';
+import { validateNodeOptions, validateLogSizes, DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
+import { RequestTags } from '../../ts/host/tags.js';
+import { CoalescingTimer } from '../../ts/host/tide.js';
 import { Deadlines, Pending } from '../../ts/kv/pending.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
@@ -18,7 +18,7 @@ import { goldenErrors } from '../support/messages.js';
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the batches of one turn are padded and joined into one record, up to the entry size limit', () => {
-  const proposals = new Proposals<string>(new Buffers());
+  const proposals = new Proposals<string>(new BufferPool());
   proposals.add(Buffer.from('..abc..'), 2, 5, 1, 'a');
   proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
   const [record, more] = proposals.drain();
@@ -38,7 +38,7 @@ test('the batches of one turn are padded and joined into one record, up to the e
 });
 
 test('a batch added during a turn goes into the next record and does not overwrite the current one', () => {
-  const proposals = new Proposals<number>(new Buffers());
+  const proposals = new Proposals<number>(new BufferPool());
   proposals.add(Buffer.from('first'), 0, 5, 1, 1);
   const [first] = proposals.drain();
   proposals.add(Buffer.from('second'), 0, 6, 1, 2);
@@ -50,8 +50,8 @@ test('a batch added during a turn goes into the next record and does not overwri
 });
 
 test('staged records with the same index are distinguished by their term', () => {
-  const stage = new Stage();
-  const slab = new Slab(new Buffers());
+  const stage = new StagingArea();
+  const slab = new Slab(new BufferPool());
   const add = (index: number, term: number, start: number): void =>
     stage.add({
       entry: { index, term, bytes: 8 },
@@ -88,24 +88,24 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
     executedIndex: () => done,
   } as unknown as StateMachine;
   let woken = 0;
-  const limits = { ...REPLICA_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => woken++, new Tide(new ProcessClock(time)));
+  const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
+  const applier = new Applier(machine, 1, 0, limits, () => woken++, new CoalescingTimer(new ProcessClock(time)));
   const nobody = (): boolean => false;
 
-  applier.allow(3, 60);
+  applier.allowUpTo(3, 60);
   assert.equal(applier.run(nobody), false);
   time.runTo(49);
   assert.equal(woken, 0);
   time.runTo(51);
   assert.deepEqual([woken, applier.run(nobody), runs], [1, true, [[3, false]]]);
 
-  applier.allow(5, 100);
+  applier.allowUpTo(5, 100);
   assert.ok(applier.run(nobody), 'the size limit triggers an apply');
-  applier.allow(6, 1);
-  applier.demand();
+  applier.allowUpTo(6, 1);
+  applier.requestApply();
   assert.ok(applier.run(nobody), 'a read triggers an apply');
-  applier.allow(7, 1);
-  applier.demand();
+  applier.allowUpTo(7, 1);
+  applier.requestApply();
   assert.ok(
     applier.run((from, to) => from === 6 && to === 7),
     'a waiting write and a read trigger an apply',
@@ -120,8 +120,8 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
 
   inline = false;
   for (const to of [8, 9, 10]) {
-    applier.allow(to, 1);
-    applier.demand();
+    applier.allowUpTo(to, 1);
+    applier.requestApply();
     assert.equal(
       applier.run(() => true),
       false,
@@ -131,7 +131,7 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
   assert.deepEqual(evaluated, [10], 'execution does not wait for an apply batch');
   assert.equal(applier.applied, 7, 'a submitted batch does not count as applied');
   done = 9;
-  assert.ok(applier.progress(1));
+  assert.ok(applier.pollProgress(1));
   assert.equal(applier.applied, 9);
   applier.run(() => true);
   assert.equal(runs.at(-1)?.[0], 10);
@@ -146,11 +146,11 @@ test('a leader executes each committed entry once and immediately, and applies e
     appliedIndex: () => 0,
   } as unknown as StateMachine;
   let woken = 0;
-  const limits = { ...REPLICA_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => woken++, new Tide(new ProcessClock(time)));
+  const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
+  const applier = new Applier(machine, 1, 0, limits, () => woken++, new CoalescingTimer(new ProcessClock(time)));
   const waitsFor = (index: number) => (from: number, to: number) => from < index && index <= to;
   for (const to of [1, 2]) {
-    applier.allow(to, 10);
+    applier.allowUpTo(to, 10);
     assert.equal(applier.run(waitsFor(to)), false);
     assert.equal(applier.run(waitsFor(to)), false, 'the entry is not executed twice');
     assert.equal(applier.applied, 0, 'an executed entry does not count as applied');
@@ -159,23 +159,23 @@ test('a leader executes each committed entry once and immediately, and applies e
   assert.deepEqual(calls, [['evaluate', 1], ['evaluate', 2]]); // biome-ignore format: one line
   time.runTo(51);
   assert.equal(woken, 1);
-  applier.allow(3, 10);
+  applier.allowUpTo(3, 10);
   assert.ok(applier.run(waitsFor(3)), 'the timeout triggers an apply');
-  applier.allow(4, 100);
+  applier.allowUpTo(4, 100);
   assert.ok(applier.run(waitsFor(0)), 'the size limit triggers an apply');
   assert.deepEqual(calls.slice(2), [['apply', 3, true], ['apply', 4, false]]); // biome-ignore format: one line
   assert.equal(applier.applied, 4);
 });
 
 test('pending requests have distinct tags, and each callback runs once, even if the request is abandoned', () => {
-  const tags = new Tags();
+  const tags = new RequestTags();
   const seen: number[] = [];
-  const first = tags.take(() => seen.push(1));
-  const second = tags.take((status) => seen.push(status));
+  const first = tags.register(() => seen.push(1));
+  const second = tags.register((status) => seen.push(status));
   assert.notEqual(first, second);
   tags.release(first)?.(0, new Uint8Array(0), 0, 0);
   assert.equal(tags.release(first), undefined);
-  tags.abandon(12, 'closed');
+  tags.failAll(12, 'closed');
   assert.deepEqual([seen, tags.count], [[1, 12], 0]);
 });
 
@@ -197,17 +197,17 @@ test('each deadline fires once, not early and at most about one tick late', () =
 
 test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
   const bad = [
-    () => checkHostOptions({ ...REPLICA_LIMITS, inflightMessagesMax: 0 }, HOST_TIMES),
-    () => checkHostOptions({ ...REPLICA_LIMITS, maxLogBytes: -2 }, HOST_TIMES),
-    () => checkHostOptions({ ...REPLICA_LIMITS, proposalBytesMax: 1000 }, HOST_TIMES),
-    () => checkHostOptions({ ...REPLICA_LIMITS, appendBytesMax: LIMITS.peerFrameBytesMax }, HOST_TIMES),
-    () => checkHostOptions(REPLICA_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 50 }),
-    () => checkHostOptions(REPLICA_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 0 }),
-    () => checkLogSizes(2 * LIMITS.entryBytesMax, -1),
-    () => checkLogSizes(64 * 1024 * 1024, 255 * 1024 * 1024),
+    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, inflightMessagesMax: 0 }, DEFAULT_RAFT_TIMEOUTS),
+    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, maxLogBytes: -2 }, DEFAULT_RAFT_TIMEOUTS),
+    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, proposalBytesMax: 1000 }, DEFAULT_RAFT_TIMEOUTS),
+    () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, appendBytesMax: LIMITS.peerFrameBytesMax }, DEFAULT_RAFT_TIMEOUTS),
+    () => validateNodeOptions(DEFAULT_NODE_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 50 }),
+    () => validateNodeOptions(DEFAULT_NODE_LIMITS, { electionTimeoutMs: 100, heartbeatIntervalMs: 0 }),
+    () => validateLogSizes(2 * LIMITS.entryBytesMax, -1),
+    () => validateLogSizes(64 * 1024 * 1024, 255 * 1024 * 1024),
   ];
   for (const check of bad) assert.throws(check, (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG');
-  checkHostOptions(REPLICA_LIMITS, HOST_TIMES);
+  validateNodeOptions(DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS);
 });
 
 test('the applier reports backpressure while more than four executions are pending', () => {
@@ -217,16 +217,16 @@ test('the applier reports backpressure while more than four executions are pendi
     machine,
     1,
     0,
-    REPLICA_LIMITS,
+    DEFAULT_NODE_LIMITS,
     () => undefined,
-    new Tide(new ProcessClock(new VirtualTime())),
+    new CoalescingTimer(new ProcessClock(new VirtualTime())),
   );
   for (const to of [1, 2, 3, 4]) {
-    applier.allow(to, 1);
+    applier.allowUpTo(to, 1);
     applier.run(() => true);
     assert.equal(applier.isBehind, false);
   }
-  applier.allow(5, 1);
+  applier.allowUpTo(5, 1);
   applier.run(() => true);
   assert.equal(applier.isBehind, true);
   evaluated = 1;

@@ -1,7 +1,7 @@
 // Busy polling: when the event loop spins and when it sleeps. The clock is simulated.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Vigil } from '../../ts/host/vigil.js';
+import { BusyPoller } from '../../ts/host/vigil.js';
 
 const ROUND_MS = 0.01;
 
@@ -10,10 +10,10 @@ class Loop {
   /** The time that passes each time the poller yields the CPU. */
   awayMs = 0;
   #immediates: (() => void)[] = [];
-  readonly vigil = new Vigil({
+  readonly vigil = new BusyPoller({
     clock: { now: () => this.now, after: () => assert.fail(), endOfTurn: (run) => void this.#immediates.push(run) },
-    longestMs: 1,
-    giveWay: () => {
+    pollMsMax: 1,
+    yieldCpu: () => {
       this.now += this.awayMs;
     },
   });
@@ -21,7 +21,7 @@ class Loop {
   /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
   wait(awaited: 'request' | 'answer', ms: number, isTick = false): number {
     const since = this.now;
-    this.vigil.begin(awaited);
+    this.vigil.beginWait(awaited);
     while (this.#immediates.length > 0 && this.now < since + ms) {
       assert.equal(this.#immediates.length, 1);
       this.now += ROUND_MS;
@@ -29,7 +29,7 @@ class Loop {
     }
     const awake = this.now - since;
     this.now = Math.max(this.now, since + ms);
-    this.vigil.end(isTick);
+    this.vigil.endWait(isTick);
     this.#immediates.shift()?.(); // Runs the poll callback that is still queued before the turn.
     return awake;
   }

@@ -170,7 +170,7 @@ test('a local disk failure found while handling a peer message fails the node, n
   asker.send(leader, putFrame([{ key: 'a', value: '1' }]));
   for (let i = 0; i < 10_000 && storage.failure() === undefined; i++) sim.time.step();
   assert.ok(storage.failure() !== undefined && host.failure === null, 'the node must not have noticed the failure yet');
-  const { term } = host.group.node;
+  const { term } = host.group.raft;
   const of = { group: 1, term, logTerm: term, id: '0123456789abcdef'.repeat(2) };
   const frame = encodeSnapshotOffer({ ...of, transfer: 1, index: 1_000, chunks: 3, bytes: 3_000 });
   follower.events?.onFrame(leader, PEER_FRAME.snapshotOffer, frame.subarray(PEER_PREFIX_BYTES), new Uint8Array(0));

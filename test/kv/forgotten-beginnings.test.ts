@@ -36,9 +36,9 @@ async function copyFolder(sim: Simulation, id: number): Promise<void> {
 }
 
 async function leads(sim: Simulation, node: number): Promise<void> {
-  const isSo = (): boolean => groupAt(sim, node, SHARD)?.node.role === 'leader';
+  const isSo = (): boolean => groupAt(sim, node, SHARD)?.raft.role === 'leader';
   for (let i = 0; i < 20 && !isSo(); i++) {
-    sim.process(sim.untilLeader()).host?.order({ what: 'lead', group: SHARD, node });
+    sim.process(sim.untilLeader()).host?.sendPlacementCommand({ what: 'lead', group: SHARD, node });
     await pass(sim, 100);
   }
   assert.ok(isSo(), `node ${node} does not lead the shard`);
@@ -74,7 +74,7 @@ async function demandWaiting(sim: Simulation, { leader, away }: Trio): Promise<v
   sim.hub.mend(leader, away);
   sim.hub.mend(away, leader);
   await pass(sim, 5_000);
-  assert.equal(groupAt(sim, away, SHARD)?.node.leader, 0, 'elected a leader that lacks an acknowledged write');
+  assert.equal(groupAt(sim, away, SHARD)?.raft.leader, 0, 'elected a leader that lacks an acknowledged write');
   await sim.start(leader);
   await demandValue(sim, away, 'confirmed');
 }
@@ -90,8 +90,8 @@ test('a node rolled back to before a split does not recreate its replica of the 
   await putBack(sim, trio);
   await sim.crash(leader); // Restarting the leader ends its leadership, so it cannot repair the replica for a while.
   for (const id of [leader, away, old]) await sim.start(id);
-  await until(sim, () => sim.process(old).host?.logDamaged === true, 'the peers to report the rollback');
-  await until(sim, () => sim.process(old).host?.logDamaged === false, 'the meta group replica to be repaired');
+  await until(sim, () => sim.process(old).host?.isRepairingLog === true, 'the peers to report the rollback');
+  await until(sim, () => sim.process(old).host?.isRepairingLog === false, 'the meta group replica to be repaired');
   await pass(sim, 100);
   await demandWaiting(sim, trio);
 });
@@ -108,8 +108,8 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, old] });
   await putBack(sim, trio);
   for (const id of [away, old]) await sim.start(id);
-  await until(sim, () => sim.process(old).host?.logDamaged === true, 'the peers to report the rollback');
-  const isOver = (): boolean => sim.process(old).host?.logDamaged === false || groupAt(sim, old, SHARD) !== undefined;
+  await until(sim, () => sim.process(old).host?.isRepairingLog === true, 'the peers to report the rollback');
+  const isOver = (): boolean => sim.process(old).host?.isRepairingLog === false || groupAt(sim, old, SHARD) !== undefined;
   await until(sim, isOver, 'the meta group replica to be repaired');
   await demandWaiting(sim, trio);
 });
@@ -126,14 +126,14 @@ async function passBySnapshot(sim: Simulation): Promise<readonly [leader: number
   const leader = sim.untilLeader();
   const [passed = 0, other = 0] = sim.ids.filter((id) => id !== leader);
   await pass(sim, 1_000);
-  const before = groupAt(sim, passed, 1)?.node.lastIndex ?? 0;
+  const before = groupAt(sim, passed, 1)?.raft.lastIndex ?? 0;
   await sim.crash(passed);
   for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), 1);
   holdApply(sim, other, 1);
   void place(sim, leader, { what: 'split', key: '' }).catch(() => undefined);
   await until(sim, () => groupAt(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
   void sim.process(leader).host?.compact();
-  await until(sim, () => (groupAt(sim, leader, 1)?.node.firstIndex ?? 0) > before + 1, 'the log to be compacted past the crashed follower');
+  await until(sim, () => (groupAt(sim, leader, 1)?.raft.firstIndex ?? 0) > before + 1, 'the log to be compacted past the crashed follower');
   await sim.crash(other);
   await sim.start(passed);
   return [leader, passed];
@@ -151,7 +151,7 @@ test('a replica of a child shard does not campaign while its log is empty', asyn
   const [leader, passed] = await passBySnapshot(sim);
   await until(sim, () => groupAt(sim, passed, SHARD) !== undefined, 'the follower to create its replica of the child shard');
   await sim.crash(leader);
-  const node = groupAt(sim, passed, SHARD)?.node;
+  const node = groupAt(sim, passed, SHARD)?.raft;
   assert.equal(node?.lastIndex, 0, 'the log must still be empty');
   for (let i = 0; i < 50; i++) {
     await pass(sim, 100);

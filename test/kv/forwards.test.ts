@@ -11,7 +11,7 @@ import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
 test('a forwarded request whose response is lost frees its slot when it expires', () => {
   const context = {
     network: { connected: () => true, send: () => true },
-    host: { sent: () => undefined },
+    host: { requestNetworkFlush: () => undefined },
     clock: { now: () => 0 },
     random: () => 0,
     limits: { forwardFramesMax: 2 },

@@ -15,7 +15,7 @@ async function patient(seed: number): Promise<{ sim: Simulation; asker: Asker; l
   const sim = await Simulation.start({ seed, options: PATIENT });
   sim.until(() => sim.ids.every((id) => sim.process(id).node?.service.role === 'follower'), 'members');
   sim.process(1).raft?.campaign();
-  sim.process(1).host?.wake();
+  sim.process(1).host?.requestTurn();
   return { sim, asker: new Asker(sim), leader: sim.untilLeader() };
 }
 
@@ -46,7 +46,7 @@ test('during a leadership transfer, requests to any node succeed', async () => {
     await using _ = sim;
     const before = askAll(sim, asker, 3);
     sim.process(leader).raft?.handOver();
-    sim.process(leader).host?.wake();
+    sim.process(leader).host?.requestTurn();
     const meanwhile = askAll(sim, asker, 20);
     sim.run(100);
     assert.notEqual(sim.leader(), leader);
@@ -96,7 +96,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
   }
   requests.push(write()); // This write is queued, because too many entries are waiting to be applied.
   sim.process(leader).raft?.handOver();
-  sim.process(leader).host?.wake();
+  sim.process(leader).host?.requestTurn();
   sim.run(100);
   assert.notEqual(sim.leader(), leader);
   Object.assign(machine, { takeResults, execute, executedIndex });

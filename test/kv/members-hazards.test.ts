@@ -40,7 +40,7 @@ function cutLog(sim: Simulation, asker: Asker, leader: number, index: number): v
 
 function handOver(sim: Simulation, from: number): void {
   raft(sim, from).handOver();
-  sim.process(from).host?.wake();
+  sim.process(from).host?.requestTurn();
 }
 
 async function compact(sim: Simulation, id: number): Promise<void> {
@@ -278,7 +278,7 @@ test('a repaired replica has the current configuration, even if its configuratio
     damaged.putBack();
   }
   await damaged.start();
-  sim.until(() => damaged.host?.logDamaged === false, 'log repair to finish', 30_000);
+  sim.until(() => damaged.host?.isRepairingLog === false, 'log repair to finish', 30_000);
   assert.deepEqual(raft(sim, damaged.id).conf.voters, [1, 2, 3, 4, 5]);
   assert.deepEqual(damaged.host?.membership.ids, [1, 2, 3, 4, 5]);
 });

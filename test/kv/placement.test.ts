@@ -227,7 +227,7 @@ test('a node under log repair is not assigned new replicas', async () => {
   const damaged = lacking.find((id) => id !== leader) ?? 0;
   const facts = sim.process(leader).host?.peers.get(damaged);
   assert.ok(facts !== undefined);
-  facts.damaged = true; // Simulates the node's report that its log is corrupt.
+  facts.isRepairing = true; // Simulates the node's report that its log is corrupt.
   await place(sim, leader, { what: 'replicas', count: 4 });
   assert.deepEqual(
     (await homes()).map(({ length }) => length),

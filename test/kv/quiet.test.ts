@@ -11,16 +11,16 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   const first = sim.untilLeader();
   const { shards } = await place(sim, first, { what: 'split', key: base64('m') });
   assert.equal(shards.length, 2);
-  const resting = (): number => sim.ids.filter((id) => sim.process(id).host?.resting === 2).length;
+  const resting = (): number => sim.ids.filter((id) => sim.process(id).host?.quiescentCount === 2).length;
   sim.until(() => resting() === 3, 'both shards to quiesce on all nodes');
-  const terms = (): unknown => sim.ids.map((id) => sim.process(id).host?.groups.map(({ node }) => node.term));
+  const terms = (): unknown => sim.ids.map((id) => sim.process(id).host?.groups.map(({ raft }) => raft.term));
   const before = JSON.stringify(terms());
   sim.run(150_000);
   assert.deepEqual([resting(), JSON.stringify(terms())], [3, before], 'the shards must stay quiesced, in the same terms');
   assert.equal(codeOf(asker.ask(first, of(3, putFrame([{ key: 'x', value: '1' }])))), 'written');
   sim.until(() => resting() === 3, 'both shards to quiesce again');
   const leads =
-    sim.ids.find((id) => sim.process(id).host?.groups.find((group) => group.id === 3)?.node.role === 'leader') ?? 0;
+    sim.ids.find((id) => sim.process(id).host?.groups.find((group) => group.id === 3)?.raft.role === 'leader') ?? 0;
   await sim.crash(leads);
   const [other = 0] = sim.ids.filter((id) => id !== leads);
   const answer = asker.ask(other, of(3, readFrame(['x'])));
@@ -33,11 +33,11 @@ test('when the leader of a quiesced shard is partitioned, a new leader is electe
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
-  sim.until(() => sim.ids.every((id) => sim.process(id).host?.resting === 2), 'both shards to quiesce on all nodes');
-  const leads = sim.ids.find((id) => groupAt(id)?.node.role === 'leader') ?? 0;
+  sim.until(() => sim.ids.every((id) => sim.process(id).host?.quiescentCount === 2), 'both shards to quiesce on all nodes');
+  const leads = sim.ids.find((id) => groupAt(id)?.raft.role === 'leader') ?? 0;
   const others = sim.ids.filter((id) => id !== leads);
   sim.hub.partition([leads], others);
-  sim.until(() => others.some((id) => groupAt(id)?.node.role === 'leader'), 'a new leader');
+  sim.until(() => others.some((id) => groupAt(id)?.raft.role === 'leader'), 'a new leader');
   assert.equal(codeOf(asker.ask(others[0] ?? 0, of(3, putFrame([{ key: 'x', value: '2' }])))), 'written');
   const late = asker.ask(leads, of(3, readFrame(['x'], { deadlineMs: 1_000 })));
   assert.notEqual(late.kind, 'values');
@@ -49,9 +49,9 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
   await place(sim, first, { what: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
   const leadsFirst = (): number => sim.leader(sim.ids);
-  const leads = (): number => sim.ids.find((id) => groupAt(id)?.node.role === 'leader') ?? 0;
+  const leads = (): number => sim.ids.find((id) => groupAt(id)?.raft.role === 'leader') ?? 0;
   await until(sim, () => leads() !== 0 && leads() !== leadsFirst(), 'a node other than the meta leader to lead shard 3');
-  const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.resting === 2);
+  const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.quiescentCount === 2);
   await until(sim, rests, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {
     sim.run(100);
@@ -65,7 +65,7 @@ test('a shard quiesces even if latency is so high that heartbeat responses are a
   sim.hub.weather = () => ({ delays: [120], inOrder: true });
   const asker = new Asker(sim);
   for (const key of ['a', 'x']) asker.ask(sim.untilLeader(), of(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
-  const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.resting === 2);
+  const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.quiescentCount === 2);
   await until(sim, rests, 'both shards to quiesce on all nodes');
   for (let ms = 0; ms < 10_000; ms += 100) {
     sim.run(100);
@@ -81,7 +81,7 @@ test('a full disk is logged once per node, not once per shard', async () => {
     sim.process(first).log.filter((line) => line.includes(`"health":"${health}"`)).length;
   const groups = sim.process(first).host?.groups ?? [];
   const makeRoom = fillDisk(sim, first);
-  for (const group of groups) group.wake();
+  for (const group of groups) group.schedule();
   await pass(sim, 1_000);
   makeRoom();
   await pass(sim, 1_000);

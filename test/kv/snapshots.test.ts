@@ -203,7 +203,7 @@ test('after a crash, the commit index is restored from a snapshot that is ahead 
   for (let i = 0; i < 5; i++) write(asker, leader, 'key', `${i}`);
   caughtUp(sim, leader, leader);
   let made = 0;
-  sim.process(leader).host?.snapshots.make((_, info) => {
+  sim.process(leader).host?.snapshots.create((_, info) => {
     made = info?.index ?? 0;
   });
   sim.until(() => made > 0, 'a snapshot');

@@ -140,7 +140,7 @@ test('the membership of a parent shard does not change until its child shard has
   const split = place(sim, leader, { what: 'split', key: base64('g') });
   await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the leader to create the child shard');
   const { confIndex } = group;
-  sim.process(leader).host?.order({ what: 'place', group: 2, nodes: [leader], conf: confIndex });
+  sim.process(leader).host?.sendPlacementCommand({ what: 'place', group: 2, nodes: [leader], conf: confIndex });
   await pass(sim, 2_000);
   assert.equal(group.confIndex, confIndex, 'the membership changed before the child shard had a quorum');
   for (const release of releases) release();
@@ -152,13 +152,13 @@ test('a child shard elects a leader in its first term, even if the followers app
   await using sim = await Simulation.start({ seed: 924 });
   const [leader, ...others] = await sharded(sim);
   const releases = others.map((id) => holdApply(sim, id, 2));
-  const term = groupAt(sim, leader, 2)?.node.term ?? 0;
+  const term = groupAt(sim, leader, 2)?.raft.term ?? 0;
   const split = place(sim, leader, { what: 'split', key: base64('g') });
   await until(sim, () => groupAt(sim, leader, 4) !== undefined, 'the leader to create the child shard');
   await pass(sim, 50);
   for (const release of releases) release();
   await pass(sim, 100);
-  assert.deepEqual([groupAt(sim, leader, 4)?.node.role, groupAt(sim, leader, 4)?.node.term], ['leader', term + 1]);
+  assert.deepEqual([groupAt(sim, leader, 4)?.raft.role, groupAt(sim, leader, 4)?.raft.term], ['leader', term + 1]);
   await split;
 });
 
@@ -169,7 +169,7 @@ test('a placement command for an outdated configuration is ignored', async () =>
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
   const after = groupAt(sim, leader, 2)?.confIndex ?? 0;
   assert.ok(after > before);
-  sim.process(leader).host?.order({ what: 'place', group: 2, nodes: sim.ids, conf: before });
+  sim.process(leader).host?.sendPlacementCommand({ what: 'place', group: 2, nodes: sim.ids, conf: before });
   await pass(sim, 1_000);
   assert.equal(groupAt(sim, leader, 2)?.confIndex, after);
 });
@@ -179,10 +179,10 @@ test('a removed leader that loses power before it deletes its replica tombstones
   const [leader, other, mover] = await sharded(sim);
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other, mover] });
-  const id = groupAt(sim, mover, 2)?.node.id ?? 0;
+  const id = groupAt(sim, mover, 2)?.raft.id ?? 0;
   assert.ok(id > 2 ** 32);
-  sim.process(leader).host?.order({ what: 'lead', group: 2, node: mover });
-  await until(sim, () => groupAt(sim, mover, 2)?.node.role === 'leader', 'the leadership transfer');
+  sim.process(leader).host?.sendPlacementCommand({ what: 'lead', group: 2, node: mover });
+  await until(sim, () => groupAt(sim, mover, 2)?.raft.role === 'leader', 'the leadership transfer');
   const storage = sim.process(mover).storage;
   assert.ok(storage !== null);
   storage.removeReplica = () => undefined; // The removal does not finish before the crash.
@@ -203,7 +203,7 @@ test('a write to a newly created child shard survives a power failure of all nod
   await using sim = await Simulation.start({ seed: 927 });
   const [leader] = await sharded(sim);
   void place(sim, leader, { what: 'split', key: base64('g') }).catch(() => undefined);
-  await until(sim, () => groupAt(sim, leader, 4)?.node.role === 'leader', 'the child shard to elect a leader');
+  await until(sim, () => groupAt(sim, leader, 4)?.raft.role === 'leader', 'the child shard to elect a leader');
   const asker = new Asker(sim);
   assert.equal(codeOf(asker.ask(leader, of(4, putFrame([{ key: 'h', value: 'kept' }])))), 'written');
   for (const id of sim.ids) await sim.crash(id);
@@ -233,7 +233,7 @@ test('a request to create a replica for part of a newly split shard does not rep
   await pass(sim, 500);
   tell();
   await until(sim, () => groupAt(sim, late, 5) !== undefined, 'the replica of shard 5');
-  assert.equal(groupAt(sim, late, 5)?.node.id, late, 'the node must have the replica from the split, not a replacement');
+  assert.equal(groupAt(sim, late, 5)?.raft.id, late, 'the node must have the replica from the split, not a replacement');
   await isServed(sim, 5, 'k');
 });
 
@@ -241,13 +241,13 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   await using sim = await Simulation.start({ seed: 927, ids: [1, 2, 3, 4, 5] });
   const first = sim.untilLeader();
   await place(sim, first, { what: 'split', key: base64('t') });
-  const leader = (): number | undefined => sim.ids.find((id) => groupAt(sim, id, 3)?.node.role === 'leader');
+  const leader = (): number | undefined => sim.ids.find((id) => groupAt(sim, id, 3)?.raft.role === 'leader');
   await until(sim, () => sim.ids.filter((id) => groupAt(sim, id, 3) !== undefined).length === 3, 'three replicas');
   await until(sim, () => leader() !== undefined, 'a leader');
   const before = leader() ?? 0;
   const { storage } = sim.process(before);
   assert.ok(storage !== null);
-  const hasLeft = (): boolean => groupAt(sim, before, 3)?.node.conf.electors.includes(before) === false;
+  const hasLeft = (): boolean => groupAt(sim, before, 3)?.raft.conf.electors.includes(before) === false;
   const poll = storage.poll.bind(storage);
   let { durableSeq } = poll();
   storage.poll = () => {
@@ -261,7 +261,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const isOut = (id: number): boolean => groupAt(sim, id, 3)?.conf.members.has(before) === false;
   await until(sim, () => nodes.every(isOut), 'the new members to apply the change');
   await pass(sim, 150);
-  assert.equal(groupAt(sim, before, 3)?.node.role, 'leader', 'the leader was removed before it transferred leadership');
+  assert.equal(groupAt(sim, before, 3)?.raft.role, 'leader', 'the leader was removed before it transferred leadership');
   storage.poll = poll;
   await until(sim, () => nodes.includes(leader() ?? 0), 'a new leader, without an election timeout', 100);
   await moved;
@@ -283,7 +283,7 @@ test('a delayed request to create a replica does not recreate a removed replica'
   const group = groupAt(sim, former, 2);
   assert.ok(group !== undefined);
   const conf = Buffer.from(encodeGroupConf({ ...group.conf, parent: 0 })).toString('base64');
-  const { id: replica } = group.node;
+  const { id: replica } = group.raft;
   const { confIndex: index } = group;
   await place(sim, leader, { what: 'move', shard: 2, nodes: [leader, other] });
   await until(sim, () => sim.process(former).storage?.tombstones().length === 1, 'the replica to be removed');

@@ -84,9 +84,9 @@ test('a client with a route from before the first split gets a wrong-shard error
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   await place(sim, leader, { what: 'split', key: base64('m') });
   const [one = 0, ...others] = sim.ids.filter((id) => id !== leader);
-  await until(sim, () => sim.process(one).host?.atlas.find(1)?.system === true, 'a follower to learn of the split');
+  await until(sim, () => sim.process(one).host?.shardMap.find(1)?.system === true, 'a follower to learn of the split');
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
-  await until(sim, () => sim.process(one).host?.group.node.leader === 0, 'the meta group to lose its leader');
+  await until(sim, () => sim.process(one).host?.group.raft.leader === 0, 'the meta group to lose its leader');
   const session = Buffer.from(registerFrame(new Uint8Array(8).fill(7)));
   stampRequest(session, FRAME.write, 1, 5_000);
   const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {

@@ -78,7 +78,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   sim.process(1).putBack();
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
-    const trouble = sim.process(1).host?.peers.get(id)?.trouble;
+    const trouble = sim.process(1).host?.peers.get(id)?.error;
     assert.equal(trouble?.by, 'them');
     assert.match(`${trouble.code} ${trouble.why}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import type { Group } from '../../ts/host/group.js';
-import { Buffers, Slab } from '../../ts/host/log/stage.js';
+import type { RaftDriver } from '../../ts/host/group.js';
+import { BufferPool, Slab } from '../../ts/host/log/stage.js';
 import type { KvContext } from '../../ts/kv/context.js';
 import { Gauge, Pending } from '../../ts/kv/pending.js';
 import { Results } from '../../ts/kv/results.js';
@@ -43,7 +43,7 @@ function setUp(): {
     counters: new Counters(),
     reject: (pending: Pending, error: Parameters<Pending['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const group = { node: { commit: 0, durableIndex: 0 } } as unknown as Group<Pending>;
+  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as RaftDriver<Pending>;
   const writes = new Writes(
     context,
     group,
@@ -65,7 +65,7 @@ function setUp(): {
   };
   const propose = (index: number, term: number): void => {
     const waiter = new Pending({ alive: true, reply }, FRAME.write, 1, index, 1_000);
-    writes.onProposed(index, term, { slab: new Slab(new Buffers()), start: 0, end: 8, commands: 1, waiters: [waiter] });
+    writes.onProposed(index, term, { slab: new Slab(new BufferPool()), start: 0, end: 8, commands: 1, waiters: [waiter] });
   };
   const apply = (bytes: Buffer): void => {
     queue = [bytes];

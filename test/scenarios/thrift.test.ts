@@ -2,7 +2,7 @@
 // writes only briefly.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { REPLICA_LIMITS } from '../../ts/host/options.js';
+import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
 import { Lab } from '../support/simulated/lab.js';
 
 /** Commits one write, and returns its latency in milliseconds. */
@@ -14,8 +14,8 @@ function write(lab: Lab, leader: number): number {
   return lab.now - start;
 }
 
-async function open(seed: number, spareMs = REPLICA_LIMITS.spareMs): Promise<Lab> {
-  const lab = await Lab.open({ seed, replicas: 3, options: { limits: { spareMs } } });
+async function open(seed: number, spareMs = DEFAULT_NODE_LIMITS.followerDelayMs): Promise<Lab> {
+  const lab = await Lab.open({ seed, replicas: 3, options: { limits: { followerDelayMs: spareMs } } });
   lab.one(3);
   lab.run(500);
   return lab;

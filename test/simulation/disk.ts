@@ -1,5 +1,5 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
-import { Openings } from '../../ts/host/members/openings.js';
+import { Incarnations } from '../../ts/host/members/openings.js';
 import {
   copyMemoryDisk,
   injectStoreFailures,
@@ -111,8 +111,8 @@ export abstract class Disk {
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
   #remembers(id: number, uid: string): string {
     const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memory);
-    const openings = new Openings({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
-    return openings.knownOf(id, uid).at(-1) ?? '';
+    const openings = new Incarnations({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
+    return openings.incarnationsOf(id, uid).at(-1) ?? '';
   }
 
   /** Replaces the data directory with its saved copy. */

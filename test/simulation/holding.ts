@@ -1,4 +1,4 @@
-import type { Group } from '../../ts/host/group.js';
+import type { RaftDriver } from '../../ts/host/group.js';
 import type { Pending } from '../../ts/kv/pending.js';
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
@@ -21,7 +21,7 @@ export class Holding {
   hasLeft = false;
   readonly #id: ReplicaId;
   #host: object | null = null;
-  #core: Group<Pending> | null = null;
+  #core: RaftDriver<Pending> | null = null;
 
   /**
    * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
@@ -38,7 +38,7 @@ export class Holding {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get core(): Group<Pending> | null {
+  get core(): RaftDriver<Pending> | null {
     const { host } = this.node;
     if (host === null || this.isGone) return null;
     if (this.group === DEFAULT_GROUP) return host.group;
@@ -49,6 +49,6 @@ export class Holding {
   }
 
   get raft(): RaftNode | null {
-    return this.core?.node ?? null;
+    return this.core?.raft ?? null;
   }
 }

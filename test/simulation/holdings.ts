@@ -1,4 +1,4 @@
-import { replicaAt } from '../../ts/host/shards/shard-members.js';
+import { replicaOnNode } from '../../ts/host/shards/shard-members.js';
 import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
@@ -77,7 +77,7 @@ export class Holdings {
   #found({ group, conf, compactedIndex: index, compactedTerm: term }: GroupRecovery): Holding | null {
     if (conf === undefined) return null;
     const members = decodeGroupConf(conf);
-    const id = replicaAt(members, this.#node.id);
+    const id = replicaOnNode(members, this.#node.id);
     if (id === 0) return null;
     const holding = this.#add(group, id, { parent: members.parent, index, term });
     holding.image.begin(this.#watch.history?.(members.parent || group, index, term) ?? []);
@@ -95,7 +95,7 @@ export class Holdings {
 
   born(birth: SplitChild): void {
     const { group, parent, index, conf } = birth;
-    const id = replicaAt(decodeGroupConf(conf), this.#node.id);
+    const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
     if (id === 0) return; // this node joined the parent later and is not a member of the child
     const before = this.#all.get(group);
     const holding = before?.id === id ? before : this.#add(group, id, birth);
@@ -105,7 +105,7 @@ export class Holdings {
 
   /** Called when a group's configuration is saved, which may be the first write of a new replica. */
   noted(group: number, conf: Uint8Array): void {
-    const id = replicaAt(decodeGroupConf(conf), this.#node.id);
+    const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
     const known = this.#all.get(group);
     // A replica that crashed before it stored any entry may be superseded by one with a higher id.
     if (id !== 0 && (known === undefined || (known.id < id && known.image.log.length === 0)))

@@ -55,7 +55,7 @@ class Fake {
   };
   readonly applier = { applied: 0, target: 0 };
   readonly core = { node: this.raft, applier: this.applier };
-  readonly host = { membership: { cluster: '' }, logDamaged: false };
+  readonly host = { membership: { clusterId: '' }, isRepairingLog: false };
   readonly node = {
     repairing: false,
     unaware: false,
@@ -175,12 +175,12 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
     for (const given of [['2/1'], []]) {
       fake.lost = fake.image;
       fake.image = fake.lost.beginning(recoveredUpTo(1));
-      fake.host.logDamaged = true;
+      fake.host.isRepairingLog = true;
       fake.node.repairing = true;
       s.watch.started(fake.holding, recoveredUpTo(1));
       s.set(2, {});
       s.write([2], given);
-      fake.host.logDamaged = false;
+      fake.host.isRepairingLog = false;
       s.set(2, {});
     }
   },
@@ -329,7 +329,7 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
       [2, 'a'],
       [2, 'b'],
     ] as const) {
-      s.fake(id).host.membership.cluster = cluster;
+      s.fake(id).host.membership.clusterId = cluster;
       s.set(id, {});
     }
   },

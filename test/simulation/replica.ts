@@ -2,8 +2,8 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
-import type { Host } from '../../ts/host/host.js';
-import { REPLICA_LIMITS, type ReplicaLimits } from '../../ts/host/options.js';
+import type { MultiRaft } from '../../ts/host/host.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
 import type { PeerEvents } from '../../ts/host/peers/events.js';
 import type { Pending } from '../../ts/kv/pending.js';
 import { ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
@@ -74,7 +74,7 @@ export class Replica extends Disk {
   readonly log: string[] = [];
   override readonly holdings: Holdings;
   /** The limits in effect, for the QueuesBounded invariant. */
-  readonly bounds: ReplicaLimits & StorageTuning;
+  readonly bounds: NodeLimits & StorageTuning;
   readonly #in: Surroundings;
   readonly #join: ReplicaOptions['join'];
   #id: number;
@@ -93,7 +93,7 @@ export class Replica extends Disk {
     this.#in = surroundings;
     this.holdings = new Holdings(this, surroundings.watch);
     const { limits, storage } = surroundings.options;
-    this.bounds = { ...REPLICA_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
+    this.bounds = { ...DEFAULT_NODE_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
   }
 
   /** The node id. Zero until a joining node has been added to the cluster. */
@@ -117,8 +117,8 @@ export class Replica extends Disk {
   }
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
-  get host(): Host<Pending> | null {
-    return this.events?.host ?? null;
+  get host(): MultiRaft<Pending> | null {
+    return this.events?.multiRaft ?? null;
   }
 
   /** The receiver of the node's peer network events. */
@@ -127,7 +127,7 @@ export class Replica extends Disk {
   }
 
   get raft(): RaftNode | null {
-    return this.host?.group.node ?? null;
+    return this.host?.group.raft ?? null;
   }
 
   get running(): boolean {
@@ -251,7 +251,7 @@ export class Replica extends Disk {
 
   /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */
   noteRepair(): boolean {
-    const isDamaged = this.host?.logDamaged;
+    const isDamaged = this.host?.isRepairingLog;
     if (isDamaged === true) this.unaware = false;
     if (!this.repairing || this.unaware || isDamaged !== false) return false;
     this.repaired();

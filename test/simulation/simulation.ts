@@ -356,7 +356,7 @@ export class Simulation implements Stage {
   #look(replica: Replica): void {
     const { host, raft } = replica;
     if (raft !== null) replica.conf = raft.conf;
-    if (!replica.hasBeenMember && host?.membership.standing === 'member') replica.hasBeenMember = true;
+    if (!replica.hasBeenMember && host?.membership.state === 'member') replica.hasBeenMember = true;
     if (raft?.role === 'leader') this.#leaders.add(raft.term);
     if (replica.noteRepair()) this.atlas.regain(replica);
     if (replica.failed === null || replica.node === null) return;

@@ -3,7 +3,7 @@ import { safeLogger } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
-import { checkLogSizes, REPLICA_LIMITS } from '../host/options.js';
+import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
 import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
 import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
@@ -117,7 +117,7 @@ const NAMES = {
 const KNOWN = {
   '': Object.keys(NAMES),
   storage: Object.keys(STORAGE_DEFAULTS),
-  limits: Object.keys(REPLICA_LIMITS),
+  limits: Object.keys(DEFAULT_NODE_LIMITS),
 };
 
 /**
@@ -147,8 +147,8 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
 /** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */
 export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
-  const { maxLogBytes = REPLICA_LIMITS.maxLogBytes } = options.limits ?? {};
-  checkLogSizes(segmentBytes, maxLogBytes);
+  const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
+  validateLogSizes(segmentBytes, maxLogBytes);
   const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...rest } = options;
   const join =
     endpoints === undefined

@@ -1,6 +1,6 @@
 import { type JsonBytes, jsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/shown.js';
-import { replicaAt } from '../host/shards/shard-members.js';
+import { replicaOnNode } from '../host/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
 import { type Holdings, holdingsOf } from './holdings.js';
 
@@ -46,7 +46,7 @@ const ALL_KEYS: GroupRange = { start: NOTHING, end: NOTHING, system: false, byte
 export function shardsIn(storage: Storage): ShardsHeld {
   const held = heldIn(storage).sort((a, b) => Buffer.compare(a.place.start, b.place.start) || a.id - b.id);
   const node = storage.identity.replica;
-  const left = held.filter(({ id, holdings }) => id !== FIRST_GROUP && replicaAt(holdings.conf, node) === 0);
+  const left = held.filter(({ id, holdings }) => id !== FIRST_GROUP && replicaOnNode(holdings.conf, node) === 0);
   const shards = held.map(({ id, place: { start, end }, holdings: { lastTerm, lastIndex } }) => ({
     ...{ id, start: jsonBytes(start), end: end.length === 0 ? null : jsonBytes(end) },
     ...{ lastTerm, lastIndex },

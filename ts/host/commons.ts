@@ -1,35 +1,35 @@
-import { DiskNews } from './disk-health.js';
-import { Convoy } from './log/convoy.js';
-import { LogTotal } from './log/keeping.js';
-import { Laggards } from './peers/laggards.js';
+import { DiskHealthLog } from './disk-health.js';
+import { GroupCommit } from './log/convoy.js';
+import { LogUsage } from './log/keeping.js';
+import { LaggingFollowers } from './peers/laggards.js';
 import { SnapshotTraffic } from './snapshots/traffic.js';
-import type { HostOptions } from './surroundings.js';
-import { Tide } from './tide.js';
+import type { MultiRaftOptions } from './surroundings.js';
+import { CoalescingTimer } from './tide.js';
 
 /** Timers, counters and limits that all replicas of a node share, because they use the same disk and network. */
-export interface Commons {
+export interface SharedResources {
   /** Triggers the deferred write of committed entries to the store. */
-  readonly writeTide: Tide;
+  readonly applyTimer: CoalescingTimer;
   /** Sends the commit index to followers if no append has carried it. */
-  readonly newsTide: Tide;
+  readonly commitNoticeTimer: CoalescingTimer;
   /** Sends entries to the followers that thrifty replication has deferred. */
-  readonly spareTide: Tide;
-  readonly convoy: Convoy;
-  readonly laggards: Laggards;
-  readonly logTotal: LogTotal;
-  readonly traffic: SnapshotTraffic;
-  readonly diskNews: DiskNews;
+  readonly deferredFollowerTimer: CoalescingTimer;
+  readonly groupCommit: GroupCommit;
+  readonly laggingFollowers: LaggingFollowers;
+  readonly logUsage: LogUsage;
+  readonly snapshotTraffic: SnapshotTraffic;
+  readonly diskHealthLog: DiskHealthLog;
 }
 
-export function commonsOf({ id, clock, limits, logger }: HostOptions): Commons {
+export function createSharedResources({ id, clock, limits, logger }: MultiRaftOptions): SharedResources {
   return {
-    writeTide: new Tide(clock),
-    newsTide: new Tide(clock),
-    spareTide: new Tide(clock),
-    convoy: new Convoy(),
-    laggards: new Laggards(limits.appendBytesMax),
-    logTotal: new LogTotal(),
-    traffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
-    diskNews: new DiskNews(id, logger),
+    applyTimer: new CoalescingTimer(clock),
+    commitNoticeTimer: new CoalescingTimer(clock),
+    deferredFollowerTimer: new CoalescingTimer(clock),
+    groupCommit: new GroupCommit(),
+    laggingFollowers: new LaggingFollowers(limits.appendBytesMax),
+    logUsage: new LogUsage(),
+    snapshotTraffic: new SnapshotTraffic(limits.snapshotBytesPerSecondMax, clock.now()),
+    diskHealthLog: new DiskHealthLog(id, logger),
   };
 }

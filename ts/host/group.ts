@@ -8,113 +8,113 @@ import type { Append, Message, ReplicaId } from '../raft/messages.js';
 import type { RaftNode } from '../raft/raft-node.js';
 import type { Ready } from '../raft/ready.js';
 import { type GroupRecovery, RECORD_HEADER_BYTES, RECORD_KINDS } from '../storage/index.js';
-import type { GroupListener } from './group-listener.js';
-import type { GroupOptions } from './group-options.js';
+import type { ReplicaListener } from './group-listener.js';
+import type { RaftDriverOptions } from './group-options.js';
 import { Applier } from './log/applier.js';
-import { Inbound } from './log/inbound.js';
-import { OwnRecords } from './log/own-records.js';
+import { InboundAppends } from './log/inbound.js';
+import { LeaderEntries } from './log/own-records.js';
 import { Proposals } from './log/proposals.js';
-import { Records } from './log/records.js';
+import { LogTail } from './log/records.js';
 import { recordBytes } from './log/stage.js';
-import { Unconfirmed } from './log/unconfirmed.js';
+import { PendingWrites } from './log/unconfirmed.js';
 import { LogWriter } from './log/writer.js';
-import type { Changes } from './members/changes.js';
-import { ConfRecords } from './members/conf-records.js';
-import type { Circle } from './members/witnesses.js';
-import { CommitNews } from './peers/commit-news.js';
+import type { MembershipChanges } from './members/changes.js';
+import { ConfEntries } from './members/conf-records.js';
+import type { KnownMembers } from './members/witnesses.js';
+import { CommitPiggyback } from './peers/commit-news.js';
 import type { AppendSource } from './peers/outbox.js';
-import { recoveredNode } from './recovered-node.js';
-import { Splits } from './shards/splits.js';
+import { restoreRaftNode } from './recovered-node.js';
+import { SplitTracker } from './shards/splits.js';
 import type { SnapshotInfo } from './snapshots/files.js';
 
 /** Once this many bytes of commands have accumulated, they are proposed without waiting for the WAL write in flight. */
-const GATHER_BYTES_MAX = 64 * 1024;
+const GROUP_COMMIT_BYTES_MAX = 64 * 1024;
 
 /** Drives the Raft core of one replica: turns each `Ready` into WAL writes, outgoing messages and applied entries. */
-export class Group<W> implements AppendSource {
+export class RaftDriver<Waiter> implements AppendSource {
   readonly id: number;
-  readonly node: RaftNode;
+  readonly raft: RaftNode;
   readonly applier: Applier;
-  readonly proposals: Proposals<W>;
-  readonly unconfirmed = new Unconfirmed();
-  readonly #options: GroupOptions;
-  readonly #records: Records;
-  readonly #own: OwnRecords;
-  readonly splits = new Splits();
-  readonly #inbound: Inbound;
+  readonly proposals: Proposals<Waiter>;
+  readonly pendingWrites = new PendingWrites();
+  readonly #options: RaftDriverOptions;
+  readonly #logTail: LogTail;
+  readonly #leaderEntries: LeaderEntries;
+  readonly splits = new SplitTracker();
+  readonly #inbound: InboundAppends;
   readonly #writer: LogWriter;
-  readonly #confs: ConfRecords;
+  readonly #confEntries: ConfEntries;
   /**
    * Called in each turn with the applied index. Setting it makes the replica apply entries as soon as they commit. It
    * also turns off thrifty replication, because the observers on the other replicas need the entries equally early.
    */
-  reader: ((applied: number) => void) | null = null;
-  readonly #commitNews: CommitNews;
-  #listener: GroupListener<W> | null = null;
+  appliedObserver: ((applied: number) => void) | null = null;
+  readonly #commitPiggyback: CommitPiggyback;
+  #listener: ReplicaListener<Waiter> | null = null;
   #isStopped = false;
-  #holders = 0;
-  #blocked: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
+  #pauseCount = 0;
+  #blockedReady: Ready | null = null; // A `Ready` that waits for space in the WAL's submission queue.
 
-  constructor(options: GroupOptions, recovery: GroupRecovery) {
+  constructor(options: RaftDriverOptions, recovery: GroupRecovery) {
     const { limits, membership } = options;
-    this.#confs = new ConfRecords(options, recovery, (id) => this.node.keepsUp(id));
+    this.#confEntries = new ConfEntries(options, recovery, (id) => this.raft.keepsUp(id));
     this.id = options.id;
     this.#options = options;
-    this.proposals = new Proposals(options.buffers);
-    this.#commitNews = new CommitNews(options.newsTide, options.tickMs, options.visit);
-    const isThrifty = (): boolean => limits.spareMs > 0 && this.reader === null;
-    this.node = recoveredNode(options, recovery, this.#confs.initial(recovery.lastIndex), isThrifty);
-    const { machine, clock, wake, writeTide } = options;
-    this.applier = new Applier(machine, this.id, recovery.appliedIndex, limits, wake, writeTide);
-    const { log, buffers } = options;
-    this.#records = new Records(log, clock, recovery, this.node.termAt(recovery.lastIndex));
-    this.#own = new OwnRecords(this, this.#records, this.#confs, membership);
-    this.#writer = new LogWriter(this.id, log, this.#records, this.#confs, this.splits);
-    this.#inbound = new Inbound(log, this.#records.stage, infoOf(membership.build), buffers);
+    this.proposals = new Proposals(options.bufferPool);
+    this.#commitPiggyback = new CommitPiggyback(options.commitNoticeTimer, options.tickMs, options.scheduleQuietly);
+    const isThrifty = (): boolean => limits.followerDelayMs > 0 && this.appliedObserver === null;
+    this.raft = restoreRaftNode(options, recovery, this.#confEntries.initialConfs(recovery.lastIndex), isThrifty);
+    const { stateMachine, clock, schedule, applyTimer } = options;
+    this.applier = new Applier(stateMachine, this.id, recovery.appliedIndex, limits, schedule, applyTimer);
+    const { log, bufferPool } = options;
+    this.#logTail = new LogTail(log, clock, recovery, this.raft.termAt(recovery.lastIndex));
+    this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
+    this.#writer = new LogWriter(this.id, log, this.#logTail, this.#confEntries, this.splits);
+    this.#inbound = new InboundAppends(log, this.#logTail.stage, infoOf(membership.build), bufferPool);
   }
 
   get epoch(): number {
-    return this.node.epoch;
+    return this.raft.epoch;
   }
 
   /** The revision of the last command in the log, committed or not. */
   get lastRevision(): number {
-    return this.#records.end.nextRevision - 1;
+    return this.#logTail.end.nextRevision - 1;
   }
 
   /** See `LogTail.raiseRevision`. */
   raiseRevision(revision: number): void {
-    this.#records.raise(revision);
+    this.#logTail.raiseRevision(revision);
   }
 
-  get logTime(): Records['time'] {
-    return this.#records.time;
+  get logTime(): LogTail['time'] {
+    return this.#logTail.time;
   }
 
   /** True while the WAL's submission queue is full. The replica makes no progress until its write is accepted. */
   get isBlocked(): boolean {
-    return this.#blocked !== null;
+    return this.#blockedReady !== null;
   }
 
   /** The members named in the log, including uncommitted configurations. */
-  get circle(): Circle {
-    return this.#confs.circle;
+  get knownMembers(): KnownMembers {
+    return this.#confEntries.knownMembers;
   }
 
   get level(): FeatureLevel {
-    return this.#confs.level;
+    return this.#confEntries.level;
   }
 
   /**
    * True if this replica is the leader and has applied its no-op entry, and thus everything committed in earlier terms.
    */
-  get isCurrent(): boolean {
-    const { role, term } = this.node;
-    return role === 'leader' && this.#own.blank.term === term && this.applier.applied >= this.#own.blank.index;
+  get isEstablishedLeader(): boolean {
+    const { role, term } = this.raft;
+    return role === 'leader' && this.#leaderEntries.noopEntry.term === term && this.applier.applied >= this.#leaderEntries.noopEntry.index;
   }
 
   /** The queue of requested membership changes. */
-  get changes(): Changes {
+  get changes(): MembershipChanges {
     return this.#options.changes;
   }
 
@@ -128,62 +128,62 @@ export class Group<W> implements AppendSource {
     return this.#options.membership.conf;
   }
 
-  listen(listener: GroupListener<W>): void {
+  setListener(listener: ReplicaListener<Waiter>): void {
     this.#listener = listener;
   }
 
   /** Requests a turn for this replica. */
-  wake(): void {
-    this.#options.wake();
+  schedule(): void {
+    this.#options.schedule();
   }
 
   /**
    * Called after commands were added to `proposals`. Requests a turn, unless the commands are being delayed: the event
    * that ends the delay causes a turn anyway.
    */
-  onCommands(): void {
-    if (this.gathers) this.#options.join();
-    else this.#options.wake();
+  onCommandsAdded(): void {
+    if (this.shouldDelayProposals) this.#options.enqueue();
+    else this.#options.schedule();
   }
 
   /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
-  handOverTo(id: ReplicaId): boolean {
-    if (this.node.mayHandOverTo(id)) this.#listener?.beforeHandOver();
-    return this.node.handOverTo(id);
+  transferLeadership(id: ReplicaId): boolean {
+    if (this.raft.mayHandOverTo(id)) this.#listener?.beforeLeadershipTransfer();
+    return this.raft.handOverTo(id);
   }
 
-  get isOnHold(): boolean {
-    return this.#holders > 0;
+  get isProposingPaused(): boolean {
+    return this.#pauseCount > 0;
   }
 
   /**
    * Lets commands accumulate instead of proposing them. The pause ends when the returned function is called (exactly
    * once), or when this replica loses or transfers leadership.
    */
-  hold(): () => void {
-    this.#holders++;
+  pauseProposing(): () => void {
+    this.#pauseCount++;
     return () => {
-      this.#holders--;
-      if (!this.#isStopped) this.wake();
+      this.#pauseCount--;
+      if (!this.#isStopped) this.schedule();
     };
   }
 
   /**
    * Applies the committed entries in the current turn instead of deferring the write, because a request waits for it.
    */
-  demandApply(): void {
-    this.applier.demand();
-    this.#options.join();
+  applyNow(): void {
+    this.applier.requestApply();
+    this.#options.enqueue();
   }
 
   /** True if the Raft core has no pending `Ready` and all of its writes are durable. */
-  get isSettled(): boolean {
-    return this.unconfirmed.isWritten && !this.node.hasReady();
+  get isPersisted(): boolean {
+    return this.pendingWrites.allDurable && !this.raft.hasReady();
   }
 
   /** True while the storage engine has a WAL write or an apply in progress for this replica. */
   get awaitsStorage(): boolean {
-    return !this.unconfirmed.isEmpty || this.applier.isAwaited;
+    return !this.pendingWrites.isEmpty || this.applier.awaitsStorage;
   }
 
   // ---- Input
@@ -195,45 +195,45 @@ export class Group<W> implements AppendSource {
    *   sent it.
    */
   receive(incoming: IncomingMessage, tail: Uint8Array): Message | null {
-    if (this.#blocked !== null && incoming.end > incoming.start) return null;
-    const holds = incoming.message.type === 'append' && this.#holds(incoming.message);
-    const message = this.#inbound.take(incoming, tail, this.#records.end, holds);
-    const objection = this.node.objection(message);
-    if (objection !== '') throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${objection}`);
+    if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
+    const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
+    const message = this.#inbound.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
+    const problem = this.raft.objection(message);
+    if (problem !== '') throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     return message;
   }
 
-  #holds({ index, logTerm }: Append): boolean {
-    return index <= this.node.commit || this.node.termAt(index) === logTerm;
+  #hasPrevEntry({ index, logTerm }: Append): boolean {
+    return index <= this.raft.commit || this.raft.termAt(index) === logTerm;
   }
 
   /** Reports that all WAL writes up to `walSeq` are durable, and sends the messages that waited for them. */
-  durable(ticket: number): void {
-    this.unconfirmed.confirm(ticket, ({ persist, messages }) => {
-      if (persist !== null) this.node.onDurable(persist);
+  onDurable(walSeq: number): void {
+    this.pendingWrites.confirm(walSeq, ({ persist, messages }) => {
+      if (persist !== null) this.raft.onDurable(persist);
       this.#options.outbox.add(this, messages);
     });
   }
 
   /** Proposes the accumulated commands, and then the next configuration change, if any. */
   propose(): void {
-    if (this.#blocked !== null) return;
+    if (this.#blockedReady !== null) return;
     // the no-op entry must come first
-    if (this.node.role === 'leader' && this.#own.blank.term !== this.node.term) this.work();
-    if (this.gathers) return;
-    if (!this.proposals.isEmpty) this.#options.convoy.join(this);
+    if (this.raft.role === 'leader' && this.#leaderEntries.noopEntry.term !== this.raft.term) this.processReady();
+    if (this.shouldDelayProposals) return;
+    if (!this.proposals.isEmpty) this.#options.groupCommit.add(this);
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
-      const proposed = this.node.propose(bytes);
+      const proposed = this.raft.propose(bytes);
       if ('refused' in proposed) {
         this.#listener?.onNotProposed(record, proposed.refused);
         continue;
       }
-      const entry = { index: proposed.index, term: this.node.term, bytes };
-      this.#records.seal(entry, RECORD_KINDS.commands, record);
+      const entry = { index: proposed.index, term: this.raft.term, bytes };
+      this.#logTail.seal(entry, RECORD_KINDS.commands, record);
       this.#listener?.onProposed(entry.index, entry.term, record);
     }
-    this.#own.proposeConf();
+    this.#leaderEntries.proposeConf();
   }
 
   // SAFETY: commands are delayed while earlier entries are being written (see `GroupCommit`). An entry proposed at once
@@ -246,48 +246,48 @@ export class Group<W> implements AppendSource {
   // Assumes: a single sequential client gets its response only after its entry commits, so its next command is not
   //          delayed.
   // Tested:  test/host/order.test.ts
-  get gathers(): boolean {
-    const { role, successor } = this.node;
+  get shouldDelayProposals(): boolean {
+    const { role, successor } = this.raft;
     // A leadership transfer completes only when the transferee has every entry, so do not delay them.
     if (role !== 'leader' || successor !== 0) return false;
-    if (this.#holders > 0) return true;
+    if (this.#pauseCount > 0) return true;
     if (this.applier.isBehind) return true; // a turn is requested when the applier catches up
-    return (this.#options.convoy.isUnderWay || this.isUnderWay) && this.proposals.bytes < GATHER_BYTES_MAX;
+    return (this.#options.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX;
   }
 
   /** True if this replica leads and its last entry is neither durable locally nor committed. */
-  get isUnderWay(): boolean {
-    const { role, lastIndex, commit, durableIndex } = this.node;
+  get hasEntryInFlight(): boolean {
+    const { role, lastIndex, commit, durableIndex } = this.raft;
     return role === 'leader' && lastIndex > commit && lastIndex > durableIndex;
   }
 
   // ---- Output
 
   /** Handles each `Ready` of the Raft core, until there is none left or the WAL's queue is full. */
-  work(): void {
-    this.#options.outbox.add(this, this.#commitNews.takeDue());
-    if (this.#blocked !== null && !this.#write(this.#blocked)) return;
-    while (this.node.hasReady()) {
-      const ready = this.node.ready();
-      if (ready.blank !== null) this.#own.begin(ready.blank);
-      if (!this.#write(ready)) return;
+  processReady(): void {
+    this.#options.outbox.add(this, this.#commitPiggyback.takeDue());
+    if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
+    while (this.raft.hasReady()) {
+      const ready = this.raft.ready();
+      if (ready.blank !== null) this.#leaderEntries.onBecomeLeader(ready.blank);
+      if (!this.#handleReady(ready)) return;
     }
-    if (this.node.withholds) this.#options.spareTide.join(this.#release, this.#options.limits.spareMs);
+    if (this.raft.withholds) this.#options.deferredFollowerTimer.schedule(this.#sendToDeferredFollowers, this.#options.limits.followerDelayMs);
   }
 
-  readonly #release = (): void => {
-    if (this.#isStopped || !this.node.withholds) return;
-    this.node.release();
-    this.wake();
+  readonly #sendToDeferredFollowers = (): void => {
+    if (this.#isStopped || !this.raft.withholds) return;
+    this.raft.release();
+    this.schedule();
   };
 
   /** Resets the replica after a snapshot has replaced its state machine and log. */
-  installed({ index, term, time, nextRevision }: SnapshotInfo): void {
-    this.#records.restart({ index, term, time, nextRevision });
-    this.splits.endsAt(index);
-    this.#confs.clear();
-    this.applier.restart(index);
-    this.node.onInstalled(index, confStateOf(this.#options.membership.conf));
+  onSnapshotInstalled({ index, term, time, nextRevision }: SnapshotInfo): void {
+    this.#logTail.resetTo({ index, term, time, nextRevision });
+    this.splits.onLogTruncated(index);
+    this.#confEntries.clear();
+    this.applier.resetTo(index);
+    this.raft.onInstalled(index, confStateOf(this.#options.membership.conf));
   }
 
   /** True if the replica was removed from this node, or the node has stopped. */
@@ -298,66 +298,66 @@ export class Group<W> implements AppendSource {
   stop(): void {
     this.#isStopped = true;
     this.applier.stop();
-    this.#commitNews.stop();
+    this.#commitPiggyback.stop();
   }
 
   /** Releases this turn's buffers, unless a blocked `Ready` still needs them. */
   endTurn(): void {
-    if (this.#blocked !== null) return;
-    this.#records.stage.clear();
+    if (this.#blockedReady !== null) return;
+    this.#logTail.stage.clear();
     this.#inbound.clear();
     this.proposals.clear();
   }
 
   mayStillSend(append: Append, epoch: number): boolean {
-    const { node } = this;
+    const { raft } = this;
     if (this.#isStopped) return false;
     return (
-      node.role === 'leader' && node.term === append.term && node.epoch === epoch && append.index + 1 >= node.firstIndex
+      raft.role === 'leader' && raft.term === append.term && raft.epoch === epoch && append.index + 1 >= raft.firstIndex
     );
   }
 
-  isHeld({ to, last }: Append): boolean {
-    return this.node.isHeldBy(to, last);
+  isAcknowledged({ to, last }: Append): boolean {
+    return this.raft.isHeldBy(to, last);
   }
 
-  onLost(to: ReplicaId): void {
-    this.node.onUnreachable(to);
+  onSendFailed(to: ReplicaId): void {
+    this.raft.onUnreachable(to);
   }
 
   /**
    * Submits the writes of a `Ready`, then handles its messages, committed entries, reads and snapshots. Returns false
    * if the WAL's queue is full, in which case the `Ready` is kept for a later turn.
    */
-  #write(ready: Ready): boolean {
+  #handleReady(ready: Ready): boolean {
     if (!this.#writer.submit(ready)) {
-      this.#blocked = ready;
+      this.#blockedReady = ready;
       return false;
     }
-    this.#blocked = null;
+    this.#blockedReady = null;
     const { outbox, clock } = this.#options;
-    outbox.add(this, this.#commitNews.pass(ready.sendNow));
+    outbox.add(this, this.#commitPiggyback.filterOutgoing(ready.sendNow));
     const messages = ready.sendWhenDurable;
     const { persist } = ready;
-    if (persist === null && this.unconfirmed.isEmpty) outbox.add(this, messages);
-    else this.unconfirmed.add({ ticket: this.#writer.ticket, persist, messages, since: clock.now() });
+    if (persist === null && this.pendingWrites.isEmpty) outbox.add(this, messages);
+    else this.pendingWrites.add({ walSeq: this.#writer.lastWalSeq, persist, messages, submittedAt: clock.now() });
     let bytes = 0;
     for (const entry of ready.append) bytes += entry.bytes;
-    this.applier.allow(ready.applyUpTo, bytes);
+    this.applier.allowUpTo(ready.applyUpTo, bytes);
     // Apply at once, and send the commit index at once, in three cases: an observer waits for entries; a new leader
     // needs its no-op entry applied to be fully functional; or a split has committed, and the child needs a quorum of
     // replicas for its first election.
     const { applied } = this.applier;
     const isNewLeader =
-      this.node.role === 'leader' && applied < this.#own.blank.index && this.#own.blank.index <= ready.applyUpTo;
-    const isRead = this.reader !== null && applied < ready.applyUpTo;
-    if (isRead || isNewLeader || this.splits.isAwaited(applied, ready.applyUpTo)) {
-      this.applier.demand();
-      this.#commitNews.hurry();
+      this.raft.role === 'leader' && applied < this.#leaderEntries.noopEntry.index && this.#leaderEntries.noopEntry.index <= ready.applyUpTo;
+    const isObserved = this.appliedObserver !== null && applied < ready.applyUpTo;
+    if (isObserved || isNewLeader || this.splits.hasSplitToApply(applied, ready.applyUpTo)) {
+      this.applier.requestApply();
+      this.#commitPiggyback.flushSoon();
     }
-    this.#confs.adoptUpTo(ready.applyUpTo);
-    for (const read of ready.reads) this.#listener?.onRead(read.context, read.index);
-    for (const context of ready.readsLost) this.#listener?.onReadLost(context);
+    this.#confEntries.adoptUpTo(ready.applyUpTo);
+    for (const read of ready.reads) this.#listener?.onReadIndex(read.context, read.index);
+    for (const context of ready.readsLost) this.#listener?.onReadAborted(context);
     if (ready.needSnapshot.length > 0) this.#options.onNeedSnapshot(ready.needSnapshot);
     if (ready.install !== null) this.#options.onInstall(ready.install);
     return true;
@@ -368,11 +368,11 @@ export class Group<W> implements AppendSource {
    * @returns An empty string if the split was appended to the log, or otherwise the reason why it has to wait.
    */
   split(key: Uint8Array, id: number, origin: ShardOrigin = { from: this.id, by: 'hand', limit: 0 }): string {
-    const objection = this.#own.objectionToSplit();
-    if (objection !== '' || this.#blocked !== null) return objection || 'the WAL write queue is full';
-    this.work(); // the no-op entry must come first
-    const refusal = this.#own.split(key, id, origin);
-    if (refusal === '') this.wake();
+    const problem = this.#leaderEntries.splitBlocker();
+    if (problem !== '' || this.#blockedReady !== null) return problem || 'the WAL write queue is full';
+    this.processReady(); // the no-op entry must come first
+    const refusal = this.#leaderEntries.proposeSplit(key, id, origin);
+    if (refusal === '') this.schedule();
     return refusal;
   }
 }

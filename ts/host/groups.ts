@@ -1,28 +1,28 @@
 import { Atlas } from '../cluster/atlas.js';
 import type { GroupWord } from '../proto/group-words.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
-import type { Group } from './group.js';
-import type { Hosted, RecordCounts, Shared } from './hosted.js';
-import { Reach } from './peers/reach.js';
-import { Words } from './peers/words.js';
-import { Census } from './shards/census.js';
-import { Comparisons } from './shards/comparisons.js';
-import { Orders } from './shards/orders.js';
-import { Residents } from './shards/residents.js';
-import { Rest } from './shards/rest.js';
-import type { HostService } from './surroundings.js';
+import type { RaftDriver } from './group.js';
+import type { Replica, EntryCounts, NodeContext } from './hosted.js';
+import { PartitionDetector } from './peers/reach.js';
+import { ControlMessageSender } from './peers/words.js';
+import { DescriptorBroadcast } from './shards/census.js';
+import { AntiEntropy } from './shards/comparisons.js';
+import { PlacementCommandHandler } from './shards/orders.js';
+import { ReplicaLifecycle } from './shards/residents.js';
+import { Quiescence } from './shards/rest.js';
+import type { MultiRaftService } from './surroundings.js';
 
 /** The number of quiescent replicas whose log is checked for compaction in one tick. */
-const TIDY_MAX = 16;
+const COMPACTION_CHECKS_PER_TICK = 16;
 
-export interface GroupsOptions<W> extends Shared<W> {
+export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
   /** This node's replica of the meta group. */
-  readonly first: Hosted<W>;
+  readonly metaReplica: Replica<Waiter>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
   /** Returns whether this node may vote, acknowledge entries and lead. */
-  readonly takesPart: () => boolean;
-  readonly wake: () => void;
+  readonly isParticipating: () => boolean;
+  readonly requestTurn: () => void;
   /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
 }
@@ -31,136 +31,136 @@ export interface GroupsOptions<W> extends Shared<W> {
  * Holds all replicas of a node and decides which of them run in a turn. Also owns the components that work across
  * groups, such as quiescence, replica lifecycle and descriptor broadcast.
  */
-export class Groups<W> {
+export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
-  readonly busy = new Set<Hosted<W>>();
-  readonly atlas: Atlas;
-  readonly words: Words;
-  readonly rest: Rest<W>;
-  readonly orders: Orders<W>;
-  readonly census: Census<W>;
-  readonly comparisons: Comparisons;
-  readonly reach: Reach<W>;
-  readonly residents: Residents<W>;
-  readonly #o: GroupsOptions<W>;
-  readonly #groups = new Map<number, Hosted<W>>();
+  readonly scheduled = new Set<Replica<Waiter>>();
+  readonly shardMap: Atlas;
+  readonly controlMessages: ControlMessageSender;
+  readonly quiescence: Quiescence<Waiter>;
+  readonly placementCommands: PlacementCommandHandler<Waiter>;
+  readonly descriptorBroadcast: DescriptorBroadcast<Waiter>;
+  readonly antiEntropy: AntiEntropy;
+  readonly partitionDetector: PartitionDetector<Waiter>;
+  readonly lifecycle: ReplicaLifecycle<Waiter>;
+  readonly #options: SchedulerOptions<Waiter>;
+  readonly #replicas = new Map<number, Replica<Waiter>>();
   /** Replicas with a WAL write or an apply in progress. */
-  readonly #awaiting = new Set<Hosted<W>>();
+  readonly #awaitingStorage = new Set<Replica<Waiter>>();
   /** Replicas whose commands are delayed by group commit. */
-  readonly #gathering = new Set<Hosted<W>>();
+  readonly #awaitingGroupCommit = new Set<Replica<Waiter>>();
   /** Replicas not yet checked in the current pass of `#compactQuiescentLogs`. */
-  #untidy: Hosted<W>[] = [];
-  #recordsOfGone: RecordCounts = { committed: 0, applied: 0 };
-  #births = 0;
-  #service: HostService<W> | null = null;
+  #compactionQueue: Replica<Waiter>[] = [];
+  #removedEntryCounts: EntryCounts = { committed: 0, applied: 0 };
+  #splitCount = 0;
+  #service: MultiRaftService<Waiter> | null = null;
 
-  constructor(options: GroupsOptions<W>) {
-    this.#o = options;
-    const { id, first, network, clock, storage, nodes } = options;
-    this.#groups.set(first.group.id, first);
-    this.atlas = new Atlas(id);
-    this.words = new Words(network, clock);
-    const isConnected = (node: number): boolean => network.connected(node);
-    this.rest = new Rest({ ...options.times, clock, words: this.words, isConnected });
-    this.rest.wake(first);
-    this.orders = new Orders(
-      first.group.id,
-      (of) => this.#groups.get(of),
-      (of) => this.atlas.find(of) !== undefined,
+  constructor(options: SchedulerOptions<Waiter>) {
+    this.#options = options;
+    const { id, metaReplica, network, clock, storage, nodes } = options;
+    this.#replicas.set(metaReplica.group.id, metaReplica);
+    this.shardMap = new Atlas(id);
+    this.controlMessages = new ControlMessageSender(network, clock);
+    const isConnected = (nodeId: number): boolean => network.connected(nodeId);
+    this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
+    this.quiescence.unquiesce(metaReplica);
+    this.placementCommands = new PlacementCommandHandler(
+      metaReplica.group.id,
+      (groupId) => this.#replicas.get(groupId),
+      (groupId) => this.shardMap.find(groupId) !== undefined,
       storage.stateMachine,
     );
-    const others = (): number[] => nodes().filter(isConnected);
-    const { atlas, words } = this;
-    const find = (group: number): Group<W> | undefined => this.#groups.get(group)?.group;
-    this.census = new Census({ id, atlas, machine: storage.stateMachine, words, others, find });
-    this.comparisons = new Comparisons({ first: first.group.id, atlas, words, others });
-    const groups = (): Group<W>[] => [...this.all].map(({ group }) => group);
-    this.reach = new Reach({ id, first: first.group, words, network, logger: options.logger, nodes, groups });
-    this.residents = new Residents<W>({
+    const connectedPeers = (): number[] => nodes().filter(isConnected);
+    const { shardMap, controlMessages } = this;
+    const find = (group: number): RaftDriver<Waiter> | undefined => this.#replicas.get(group)?.group;
+    this.descriptorBroadcast = new DescriptorBroadcast({ id, shardMap, stateMachine: storage.stateMachine, controlMessages, connectedPeers, find });
+    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.group.id, shardMap, controlMessages, connectedPeers });
+    const groups = (): RaftDriver<Waiter>[] => [...this.all].map(({ group }) => group);
+    this.partitionDetector = new PartitionDetector({ id, metaGroup: metaReplica.group, controlMessages, network, logger: options.logger, nodes, groups });
+    this.lifecycle = new ReplicaLifecycle<Waiter>({
       ...options,
-      words: this.words,
-      find: (group) => this.#groups.get(group),
-      holdersOf: (group) => this.atlas.holdersOf(group),
-      onCome: (hosted) => this.#onCome(hosted),
-      onGone: (hosted) => this.#onGone(hosted),
+      controlMessages: this.controlMessages,
+      find: (group) => this.#replicas.get(group),
+      nodesOf: (group) => this.shardMap.holdersOf(group),
+      onReplicaAdded: (replica) => this.#onReplicaAdded(replica),
+      onReplicaRemoved: (replica) => this.#onReplicaRemoved(replica),
     });
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
-    this.residents.open();
+    this.lifecycle.open();
   }
 
-  listen(service: HostService<W>): void {
+  attachService(service: MultiRaftService<Waiter>): void {
     this.#service = service;
-    for (const hosted of this.#groups.values()) hosted.listen(service.onGroup(hosted.group));
+    for (const replica of this.#replicas.values()) replica.setListener(service.onReplicaAdded(replica.group));
   }
 
-  get all(): Iterable<Hosted<W>> {
-    return this.#groups.values();
+  get all(): Iterable<Replica<Waiter>> {
+    return this.#replicas.values();
   }
 
   /** The total over all replicas since the process started, including removed ones. */
-  get records(): RecordCounts {
-    return [...this.all].reduce(withRecordsOf, this.#recordsOfGone);
+  get entryCounts(): EntryCounts {
+    return [...this.all].reduce(addEntryCounts, this.#removedEntryCounts);
   }
 
-  find(group: number): Hosted<W> | undefined {
-    return this.#groups.get(group);
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#replicas.get(group);
   }
 
   /** Adds the replica to the next turn, and requests that turn. */
-  touch(hosted: Hosted<W>): void {
-    this.join(hosted);
-    this.#o.wake();
+  schedule(replica: Replica<Waiter>): void {
+    this.enqueue(replica);
+    this.#options.requestTurn();
   }
 
   /** Adds the replica to the current or next turn, without requesting one. Unquiesces it if it is a leader. */
-  join(hosted: Hosted<W>): void {
-    this.busy.add(hosted);
-    this.rest.onWork(hosted);
+  enqueue(replica: Replica<Waiter>): void {
+    this.scheduled.add(replica);
+    this.quiescence.onWork(replica);
   }
 
   /** Like `schedule`, but does not unquiesce the replica. */
-  visit(hosted: Hosted<W>): void {
-    this.busy.add(hosted);
-    this.#o.wake();
+  scheduleQuietly(replica: Replica<Waiter>): void {
+    this.scheduled.add(replica);
+    this.#options.requestTurn();
   }
 
   /** Schedules every replica, after an event that may affect any of them. */
-  touchAll(): void {
-    for (const hosted of this.#groups.values()) this.busy.add(hosted);
-    this.#o.wake();
+  scheduleAll(): void {
+    for (const replica of this.#replicas.values()) this.scheduled.add(replica);
+    this.#options.requestTurn();
   }
 
   /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
-  order(word: GroupWord): void {
-    const leader = this.atlas.find(word.group)?.leader ?? 0;
-    if (leader === this.#o.id) this.orders.take(word);
-    else if (leader !== 0) this.words.tell(leader, word);
-    this.#o.wake();
+  sendPlacementCommand(command: GroupWord): void {
+    const leader = this.shardMap.find(command.group)?.leader ?? 0;
+    if (leader === this.#options.id) this.placementCommands.handle(command);
+    else if (leader !== 0) this.controlMessages.send(leader, command);
+    this.#options.requestTurn();
   }
 
   /** Schedules and notifies the replicas that the storage engine's progress since the last turn affects. */
   onProgress(progress: StorageProgress): void {
-    for (const hosted of this.#awaiting) if (hosted.isConcerned(progress)) this.busy.add(hosted);
-    for (const hosted of this.busy) hosted.onProgress(progress);
-    if (progress.splitCount !== this.#births) this.#onBirths(this.#o.storage.takeSplitChildren());
-    this.#births = progress.splitCount;
+    for (const replica of this.#awaitingStorage) if (replica.isAffectedBy(progress)) this.scheduled.add(replica);
+    for (const replica of this.scheduled) replica.onProgress(progress);
+    if (progress.splitCount !== this.#splitCount) this.#onSplitsApplied(this.#options.storage.takeSplitChildren());
+    this.#splitCount = progress.splitCount;
   }
 
   /** Adds the replicas with delayed commands to this turn, if the group commit that they waited for has finished. */
-  endGathering(): void {
-    const { convoy } = this.#o;
-    convoy.look();
-    if (convoy.isUnderWay || this.#gathering.size === 0) return;
-    for (const hosted of this.#gathering) this.busy.add(hosted);
-    this.#gathering.clear();
+  resumeDelayedProposals(): void {
+    const { groupCommit } = this.#options;
+    groupCommit.update();
+    if (groupCommit.isInFlight || this.#awaitingGroupCommit.size === 0) return;
+    for (const replica of this.#awaitingGroupCommit) this.scheduled.add(replica);
+    this.#awaitingGroupCommit.clear();
   }
 
   /** True if any replica of this turn waits for the disk or for a quorum. */
-  get awaitAnswer(): boolean {
-    for (const { group } of this.busy) if (!group.unconfirmed.isEmpty || group.node.awaitsQuorum) return true;
+  get awaitsDiskOrQuorum(): boolean {
+    for (const { group } of this.scheduled) if (!group.pendingWrites.isEmpty || group.raft.awaitsQuorum) return true;
     return false;
   }
 
@@ -168,15 +168,15 @@ export class Groups<W> {
    * Records what each replica of this turn still waits for, and clears the schedule so that idle replicas cost nothing.
    */
   endTurn(): void {
-    for (const hosted of this.busy) {
-      const { group } = hosted;
+    for (const replica of this.scheduled) {
+      const { group } = replica;
       group.endTurn();
-      if (group.awaitsStorage || group.isBlocked) this.#awaiting.add(hosted);
-      else this.#awaiting.delete(hosted);
-      if (!group.proposals.isEmpty) this.#gathering.add(hosted);
-      this.rest.afterTurn(hosted);
+      if (group.awaitsStorage || group.isBlocked) this.#awaitingStorage.add(replica);
+      else this.#awaitingStorage.delete(replica);
+      if (!group.proposals.isEmpty) this.#awaitingGroupCommit.add(replica);
+      this.quiescence.afterTurn(replica);
     }
-    this.busy.clear();
+    this.scheduled.clear();
   }
 
   /**
@@ -184,88 +184,88 @@ export class Groups<W> {
    * @param isAdmitted - False if this node is not admitted to the cluster. Its Raft cores then do not tick.
    */
   tick(now: number, afterPause: boolean, progress: StorageProgress, isAdmitted: boolean): void {
-    const { awake } = this.rest;
-    this.rest.look(now, (hosted) => hosted !== this.#o.first);
-    this.#o.laggards.count(awake);
-    for (const hosted of awake) {
-      hosted.tick(now, afterPause, progress, isAdmitted);
-      this.busy.add(hosted);
+    const { activeReplicas } = this.quiescence;
+    this.quiescence.tick(now, (replica) => replica !== this.#options.metaReplica);
+    this.#options.laggingFollowers.recount(activeReplicas);
+    for (const replica of activeReplicas) {
+      replica.tick(now, afterPause, progress, isAdmitted);
+      this.scheduled.add(replica);
     }
-    this.#tidyResting(now, progress);
-    this.residents.sweep(awake);
-    this.census.measure(now, awake);
-    this.comparisons.look(now);
-    this.reach.look(now);
+    this.#compactQuiescentLogs(now, progress);
+    this.lifecycle.tick(activeReplicas);
+    this.descriptorBroadcast.measureSizes(now, activeReplicas);
+    this.antiEntropy.tick(now);
+    this.partitionDetector.tick(now);
   }
 
   /**
    * See `MultiRaft.compact`. If one shard fails, the others are still compacted and the first error is thrown at the
    * end.
    */
-  async compact(): ReturnType<Hosted<W>['compact']> {
-    const made = await this.#o.first.compact();
-    let { bytes } = made;
+  async compact(): ReturnType<Replica<Waiter>['compact']> {
+    const metaSnapshot = await this.#options.metaReplica.compact();
+    let { bytes } = metaSnapshot;
     let failure: unknown;
-    for (const hosted of [...this.all]) {
-      const { group } = hosted;
-      if (hosted === this.#o.first || group.isStopped || group.applier.applied === 0) continue;
+    for (const replica of [...this.all]) {
+      const { group } = replica;
+      if (replica === this.#options.metaReplica || group.isStopped || group.applier.applied === 0) continue;
       try {
-        bytes += (await hosted.compact()).bytes;
+        bytes += (await replica.compact()).bytes;
       } catch (error) {
-        if (this.find(group.id) === hosted) failure ??= error;
+        if (this.find(group.id) === replica) failure ??= error;
       }
     }
     if (failure !== undefined) throw failure;
-    return { ...made, bytes };
+    return { ...metaSnapshot, bytes };
   }
 
   stop(): void {
-    for (const hosted of this.#groups.values()) hosted.stop();
+    for (const replica of this.#replicas.values()) replica.stop();
   }
 
-  #tidyResting(now: number, progress: StorageProgress): void {
-    if (this.rest.count === 0) return;
-    if (this.#untidy.length === 0) this.#untidy = [...this.#groups.values()];
-    for (const hosted of this.#untidy.splice(-TIDY_MAX)) {
-      if (!hosted.group.isStopped && !this.rest.awake.has(hosted)) hosted.tidy(now, progress);
+  #compactQuiescentLogs(now: number, progress: StorageProgress): void {
+    if (this.quiescence.quiescentCount === 0) return;
+    if (this.#compactionQueue.length === 0) this.#compactionQueue = [...this.#replicas.values()];
+    for (const replica of this.#compactionQueue.splice(-COMPACTION_CHECKS_PER_TICK)) {
+      if (!replica.group.isStopped && !this.quiescence.activeReplicas.has(replica)) replica.compactQuiescentLog(now, progress);
     }
   }
 
-  #onBirths(births: readonly SplitChild[]): void {
-    this.residents.onBirths(births);
-    const changed = new Set(births.flatMap(({ group, parent }) => [group, parent]));
-    const present = [...changed].map((id) => this.#groups.get(id)?.group);
-    this.census.onSplit(present.filter((group): group is Group<W> => group !== undefined));
+  #onSplitsApplied(children: readonly SplitChild[]): void {
+    this.lifecycle.onSplitsApplied(children);
+    const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
+    const present = [...changed].map((id) => this.#replicas.get(id)?.group);
+    this.descriptorBroadcast.onSplit(present.filter((group): group is RaftDriver<Waiter> => group !== undefined));
   }
 
-  #onCome(hosted: Hosted<W>): void {
-    const { group } = hosted;
-    const { conf, node } = group;
-    this.#groups.set(group.id, hosted);
-    this.rest.wake(hosted);
-    if (this.#service !== null) hosted.listen(this.#service.onGroup(group));
+  #onReplicaAdded(replica: Replica<Waiter>): void {
+    const { group } = replica;
+    const { conf, raft } = group;
+    this.#replicas.set(group.id, replica);
+    this.quiescence.unquiesce(replica);
+    if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(group));
     const index = group.confIndex;
-    const groups = this.#groups;
-    const newborn = {
-      get isSettled() {
+    const groups = this.#replicas;
+    const child = {
+      get hasCommitted() {
         // A replica is removed only by a membership change, so a removed child has also committed an entry.
-        return node.commit > index || groups.get(group.id) !== hosted;
+        return raft.commit > index || groups.get(group.id) !== replica;
       },
     };
-    groups.get(conf.parent)?.group.splits.born(newborn);
+    groups.get(conf.parent)?.group.splits.onChildCreated(child);
   }
 
-  #onGone(hosted: Hosted<W>): void {
-    for (const set of [this.busy, this.#awaiting, this.#gathering]) set.delete(hosted);
-    this.#groups.delete(hosted.group.id);
-    this.#recordsOfGone = withRecordsOf(this.#recordsOfGone, hosted);
-    this.rest.forget(hosted);
-    this.#o.diskNews.onGone(hosted.group.id);
-    this.census.onGone(hosted.group.id);
-    this.#service?.onGone(hosted.group);
+  #onReplicaRemoved(replica: Replica<Waiter>): void {
+    for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
+    this.#replicas.delete(replica.group.id);
+    this.#removedEntryCounts = addEntryCounts(this.#removedEntryCounts, replica);
+    this.quiescence.remove(replica);
+    this.#options.diskHealthLog.onReplicaRemoved(replica.group.id);
+    this.descriptorBroadcast.onReplicaRemoved(replica.group.id);
+    this.#service?.onReplicaRemoved(replica.group);
   }
 }
 
-function withRecordsOf<W>(sum: RecordCounts, { records }: Hosted<W>): RecordCounts {
-  return { committed: sum.committed + records.committed, applied: sum.applied + records.applied };
+function addEntryCounts<Waiter>(sum: EntryCounts, { entryCounts }: Replica<Waiter>): EntryCounts {
+  return { committed: sum.committed + entryCounts.committed, applied: sum.applied + entryCounts.applied };
 }

@@ -22,175 +22,175 @@ import type { Atlas } from '../cluster/atlas.js';
 import type { GroupWord } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
-import { Answers } from './answers.js';
-import { commonsOf } from './commons.js';
-import type { Group } from './group.js';
-import { Groups } from './groups.js';
-import { Hosted, type RecordCounts, type Shared } from './hosted.js';
-import { Buffers } from './log/stage.js';
+import { StorageResponses } from './answers.js';
+import { createSharedResources } from './commons.js';
+import type { RaftDriver } from './group.js';
+import { Scheduler } from './groups.js';
+import { Replica, type EntryCounts, type NodeContext } from './hosted.js';
+import { BufferPool } from './log/stage.js';
 import { Admission } from './members/admission.js';
-import type { Changes } from './members/changes.js';
-import type { Membership, Standing } from './members/membership.js';
-import { newGroup } from './new-group.js';
+import type { MembershipChanges } from './members/changes.js';
+import type { Membership, MembershipState } from './members/membership.js';
+import { emptyRecovery } from './new-group.js';
 import { TICKS_PER_HEARTBEAT } from './options.js';
-import type { PeerBook, PeerFacts } from './peers/book.js';
+import type { PeerTable, PeerInfo } from './peers/book.js';
 import { PeerEvents } from './peers/events.js';
 import { Outbox } from './peers/outbox.js';
-import { Pulse } from './pulse.js';
-import type { Snapshots } from './snapshots/snapshots.js';
-import type { HostOptions, HostService } from './surroundings.js';
-import { Tags } from './tags.js';
+import { Ticker } from './pulse.js';
+import type { SnapshotManager } from './snapshots/snapshots.js';
+import type { MultiRaftOptions, MultiRaftService } from './surroundings.js';
+import { RequestTags } from './tags.js';
 
-export type { PeerFacts } from './peers/book.js';
-export type { HostOptions, HostService } from './surroundings.js';
+export type { PeerInfo } from './peers/book.js';
+export type { MultiRaftOptions, MultiRaftService } from './surroundings.js';
 
-export class Host<W> {
-  readonly tags = new Tags();
-  readonly answers: Answers;
-  readonly buffers = new Buffers();
+export class MultiRaft<Waiter> {
+  readonly tags = new RequestTags();
+  readonly storageResponses: StorageResponses;
+  readonly bufferPool = new BufferPool();
   failure: EraftError | null = null;
-  readonly #options: HostOptions;
+  readonly #options: MultiRaftOptions;
   readonly #admission: Admission;
   readonly #outbox: Outbox;
-  readonly #pulse: Pulse;
-  readonly #shared: Shared<W>;
+  readonly #ticker: Ticker;
+  readonly #context: NodeContext<Waiter>;
   /** This node's replica of the meta group, of which every node is a member. */
-  readonly #first: Hosted<W>;
-  readonly #groups: Groups<W>;
-  #service: HostService<W> | null = null;
+  readonly #metaReplica: Replica<Waiter>;
+  readonly #scheduler: Scheduler<Waiter>;
+  #service: MultiRaftService<Waiter> | null = null;
   #progress: StorageProgress;
-  #turnAsked = false;
-  #sent = false;
+  #turnRequested = false;
+  #needsNetworkFlush = false;
   #stopped = false;
 
-  constructor(options: HostOptions) {
-    const { storage, times, id, group, clock } = options;
+  constructor(options: MultiRaftOptions) {
+    const { storage, times, id, metaGroupId, clock } = options;
     this.#options = options;
     const tickMs = times.heartbeatIntervalMs / TICKS_PER_HEARTBEAT;
-    this.#pulse = new Pulse(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
+    this.#ticker = new Ticker(clock, tickMs, 2 * times.heartbeatIntervalMs, (now, afterPause) => {
       if (afterPause) options.logger.warn('this process was paused: a tick came late by more than two heartbeat intervals', { replica: id });
       this.#tick(now, afterPause);
     });
     this.#outbox = new Outbox(options.network, storage.log, this.tags);
     this.#progress = storage.poll();
-    this.answers = new Answers(storage, this.tags);
-    const recovery = storage.recoveredGroups().find((g) => g.group === group) ?? newGroup(group);
+    this.storageResponses = new StorageResponses(storage, this.tags);
+    const recovery = storage.recoveredGroups().find((candidate) => candidate.group === metaGroupId) ?? emptyRecovery(metaGroupId);
     this.#admission = new Admission(
       {
         ...options,
-        onStanding: () => this.#onStanding(),
-        onDoubt: () => this.#groups.residents.doubt(),
-        term: () => this.group.node.term,
+        onMembershipStateChange: () => this.#onMembershipStateChange(),
+        onDataLossSuspected: () => this.#scheduler.lifecycle.markAllLost(),
+        term: () => this.group.raft.term,
         // Only a leader sends its log to peers, so only a leader enforces a level that is not committed yet.
-        level: () => (this.group.node.role === 'leader' ? this.group.level : this.membership.conf.level),
-        circle: () => this.group.circle,
-        leads: () => this.group.node.role === 'leader',
+        level: () => (this.group.raft.role === 'leader' ? this.group.level : this.membership.conf.level),
+        knownMembers: () => this.group.knownMembers,
+        isLeader: () => this.group.raft.role === 'leader',
       },
       recovery,
     );
-    this.#shared = {
+    this.#context = {
       ...options,
-      ...commonsOf(options),
+      ...createSharedResources(options),
       tags: this.tags,
       outbox: this.#outbox,
-      buffers: this.buffers,
-      levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.book.factsOf(node).levelMax : 0),
-      touch: (hosted) => this.#groups.touch(hosted),
-      join: (hosted) => this.#groups.join(hosted),
-      visit: (hosted) => this.#groups.visit(hosted),
-      sent: () => this.sent(),
+      bufferPool: this.bufferPool,
+      levelMaxOf: (node) => (options.network.connected(node) ? this.#admission.peerTable.infoOf(node).levelMax : 0),
+      schedule: (replica) => this.#scheduler.schedule(replica),
+      enqueue: (replica) => this.#scheduler.enqueue(replica),
+      scheduleQuietly: (replica) => this.#scheduler.scheduleQuietly(replica),
+      requestNetworkFlush: () => this.requestNetworkFlush(),
       fail: (error) => this.fail(error),
     };
-    this.#first = new Hosted(this.#shared, {
-      id: group,
+    this.#metaReplica = new Replica(this.#context, {
+      id: metaGroupId,
       recovery,
       membership: this.membership,
-      onConf: (corrected) => this.#admission.onConf(corrected),
-      noting: (conf) => this.#admission.noting(conf),
-      onNoted: (index, conf) => this.#admission.onNoted(index, conf),
+      onConfCommitted: (corrected) => this.#admission.onConfCommitted(corrected),
+      confForSnapshot: (conf) => this.#admission.confForSnapshot(conf),
+      onSnapshotConfSaved: (index, conf) => this.#admission.onSnapshotConfSaved(index, conf),
     });
-    this.#groups = new Groups({
-      ...this.#shared,
-      first: this.#first,
+    this.#scheduler = new Scheduler({
+      ...this.#context,
+      metaReplica: this.#metaReplica,
       nodes: () => this.membership.ids,
-      takesPart: () => this.#admission.takesPart,
-      wake: () => this.wake(),
+      isParticipating: () => this.#admission.isParticipating,
+      requestTurn: () => this.requestTurn(),
       isRepairing: () => this.#admission.repair.phase !== 'whole',
     });
-    this.group.node.mayCampaign(this.#admission.mayCampaign);
-    this.#groups.open();
+    this.group.raft.mayCampaign(this.#admission.mayCampaign);
+    this.#scheduler.open();
   }
 
   /**
    * Connects to the peers and starts ticking.
    * @throws EraftError if the network cannot be started.
    */
-  async start(service: HostService<W>): Promise<void> {
+  async start(service: MultiRaftService<Waiter>): Promise<void> {
     this.#service = service;
-    this.#groups.listen(service);
-    this.#admission.begin();
+    this.#scheduler.attachService(service);
+    this.#admission.start();
     const { network } = this.#options;
-    const [first, groups, admission] = [this.#first, this.#groups, this.#admission];
-    await network.start(new PeerEvents(this, { ...this.#shared, first, groups, admission, service }));
-    this.#pulse.start();
-    groups.touch(first);
+    const [metaReplica, scheduler, admission] = [this.#metaReplica, this.#scheduler, this.#admission];
+    await network.start(new PeerEvents(this, { ...this.#context, metaReplica, scheduler, admission, service }));
+    this.#ticker.start();
+    scheduler.schedule(metaReplica);
     if (this.membership.ids.length > 1) return;
-    for (const hosted of groups.all) {
-      hosted.group.node.campaign(); // a single node need not wait for an election timeout
-      groups.touch(hosted);
+    for (const replica of scheduler.all) {
+      replica.group.raft.campaign(); // a single node need not wait for an election timeout
+      scheduler.schedule(replica);
     }
   }
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  get group(): Group<W> {
-    return this.#first.group;
+  get group(): RaftDriver<Waiter> {
+    return this.#metaReplica.group;
   }
 
   /** Returns the local replica of `group`, or undefined if this node has none. */
-  find(group: number): Group<W> | undefined {
-    return this.#groups.find(group)?.group;
+  find(group: number): RaftDriver<Waiter> | undefined {
+    return this.#scheduler.find(group)?.group;
   }
 
   /** Returns the snapshot manager of the local replica of `group`, or undefined if this node has none. */
-  snapshotsOf(group: number): Snapshots | undefined {
-    return this.#groups.find(group)?.snapshots;
+  snapshotsOf(group: number): SnapshotManager | undefined {
+    return this.#scheduler.find(group)?.snapshots;
   }
 
   /** All replicas on this node. */
-  get groups(): readonly Group<W>[] {
-    return [...this.#groups.all].map(({ group }) => group);
+  get groups(): readonly RaftDriver<Waiter>[] {
+    return [...this.#scheduler.all].map(({ group }) => group);
   }
 
-  get atlas(): Atlas {
-    return this.#groups.atlas;
+  get shardMap(): Atlas {
+    return this.#scheduler.shardMap;
   }
 
   /** The number of quiescent replicas. */
-  get resting(): number {
-    return this.#groups.rest.count;
+  get quiescentCount(): number {
+    return this.#scheduler.quiescence.quiescentCount;
   }
 
   hasBrokenLink(node: number): boolean {
-    return this.#groups.reach.hasBrokenLink(node);
+    return this.#scheduler.partitionDetector.hasBrokenLink(node);
   }
 
-  get records(): RecordCounts {
-    return this.#groups.records;
+  get entryCounts(): EntryCounts {
+    return this.#scheduler.entryCounts;
   }
 
   /**
    * A note for the node's status: the `problem` if there is one, or else the progress of an incoming shard snapshot.
    */
-  get remark(): string {
-    return this.problem || ([...this.#groups.rest.awake].find(({ remark }) => remark !== '')?.remark ?? '');
+  get statusNote(): string {
+    return this.problem || ([...this.#scheduler.quiescence.activeReplicas].find(({ statusNote }) => statusNote !== '')?.statusNote ?? '');
   }
 
-  get changes(): Changes {
-    return this.#first.changes;
+  get changes(): MembershipChanges {
+    return this.#metaReplica.changes;
   }
 
-  get snapshots(): Snapshots {
-    return this.#first.snapshots;
+  get snapshots(): SnapshotManager {
+    return this.#metaReplica.snapshots;
   }
 
   get membership(): Membership {
@@ -198,41 +198,41 @@ export class Host<W> {
   }
 
   /** This node's membership state, according to its own information. */
-  get standing(): Standing {
-    return this.#admission.standing;
+  get membershipState(): MembershipState {
+    return this.#admission.membershipState;
   }
 
-  awayFor(id: ReplicaId): ReturnType<PeerBook['awayFor']> {
-    return this.#admission.book.awayFor(id);
+  disconnectedFor(id: ReplicaId): ReturnType<PeerTable['disconnectedFor']> {
+    return this.#admission.peerTable.disconnectedFor(id);
   }
 
   /** Returns the labels, such as the zone, with which a node was configured. */
   labelsOf(node: number): Labels {
-    return node === this.#options.id ? this.#options.labels : this.#admission.book.factsOf(node).labels;
+    return node === this.#options.id ? this.#options.labels : this.#admission.peerTable.infoOf(node).labels;
   }
 
   /** Returns the address at which a node serves clients, or an empty string if none is known. */
   clientAddressOf(node: number): string {
-    return (node === this.#options.id ? this.#admission : this.#admission.book.factsOf(node)).clientAddress;
+    return (node === this.#options.id ? this.#admission : this.#admission.peerTable.infoOf(node)).clientAddress;
   }
 
   /** Sets the address at which this node serves clients, and announces it to the peers. */
-  advertise(address: string): void {
+  advertiseClientAddress(address: string): void {
     this.#admission.clientAddress = address;
     if (!this.#stopped) this.#options.network.announce();
   }
 
-  get peers(): ReadonlyMap<ReplicaId, PeerFacts> {
-    return this.#admission.book.peers;
+  get peers(): ReadonlyMap<ReplicaId, PeerInfo> {
+    return this.#admission.peerTable.peers;
   }
 
   /** The reason why this node does not participate, or another warning for the operator. Empty if there is none. */
   get problem(): string {
     if (this.failure !== null) return this.failure.message;
-    return this.#admission.remark || this.#groups.residents.problem || this.#first.remark;
+    return this.#admission.warning || this.#scheduler.lifecycle.problem || this.#metaReplica.statusNote;
   }
 
-  get logDamaged(): boolean {
+  get isRepairingLog(): boolean {
     return this.#admission.repair.phase !== 'whole';
   }
 
@@ -250,29 +250,29 @@ export class Host<W> {
   }
 
   /** Schedules a turn to run after the I/O events of the current event-loop iteration. */
-  wake(): void {
-    if (this.#turnAsked || this.#stopped) return;
-    this.#turnAsked = true;
-    this.#options.vigil?.end();
+  requestTurn(): void {
+    if (this.#turnRequested || this.#stopped) return;
+    this.#turnRequested = true;
+    this.#options.busyPoller?.endWait();
     this.#options.clock.endOfTurn(() => this.#turn());
   }
 
   /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
-  order(word: GroupWord): void {
-    this.#groups.order(word);
+  sendPlacementCommand(command: GroupWord): void {
+    this.#scheduler.sendPlacementCommand(command);
   }
 
   /** Requests a turn that flushes the network. Call it after queueing a frame outside a turn. */
-  sent(): void {
-    this.#sent = true;
-    this.wake();
+  requestNetworkFlush(): void {
+    this.#needsNetworkFlush = true;
+    this.requestTurn();
   }
 
   stop(): void {
     this.#stopped = true;
-    this.#pulse.stop();
-    this.#groups.stop();
-    for (const tide of [this.#shared.writeTide, this.#shared.newsTide, this.#shared.spareTide]) tide.stop();
+    this.#ticker.stop();
+    this.#scheduler.stop();
+    for (const timer of [this.#context.applyTimer, this.#context.commitNoticeTimer, this.#context.deferredFollowerTimer]) timer.stop();
   }
 
   /**
@@ -280,15 +280,15 @@ export class Host<W> {
    */
   fail(cause: unknown): void {
     if (this.failure !== null || this.#stopped) return;
-    const why = this.#options.storage.failure() ?? cause;
-    const text = why instanceof Error ? why.message : String(why);
-    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.id} has failed and stopped: ${text}`, {
-      cause: why,
+    const rootCause = this.#options.storage.failure() ?? cause;
+    const message = rootCause instanceof Error ? rootCause.message : String(rootCause);
+    const error = new EraftError('ERAFT_FAILED', `node ${this.#options.id} has failed and stopped: ${message}`, {
+      cause: rootCause,
       outcome: 'unknown',
     });
     this.failure = error;
     this.stop();
-    this.#options.logger.error('the node has failed', { error: why });
+    this.#options.logger.error('the node has failed', { error: rootCause });
     this.#service?.onFailed(error);
     void this.#options.network.close();
   }
@@ -298,62 +298,62 @@ export class Host<W> {
    * @returns The meta group's snapshot, with `bytes` set to the total size of all snapshots.
    * @throws EraftError (as a rejection) if a snapshot cannot be created.
    */
-  compact(): ReturnType<Hosted<W>['compact']> {
-    return this.#groups.compact();
+  compact(): ReturnType<Replica<Waiter>['compact']> {
+    return this.#scheduler.compact();
   }
 
   // ---- One turn
 
   #turn(): void {
-    this.#turnAsked = false;
+    this.#turnRequested = false;
     if (this.#stopped) return;
     try {
-      this.#poll();
-      const { busy } = this.#groups;
-      this.#groups.endGathering();
-      for (const hosted of busy) hosted.advance();
+      this.#pollStorage();
+      const { scheduled } = this.#scheduler;
+      this.#scheduler.resumeDelayedProposals();
+      for (const replica of scheduled) replica.advanceSnapshots();
       this.#service?.beforeTurn();
-      for (const { group } of busy) group.propose();
-      this.#work();
-      if (!this.#turnAsked) this.#options.vigil?.begin(this.#groups.awaitAnswer ? 'answer' : 'request');
-      this.#groups.endTurn();
+      for (const { group } of scheduled) group.propose();
+      this.#processScheduled();
+      if (!this.#turnRequested) this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'answer' : 'request');
+      this.#scheduler.endTurn();
     } catch (error) {
       this.fail(error);
     }
   }
 
   /** Processes what the storage engine has completed since the last turn. */
-  #poll(): void {
+  #pollStorage(): void {
     const { storage } = this.#options;
     this.#progress = storage.poll();
     if (this.#progress.failureCode !== 0) throw storage.failure() ?? new Error('the storage engine has failed');
-    this.#groups.onProgress(this.#progress);
-    this.#admission.saved(this.#progress.durableSeq);
-    if (this.#progress.responsesBytes > 0) this.answers.drain();
+    this.#scheduler.onProgress(this.#progress);
+    this.#admission.onDurable(this.#progress.durableSeq);
+    if (this.#progress.responsesBytes > 0) this.storageResponses.drain();
   }
 
   /** Handles each `Ready`, applies entries and lets the service respond, and repeats while that creates more work. */
-  #work(): void {
-    const { busy } = this.#groups;
+  #processScheduled(): void {
+    const { scheduled } = this.#scheduler;
     for (;;) {
-      for (const { group } of busy) group.work();
-      this.#handOut();
-      for (const hosted of busy) hosted.apply();
-      this.#admission.findCluster();
-      const more = this.#service?.afterApply() ?? false;
-      if (!this.#goesOn(more)) break;
+      for (const { group } of scheduled) group.processReady();
+      this.#flush();
+      for (const replica of scheduled) replica.apply();
+      this.#admission.loadClusterId();
+      const submittedWork = this.#service?.afterApply() ?? false;
+      if (!this.#hasMoreWork(submittedWork)) break;
     }
     const { phase } = this.#admission.repair;
-    const isSettled = this.group.isSettled && (phase !== 'noting' || this.#groups.residents.bury());
-    if (this.#admission.goOnWithRepair(this.group.node, isSettled)) this.#groups.touch(this.#first);
-    for (const hosted of busy) if (hosted.tellRole()) this.#service?.onRole(hosted.group);
-    if (this.#groups.census.look(busy)) this.wake(); // a request may be waiting for the new descriptor
-    this.#handOut();
+    const canFinishRepair = this.group.isPersisted && (phase !== 'noting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
+    if (this.#admission.advanceRepair(this.group.raft, canFinishRepair)) this.#scheduler.schedule(this.#metaReplica);
+    for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica.group);
+    if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn(); // a request may be waiting for the new descriptor
+    this.#flush();
   }
 
   /** @param submittedWork - True if the service has just submitted something to the storage engine. */
-  #goesOn(more: boolean): boolean {
-    for (const hosted of this.#groups.busy) if (hosted.isReady || (more && !hosted.group.isBlocked)) return true;
+  #hasMoreWork(submittedWork: boolean): boolean {
+    for (const replica of this.#scheduler.scheduled) if (replica.hasReady || (submittedWork && !replica.group.isBlocked)) return true;
     return false;
   }
 
@@ -361,35 +361,35 @@ export class Host<W> {
    * Flushes to the network first and then to the disk. Replication takes longer than the local write, and the woken
    * writer thread may take this thread's CPU.
    */
-  #handOut(): void {
-    const hasWords = this.#groups.words.flush();
-    if (this.#outbox.flush() || hasWords || this.#sent) this.#options.network.flush();
-    this.#sent = false;
+  #flush(): void {
+    const sentControlMessages = this.#scheduler.controlMessages.flush();
+    if (this.#outbox.flush() || sentControlMessages || this.#needsNetworkFlush) this.#options.network.flush();
+    this.#needsNetworkFlush = false;
     this.#options.storage.log.startWrite();
     this.#options.storage.stateMachine.startDeferredApply();
   }
 
   #tick(now: number, afterPause: boolean): void {
     if (this.#stopped) return;
-    this.#options.vigil?.end(true);
+    this.#options.busyPoller?.endWait(true);
     try {
-      this.#shared.convoy.disband();
-      this.#admission.goOnWithNotes();
-      this.#groups.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
+      this.#context.groupCommit.reset();
+      this.#admission.retryAdmission();
+      this.#scheduler.tick(now, afterPause, this.#progress, this.#admission.isAdmitted);
       this.#service?.onTick(now);
     } catch (error) {
       this.fail(error);
     }
-    this.wake();
+    this.requestTurn();
   }
 
-  #onStanding(): void {
-    const { mayCampaign, takesPart } = this.#admission;
-    for (const hosted of this.#groups.all) {
-      const { group } = hosted;
-      group.node.mayCampaign(hosted === this.#first ? mayCampaign : takesPart);
-      if (!takesPart) this.#service?.onRole(group);
-      this.#groups.touch(hosted);
+  #onMembershipStateChange(): void {
+    const { mayCampaign, isParticipating } = this.#admission;
+    for (const replica of this.#scheduler.all) {
+      const { group } = replica;
+      group.raft.mayCampaign(replica === this.#metaReplica ? mayCampaign : isParticipating);
+      if (!isParticipating) this.#service?.onRoleChange(group);
+      this.#scheduler.schedule(replica);
     }
   }
 }

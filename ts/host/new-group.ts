@@ -1,9 +1,9 @@
 import type { GroupRecovery } from '../storage/index.js';
 
 /** Returns the recovery state of a group that this data directory has never stored. */
-export function newGroup(group: number): GroupRecovery {
+export function emptyRecovery(group: number): GroupRecovery {
   const zeros = { term: 0, vote: 0, commit: 0, compactedIndex: 0, compactedTerm: 0, lastIndex: 0, lastTime: 0 };
   const applied = { appliedIndex: 0, appliedTerm: 0, appliedRevision: 0, flushedIndex: 0 };
-  const nothing = { termRuns: new Float64Array(0), sizes: new Uint32Array(0), confIndex: 0, confRecords: [] };
-  return { group, ...zeros, ...applied, ...nothing, nextRevision: 0 };
+  const emptyLog = { termRuns: new Float64Array(0), sizes: new Uint32Array(0), confIndex: 0, confRecords: [] };
+  return { group, ...zeros, ...applied, ...emptyLog, nextRevision: 0 };
 }

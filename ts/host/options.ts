@@ -5,7 +5,7 @@ import { RECORD_HEADER_BYTES } from '../storage/index.js';
 /**
  * The resource limits and delays of one node. Each can be configured. Requests that would exceed a limit are rejected.
  */
-export interface ReplicaLimits {
+export interface NodeLimits {
   /** The bytes and frames of writes that were proposed here and have no response yet. */
   readonly proposalBytesMax: number;
   readonly proposalFramesMax: number;
@@ -54,14 +54,14 @@ export interface ReplicaLimits {
    * How long messages to followers that are not needed for a quorum are delayed, to batch them. Zero disables the
    * delay.
    */
-  readonly spareMs: number;
+  readonly followerDelayMs: number;
   /** How long a node may be unreachable before its shards are moved to other nodes. */
   readonly replaceAfterMs: number;
   /** How long a shard's load must exceed the limit before the shard is split. */
   readonly splitAfterMs: number;
 }
 
-export const REPLICA_LIMITS: ReplicaLimits = {
+export const DEFAULT_NODE_LIMITS: NodeLimits = {
   proposalBytesMax: 64 * MiB,
   proposalFramesMax: 65_536,
   readFramesMax: 65_536,
@@ -83,31 +83,31 @@ export const REPLICA_LIMITS: ReplicaLimits = {
   snapshotStreamsMax: 2,
   applyLagBytesMax: 4 * MiB,
   applyIdleMs: 50,
-  spareMs: 5,
+  followerDelayMs: 5,
   replaceAfterMs: 600_000,
   splitAfterMs: 60_000,
 };
 
-export interface HostTimes {
+export interface RaftTimeouts {
   readonly electionTimeoutMs: number;
   readonly heartbeatIntervalMs: number;
 }
 
-export const HOST_TIMES: HostTimes = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
+export const DEFAULT_RAFT_TIMEOUTS: RaftTimeouts = { electionTimeoutMs: 1_000, heartbeatIntervalMs: 100 };
 
 /** Ticks are shorter than heartbeats, so that replicas rarely time out in the same tick. */
 export const TICKS_PER_HEARTBEAT = 2;
 
 /** Limits that are not listed here have a minimum of 1. */
-const LEAST: Readonly<Record<string, number>> = { maxLogBytes: -1, maxLogEntries: -1, spareMs: 0 };
+const MINIMUM_VALUES: Readonly<Record<string, number>> = { maxLogBytes: -1, maxLogEntries: -1, followerDelayMs: 0 };
 
 /** Throws if an option is invalid. Values are never adjusted silently, because that would surprise the user. */
-export function checkHostOptions(limits: ReplicaLimits, times: HostTimes): void {
+export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): void {
   for (const [name, value] of Object.entries(limits)) {
-    const least = LEAST[name] ?? 1;
+    const minimum = MINIMUM_VALUES[name] ?? 1;
     demandSetting(
-      Number.isSafeInteger(value) && value >= least,
-      `limits.${name} is ${value}, but must be an integer of at least ${least}`,
+      Number.isSafeInteger(value) && value >= minimum,
+      `limits.${name} is ${value}, but must be an integer of at least ${minimum}`,
     );
   }
   demandSetting(
@@ -135,7 +135,7 @@ export const SEGMENT_BYTES_MIN = 2 * (LIMITS.entryBytesMax + 64 * KiB);
 const LOG_SEGMENTS_MIN = 4;
 
 /** Validates the WAL sizes that a user has configured. Tests bypass this check to use smaller ones. */
-export function checkLogSizes(segmentBytes: number, maxLogBytes: number): void {
+export function validateLogSizes(segmentBytes: number, maxLogBytes: number): void {
   demandSetting(
     segmentBytes >= SEGMENT_BYTES_MIN,
     `segmentBytes is ${segmentBytes}, but must be at least ${SEGMENT_BYTES_MIN}, twice the size of the largest record`,

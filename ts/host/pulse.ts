@@ -8,27 +8,27 @@ import type { Clock, Timer } from '../base/clock.js';
 //          considered stalled, because its completion may not have been processed yet.
 // Tested:  test/host/pulse.test.ts, test/kv/faults.test.ts
 /** The node's tick timer, with pause detection. */
-export class Pulse {
+export class Ticker {
   readonly #clock: Clock;
   readonly #tickMs: number;
-  readonly #gapMsMax: number;
+  readonly #pauseThresholdMs: number;
   readonly #tick: (now: number, afterPause: boolean) => void;
   #timer: Timer | null = null;
-  #last = 0;
+  #lastFiredAt = 0;
   #running = false;
 
   /** @param pauseThresholdMs - A tick that is late by more than this indicates that the process was paused. */
-  constructor(clock: Clock, tickMs: number, gapMsMax: number, tick: (now: number, afterPause: boolean) => void) {
+  constructor(clock: Clock, tickMs: number, pauseThresholdMs: number, tick: (now: number, afterPause: boolean) => void) {
     this.#clock = clock;
     this.#tickMs = tickMs;
-    this.#gapMsMax = gapMsMax;
+    this.#pauseThresholdMs = pauseThresholdMs;
     this.#tick = tick;
   }
 
   start(): void {
     this.#running = true;
-    this.#last = this.#clock.now();
-    this.#arm();
+    this.#lastFiredAt = this.#clock.now();
+    this.#scheduleNext();
   }
 
   stop(): void {
@@ -36,17 +36,17 @@ export class Pulse {
     this.#timer?.cancel();
   }
 
-  #arm(): void {
-    this.#timer = this.#clock.after(this.#tickMs, () => this.#beat());
+  #scheduleNext(): void {
+    this.#timer = this.#clock.after(this.#tickMs, () => this.#onTimer());
   }
 
-  #beat(): void {
+  #onTimer(): void {
     if (!this.#running) return;
     const now = this.#clock.now();
-    const gap = now - this.#last - this.#tickMs;
-    this.#last = now;
-    this.#arm();
-    if (gap <= this.#gapMsMax) this.#tick(now, false);
+    const lateMs = now - this.#lastFiredAt - this.#tickMs;
+    this.#lastFiredAt = now;
+    this.#scheduleNext();
+    if (lateMs <= this.#pauseThresholdMs) this.#tick(now, false);
     else this.#clock.endOfTurn(() => this.#clock.endOfTurn(() => this.#running && this.#tick(this.#clock.now(), true)));
   }
 }

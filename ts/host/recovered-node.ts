@@ -2,15 +2,15 @@ import type { ConfState } from '../raft/messages.js';
 import { RaftNode } from '../raft/raft-node.js';
 import type { SnapshotPoint } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
-import type { GroupOptions } from './group-options.js';
+import type { RaftDriverOptions } from './group-options.js';
 import { recordBytes } from './log/stage.js';
 
 /**
  * Creates a replica's Raft core from its recovered log and state machine.
  * @param confs - The configurations in the log, with their indexes.
  */
-export function recoveredNode(
-  options: GroupOptions,
+export function restoreRaftNode(
+  options: RaftDriverOptions,
   recovery: GroupRecovery,
   confs: readonly (readonly [index: number, conf: ConfState])[],
   isThrifty: () => boolean,
@@ -21,7 +21,7 @@ export function recoveredNode(
       id: membership.id,
       electionTicks: options.electionTicks,
       heartbeatTicks: options.heartbeatTicks,
-      electionJitter: options.jitter,
+      electionJitter: options.electionJitter,
       inflightMessagesMax: limits.inflightMessagesMax,
       inflightBytesMax: limits.inflightBytesMax,
       appendBytesMax: limits.appendBytesMax,
@@ -31,13 +31,13 @@ export function recoveredNode(
       catchUpGroups: options.catchUpGroups,
       isThrifty,
       needsState: options.needsState,
-      blankBytes: recordBytes(membership.drawn.length),
+      blankBytes: recordBytes(membership.noopPayload.length),
     },
     {
       hardState: { term: recovery.term, vote: recovery.vote, commit: recovery.commit },
       compactedIndex: recovery.compactedIndex,
       compactedTerm: recovery.compactedTerm,
-      termRuns: pairs(recovery.termRuns),
+      termRuns: toPairs(recovery.termRuns),
       sizes: recovery.sizes,
       confs,
       appliedIndex: recovery.appliedIndex,
@@ -55,13 +55,13 @@ export function recoveredNode(
  * leader. It may have to: if a follower needs a snapshot before a quorum has the log, no newer one can be created.
  * @param snapshot - The latest local snapshot, or null if there is none.
  */
-export function witnessed(recovery: GroupRecovery, snapshot: SnapshotPoint | null): GroupRecovery {
+export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPoint | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
-  const run = pairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
+  const run = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
   return run?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;
 }
 
-function pairs(flat: Float64Array): [number, number][] {
+function toPairs(flat: Float64Array): [number, number][] {
   const out: [number, number][] = [];
   for (let i = 0; i + 1 < flat.length; i += 2) out.push([flat[i] ?? 0, flat[i + 1] ?? 0]);
   return out;

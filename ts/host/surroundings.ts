@@ -7,12 +7,12 @@ import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
 import type { Guest, Network } from '../transport/network.js';
-import type { Group } from './group.js';
-import type { GroupListener } from './group-listener.js';
-import type { HostTimes, ReplicaLimits } from './options.js';
+import type { RaftDriver } from './group.js';
+import type { ReplicaListener } from './group-listener.js';
+import type { RaftTimeouts, NodeLimits } from './options.js';
 import type { SnapshotFiles } from './snapshots/files.js';
-import type { Tags } from './tags.js';
-import type { Vigil } from './vigil.js';
+import type { RequestTags } from './tags.js';
+import type { BusyPoller } from './vigil.js';
 
 /**
  * The service that runs on top of `MultiRaft`, such as the key-value service. Its methods may throw only storage
@@ -20,11 +20,11 @@ import type { Vigil } from './vigil.js';
  *
  * `Waiter` is the service's handle for a proposed batch. It is passed back in the `ReplicaListener` callbacks.
  */
-export interface HostService<W> {
+export interface MultiRaftService<Waiter> {
   /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
-  onGroup(group: Group<W>): GroupListener<W>;
+  onReplicaAdded(group: RaftDriver<Waiter>): ReplicaListener<Waiter>;
   /** Called when a replica is removed. Its pending proposals and reads will never complete. */
-  onGone(group: Group<W>): void;
+  onReplicaRemoved(group: RaftDriver<Waiter>): void;
   /** Called early in each turn, so that the service can submit proposals and reads. */
   beforeTurn(): void;
   /**
@@ -33,35 +33,35 @@ export interface HostService<W> {
    */
   afterApply(): boolean;
   /** Called when the role, term or leader of a replica has changed. */
-  onRole(group: Group<W>): void;
+  onRoleChange(group: RaftDriver<Waiter>): void;
   onTick(now: number): void;
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /** Called with a client frame that a joining node has sent to the peer port. */
-  onGuest(frame: Uint8Array, guest: Guest): void;
+  onJoinRequest(frame: Uint8Array, request: Guest): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
   /** Called when the node has failed. No pending request will complete. */
   onFailed(error: EraftError): void;
 }
 
-export interface HostOptions {
+export interface MultiRaftOptions {
   /** The id of this node, which is also the id of its replica in the meta group. */
   readonly id: ReplicaId;
   /** The id and peer address of each node of the initial cluster, including this one. */
-  readonly founders: ReadonlyMap<ReplicaId, string>;
+  readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   /** The configuration, and its log index, that this node received when it joined a running cluster. */
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
-  readonly group: number;
+  readonly metaGroupId: number;
   readonly storage: Storage;
-  readonly snapshotFiles: (group: number, tags: Tags) => SnapshotFiles;
+  readonly snapshotFiles: (metaGroupId: number, tags: RequestTags) => SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
   /** If absent, the event loop sleeps between turns. */
-  readonly vigil?: Vigil | undefined;
+  readonly busyPoller?: BusyPoller | undefined;
   readonly random: Random;
   readonly logger: Logger;
-  readonly limits: ReplicaLimits;
-  readonly times: HostTimes;
+  readonly limits: NodeLimits;
+  readonly times: RaftTimeouts;
   readonly clientAddress: string;
   /** The labels of this node, such as its zone. */
   readonly labels: Labels;

@@ -1,11 +1,11 @@
 import type { Clock, Timer } from '../base/clock.js';
 
 /** A timer that all replicas of a node share. Their deferred work runs in one turn, so it shares writes and frames. */
-export class Tide {
+export class CoalescingTimer {
   /** The number of callbacks that ran when the timer last fired. */
-  crowd = 0;
+  lastBatchSize = 0;
   readonly #clock: Clock;
-  #waiting = new Set<() => void>();
+  #callbacks = new Set<() => void>();
   #timer: Timer | null = null;
 
   constructor(clock: Clock) {
@@ -16,14 +16,14 @@ export class Tide {
    * Schedules `callback` to run `ms` after the first pending callback was scheduled. It runs once, even if scheduled
    * repeatedly.
    */
-  join(run: () => void, ms: number): void {
-    this.#waiting.add(run);
+  schedule(callback: () => void, ms: number): void {
+    this.#callbacks.add(callback);
     this.#timer ??= this.#clock.after(ms, () => {
       this.#timer = null;
-      const waiting = this.#waiting;
-      this.#waiting = new Set();
-      this.crowd = waiting.size;
-      for (const each of waiting) each();
+      const callbacks = this.#callbacks;
+      this.#callbacks = new Set();
+      this.lastBatchSize = callbacks.size;
+      for (const due of callbacks) due();
     });
   }
 
@@ -32,7 +32,7 @@ export class Tide {
     this.#timer?.cancel();
   }
 
-  leave(run: () => void): void {
-    this.#waiting.delete(run);
+  cancel(callback: () => void): void {
+    this.#callbacks.delete(callback);
   }
 }

@@ -4,32 +4,32 @@ import type { Clock } from '../base/clock.js';
  * A wait that ends in time adds 1 to the score, and any other subtracts `MISS_PENALTY`. Polling thus continues while
  * four out of five waits end in time.
  */
-const TRUST_MAX = 16;
-const MISS = 4;
+const SCORE_MAX = 16;
+const MISS_PENALTY = 4;
 /** Yielding normally takes a microsecond. If it takes this long, another thread has used the CPU. */
-const DISPLACED_MS = 0.05;
+const PREEMPTED_MS = 0.05;
 /**
  * The threads that a turn has woken may need this CPU briefly. More preemptions than this mean that it has other work.
  */
-const DISPLACEMENTS_MAX = 3;
+const PREEMPTIONS_MAX = 3;
 /**
  * If yielding takes this long, a CPU-bound thread is running. Sleeping is then faster, because the OS favours waking
  * threads.
  */
-const SLICE_MS = 1;
+const TIME_SLICE_MS = 1;
 /**
  * The number of waits that skip polling after such a yield. It doubles each time, and decays while polling succeeds.
  */
-const PAUSE_MIN = 8;
-const PAUSE_MAX = 4_096;
-const PAUSE_DECAY = 0.98;
+const BACKOFF_WAITS_MIN = 8;
+const BACKOFF_WAITS_MAX = 4_096;
+const BACKOFF_DECAY = 0.98;
 
-export interface VigilOptions {
+export interface BusyPollerOptions {
   readonly clock: Clock;
   /** The longest time to poll in one wait. */
-  readonly longestMs: number;
+  readonly pollMsMax: number;
   /** Yields the CPU to another runnable thread, if there is one. */
-  readonly giveWay: () => void;
+  readonly yieldCpu: () => void;
 }
 
 /**
@@ -42,36 +42,36 @@ export interface VigilOptions {
  *
  * Source: adaptive halt polling in Linux (KVM, cpuidle-haltpoll).
  */
-export class Vigil {
+export class BusyPoller {
   /** The total time that the event loop has spent only polling. */
   polledMs = 0;
-  readonly #options: VigilOptions;
+  readonly #options: BusyPollerOptions;
   /**
    * How reliably recent waits ended in time: one score for client requests, and one for responses of the disk or a
    * peer.
    */
-  readonly #trust = { request: 0, answer: 0 };
+  readonly #scores = { request: 0, answer: 0 };
   #awaited: 'request' | 'answer' | null = null;
-  #since = 0;
-  #lookedAt = 0;
-  #displacementsLeft = 0;
+  #waitStartedAt = 0;
+  #lastPollAt = 0;
+  #preemptionsLeft = 0;
   #isPolling = false;
-  #pause = PAUSE_MIN;
-  #pauseLeft = 0;
+  #backoffWaits = BACKOFF_WAITS_MIN;
+  #backoffWaitsLeft = 0;
 
-  constructor(options: VigilOptions) {
+  constructor(options: BusyPollerOptions) {
     this.#options = options;
   }
 
   /** Called when a turn has ended and no other is requested. */
-  begin(awaited: 'request' | 'answer'): void {
+  beginWait(awaited: 'request' | 'answer'): void {
     this.#awaited = awaited;
-    this.#since = this.#options.clock.now();
-    this.#lookedAt = this.#since;
-    this.#pauseLeft = Math.max(0, this.#pauseLeft - 1);
-    if (this.#pauseLeft > 0 || this.#trust[awaited] <= TRUST_MAX / 2) return;
-    this.#pause = Math.max(PAUSE_MIN, this.#pause * PAUSE_DECAY);
-    this.#displacementsLeft = DISPLACEMENTS_MAX;
+    this.#waitStartedAt = this.#options.clock.now();
+    this.#lastPollAt = this.#waitStartedAt;
+    this.#backoffWaitsLeft = Math.max(0, this.#backoffWaitsLeft - 1);
+    if (this.#backoffWaitsLeft > 0 || this.#scores[awaited] <= SCORE_MAX / 2) return;
+    this.#backoffWaits = Math.max(BACKOFF_WAITS_MIN, this.#backoffWaits * BACKOFF_DECAY);
+    this.#preemptionsLeft = PREEMPTIONS_MAX;
     if (this.#isPolling) return;
     this.#isPolling = true;
     this.#options.clock.endOfTurn(this.#poll);
@@ -82,34 +82,34 @@ export class Vigil {
    * @param isTick - True if a tick caused the turn. That counts as a miss, so an idle node sleeps however often it
    *   ticks.
    */
-  end(isTick = false): void {
+  endWait(isTick = false): void {
     if (this.#awaited === null) return;
-    const { clock, longestMs } = this.#options;
-    const trust = this.#trust[this.#awaited];
-    const isInTime = !isTick && clock.now() - this.#since < longestMs;
-    this.#trust[this.#awaited] = isInTime ? Math.min(TRUST_MAX, trust + 1) : Math.max(0, trust - MISS);
+    const { clock, pollMsMax } = this.#options;
+    const score = this.#scores[this.#awaited];
+    const isInTime = !isTick && clock.now() - this.#waitStartedAt < pollMsMax;
+    this.#scores[this.#awaited] = isInTime ? Math.min(SCORE_MAX, score + 1) : Math.max(0, score - MISS_PENALTY);
     this.#awaited = null;
-    this.#displacementsLeft = 0;
+    this.#preemptionsLeft = 0;
   }
 
   readonly #poll = (): void => {
-    const { clock, longestMs, giveWay } = this.#options;
+    const { clock, pollMsMax, yieldCpu } = this.#options;
     const before = clock.now();
-    this.#isPolling = this.#displacementsLeft > 0 && before - this.#since < longestMs;
+    this.#isPolling = this.#preemptionsLeft > 0 && before - this.#waitStartedAt < pollMsMax;
     if (!this.#isPolling) return;
-    giveWay();
+    yieldCpu();
     const after = clock.now();
     // The rest of a longer iteration was spent on real work.
-    this.polledMs += Math.min(after - this.#lookedAt, DISPLACED_MS);
-    this.#lookedAt = after;
-    if (after - before > SLICE_MS) this.#beginPause();
-    else if (after - before > DISPLACED_MS) this.#displacementsLeft--;
+    this.polledMs += Math.min(after - this.#lastPollAt, PREEMPTED_MS);
+    this.#lastPollAt = after;
+    if (after - before > TIME_SLICE_MS) this.#backOff();
+    else if (after - before > PREEMPTED_MS) this.#preemptionsLeft--;
     clock.endOfTurn(this.#poll);
   };
 
-  #beginPause(): void {
-    this.#displacementsLeft = 0;
-    this.#pause = Math.min(PAUSE_MAX, 2 * this.#pause);
-    this.#pauseLeft = this.#pause;
+  #backOff(): void {
+    this.#preemptionsLeft = 0;
+    this.#backoffWaits = Math.min(BACKOFF_WAITS_MAX, 2 * this.#backoffWaits);
+    this.#backoffWaitsLeft = this.#backoffWaits;
   }
 }

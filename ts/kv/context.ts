@@ -1,8 +1,8 @@
 import type { Clock, Random } from '../base/clock.js';
 import type { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { Host } from '../host/host.js';
-import type { ReplicaLimits } from '../host/options.js';
+import type { MultiRaft } from '../host/host.js';
+import type { NodeLimits } from '../host/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
 import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
@@ -12,7 +12,7 @@ import type { Counters } from './status/metrics.js';
 
 /** The dependencies that the components of the service share. */
 export interface KvContext {
-  readonly host: Host<Pending>;
+  readonly host: MultiRaft<Pending>;
   readonly log: LogStore;
   readonly machine: StateMachine;
   readonly network: Network;
@@ -21,7 +21,7 @@ export interface KvContext {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  readonly limits: ReplicaLimits;
+  readonly limits: NodeLimits;
   readonly counters: Counters;
   /** Submits a request frame to this node, as a client would. */
   ask(frame: Uint8Array, from: Requester): void;

@@ -1,7 +1,7 @@
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type Build, type BuildInfo, infoOf, whyNotIn } from '../base/feature-level.js';
-import { drawId } from '../host/members/admission.js';
+import { randomId } from '../host/members/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
@@ -119,7 +119,7 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
     storage = await openAsItIs(folder);
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
-    const uid = drawId(random);
+    const uid = randomId(random);
     const joined = await join({ uid, address, ...infoOf(build) });
     return { storage: await open({ nodeId: joined.id, bootstrapId: joined.founders, uid }), joined };
   }

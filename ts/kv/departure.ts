@@ -1,5 +1,5 @@
 import type { Clock } from '../base/clock.js';
-import type { Host } from '../host/host.js';
+import type { MultiRaft } from '../host/host.js';
 import { timeFrame } from './expiry.js';
 import type { Pending } from './pending.js';
 import type { KvService } from './service.js';
@@ -21,10 +21,10 @@ const PATIENCE_ELECTIONS = 2;
  *
  * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
-export function leave(host: Host<Pending>, service: KvService, clock: Clock): Promise<boolean> {
+export function leave(host: MultiRaft<Pending>, service: KvService, clock: Clock): Promise<boolean> {
   const untold = new Set(host.failure === null ? service.timedGroups : []);
   for (const group of untold) service.handle(timeFrame(group), { alive: true, reply: () => untold.delete(group) });
-  const led = host.groups.map(({ node }) => node).filter((node) => node.role === 'leader');
+  const led = host.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
   const leaving = host.failure === null ? led.filter((node) => node.handOver()) : [];
   if (leaving.length === 0 && untold.size === 0) return Promise.resolve(false);
   const until = clock.now() + PATIENCE_ELECTIONS * host.electionTimeoutMs;
@@ -41,7 +41,7 @@ export function leave(host: Host<Pending>, service: KvService, clock: Clock): Pr
         resolve(leaving.length > 0 && leaving.every(({ role }) => role !== 'leader'));
       else clock.after(LOOK_MS, look);
     };
-    for (const group of host.groups) group.wake();
+    for (const group of host.groups) group.schedule();
     look();
   });
 }

@@ -1,8 +1,8 @@
 import { guarded } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
-import type { Group } from '../host/group.js';
-import type { GroupListener } from '../host/group-listener.js';
-import type { Host, HostService } from '../host/host.js';
+import type { RaftDriver } from '../host/group.js';
+import type { ReplicaListener } from '../host/group-listener.js';
+import type { MultiRaft, MultiRaftService } from '../host/host.js';
 import { FEATURE, type Hello } from '../proto/control-frames.js';
 import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
@@ -34,7 +34,7 @@ import { Splitter } from './splitting/splitter.js';
 import { StatusBoard } from './status/board.js';
 
 /** The internals of the service. Creates its components, and dispatches events from `MultiRaft` to them. */
-export class Desks implements HostService<Pending> {
+export class Desks implements MultiRaftService<Pending> {
   readonly snapshots: SnapshotDesk;
   readonly peeks: Peeks;
   readonly bytes: BackupBytes;
@@ -42,7 +42,7 @@ export class Desks implements HostService<Pending> {
   readonly #cuts: CutDesk;
   readonly #compactions: Compactions;
   readonly #options: KvServiceOptions;
-  readonly #host: Host<Pending>;
+  readonly #host: MultiRaft<Pending>;
   readonly #context: KvContext;
   readonly shards: LocalShards;
   readonly forwards: Forwards;
@@ -68,7 +68,7 @@ export class Desks implements HostService<Pending> {
       clock: guarded(options.clock, (error) => this.#host.fail(error)),
       ask: (frame, from) => this.router.take(frame, from, true),
       again: (frame, pending) => this.router.again(frame, pending),
-      isLed: (group) => Boolean(this.#host.atlas.find(group)?.leader || this.shards.all.get(group)?.group.node.leader),
+      isLed: (group) => Boolean(this.#host.shardMap.find(group)?.leader || this.shards.all.get(group)?.group.raft.leader),
       reject: (pending, error) => this.#reject(pending, error),
       notLeader: (pending) => this.#reject(pending, this.leaders.notLeader(pending.group)),
     };
@@ -117,11 +117,11 @@ export class Desks implements HostService<Pending> {
     });
   }
 
-  onGroup(group: Group<Pending>): GroupListener<Pending> {
+  onReplicaAdded(group: RaftDriver<Pending>): ReplicaListener<Pending> {
     return this.shards.add(group);
   }
 
-  onGone({ id }: Group<Pending>): void {
+  onReplicaRemoved({ id }: RaftDriver<Pending>): void {
     this.shards.remove(id);
   }
 
@@ -136,14 +136,14 @@ export class Desks implements HostService<Pending> {
     return this.shards.afterApply() || isAsked || this.greetings.demandCluster();
   }
 
-  onRole(group: Group<Pending>): void {
+  onRoleChange(group: RaftDriver<Pending>): void {
     const shard = this.shards.all.get(group.id);
     if (shard === undefined) return;
     shard.onRole();
     this.leaders.lookUp(shard);
     if (group === this.#host.group) {
-      if (group.node.role !== 'leader') this.#placement.failAll(() => this.leaders.ofCluster.notLeader());
-      this.#options.onState(this.board.role, group.node.term);
+      if (group.raft.role !== 'leader') this.#placement.failAll(() => this.leaders.ofCluster.notLeader());
+      this.#options.onState(this.board.role, group.raft.term);
     }
     this.router.onRole(shard);
   }
@@ -180,7 +180,7 @@ export class Desks implements HostService<Pending> {
     this.router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
   }
 
-  onGuest(frame: Uint8Array, guest: Guest): void {
+  onJoinRequest(frame: Uint8Array, guest: Guest): void {
     serveGuest({ access: this.users.access, handle: (asked, from) => this.router.take(asked, from) }, frame, guest);
   }
 
@@ -212,7 +212,7 @@ export class Desks implements HostService<Pending> {
     for (const shard of this.shards.all.values()) shard.failAll(error);
     this.#deadlines.failAll(error);
     const { code, message } = error(false);
-    this.#host.tags.abandon(ERRORS[code].wire, message);
+    this.#host.tags.failAll(ERRORS[code].wire, message);
   }
 
   #reject(pending: Pending, error: EraftError): void {

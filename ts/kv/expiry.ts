@@ -1,5 +1,5 @@
 import type { Timer } from '../base/clock.js';
-import type { Group } from '../host/group.js';
+import type { RaftDriver } from '../host/group.js';
 import { COMMAND, loneCommandFrame } from '../proto/command-batch.js';
 import { FRAME, frameOf } from '../proto/frame.js';
 import type { KvContext } from './context.js';
@@ -34,7 +34,7 @@ export function timeFrame(group: number): Uint8Array {
  */
 export class Expiry {
   readonly #context: KvContext;
-  readonly #group: Group<Pending>;
+  readonly #group: RaftDriver<Pending>;
   /** The log time at which the next key expires. */
   #dueAt = NEVER;
   /** The log time for which the timer is set. */
@@ -51,17 +51,17 @@ export class Expiry {
   #holdUntil = Number.NEGATIVE_INFINITY;
   #proposedAt = 0;
 
-  constructor(context: KvContext, group: Group<Pending>) {
+  constructor(context: KvContext, group: RaftDriver<Pending>) {
     this.#context = context;
     this.#group = group;
   }
 
   /** Called in each turn of the replica. */
   onApplied(): void {
-    const { applier, id, isCurrent } = this.#group;
+    const { applier, id, isEstablishedLeader } = this.#group;
     const { applied, target } = applier;
     if (applied >= this.#awaited) this.#rest();
-    if (!isCurrent || this.#roundAt !== null || (applied === this.#seen && applied === target)) return;
+    if (!isEstablishedLeader || this.#roundAt !== null || (applied === this.#seen && applied === target)) return;
     this.#seen = applied;
     this.#dueAt = this.#context.machine.nextExpiry(id);
     if (this.#dueAt !== NEVER) this.#plan();
@@ -76,13 +76,13 @@ export class Expiry {
     if (this.#roundAt === null && this.#dueAt <= this.#group.logTime.now) this.#plan();
     const now = this.#context.clock.now();
     // a write barrier delays the log time write, but only briefly
-    if (this.#group.isOnHold && this.#dueAt <= this.#group.logTime.now) this.#holdUntil = now + HOLD_MS_MAX;
+    if (this.#group.isProposingPaused && this.#dueAt <= this.#group.logTime.now) this.#holdUntil = now + HOLD_MS_MAX;
     return now < this.#holdUntil;
   }
 
   /** True if this replica leads and has keys with a TTL, so that a leader change would lose elapsed time. */
   get isCounting(): boolean {
-    return this.#dueAt !== NEVER && this.#group.isCurrent;
+    return this.#dueAt !== NEVER && this.#group.isEstablishedLeader;
   }
 
   /** Writes log time, because the next leader continues from the time in the last entry. */
@@ -97,8 +97,8 @@ export class Expiry {
 
   /** Starts a pass if one is due, and otherwise sets the timer for it. */
   #plan(): void {
-    const { isCurrent, isStopped, logTime } = this.#group;
-    if (!isCurrent || isStopped || this.#dueAt === NEVER) return;
+    const { isEstablishedLeader, isStopped, logTime } = this.#group;
+    if (!isEstablishedLeader || isStopped || this.#dueAt === NEVER) return;
     const { clock } = this.#context;
     const at = Math.min(this.#dueAt, logTime.last + TIME_EVERY_MS);
     const ms = Math.max(at - logTime.now, this.#pauseUntil - clock.now());
@@ -132,8 +132,8 @@ export class Expiry {
       this.#holdUntil = Number.NEGATIVE_INFINITY;
       if (kind === FRAME.written) this.#awaited = group.applier.target;
       else this.#end(AFTER_FAILURE_MS);
-      group.demandApply();
-      group.wake();
+      group.applyNow();
+      group.schedule();
     };
     this.#proposedAt = this.#context.clock.now();
     this.#context.ask(frame, { alive: true, reply });
@@ -152,7 +152,7 @@ export class Expiry {
     }
     const { machine, host } = this.#context;
     const { id } = this.#group;
-    const tag = host.tags.take((status, bytes, start, end) => {
+    const tag = host.tags.register((status, bytes, start, end) => {
       if (status !== 0) this.#end(AFTER_FAILURE_MS);
       else if (this.#isDone()) this.#end(PAUSE_MS);
       else if (end === start) this.#writeTime();
@@ -162,8 +162,8 @@ export class Expiry {
   }
 
   #isDone(): boolean {
-    const { isCurrent, isStopped, id } = this.#group;
-    if (!isCurrent || isStopped) return true;
+    const { isEstablishedLeader, isStopped, id } = this.#group;
+    if (!isEstablishedLeader || isStopped) return true;
     this.#dueAt = this.#context.machine.nextExpiry(id);
     return this.#dueAt > (this.#roundAt ?? 0);
   }

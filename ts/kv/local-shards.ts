@@ -1,4 +1,4 @@
-import type { Group } from '../host/group.js';
+import type { RaftDriver } from '../host/group.js';
 import type { KvContext } from './context.js';
 import { Gauge, type Pending } from './pending.js';
 import type { Reads } from './reads/reads.js';
@@ -59,7 +59,7 @@ export class LocalShards {
       .slice(0, 32);
   }
 
-  add(group: Group<Pending>): Shard {
+  add(group: RaftDriver<Pending>): Shard {
     const shard = this.all.get(group.id) ?? new Shard(this.#context, this.shared, group);
     this.all.set(group.id, shard);
     return shard;

@@ -7,8 +7,8 @@ import { UINT32_MAX } from '../base/limits.js';
 import { type Logger, SILENT } from '../base/logger.js';
 import { checkedToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
 import { BUILD } from '../base/version.js';
-import { checkHostOptions, HOST_TIMES, type HostTimes, REPLICA_LIMITS, type ReplicaLimits } from '../host/options.js';
-import { Vigil } from '../host/vigil.js';
+import { validateNodeOptions, DEFAULT_RAFT_TIMEOUTS, type RaftTimeouts, DEFAULT_NODE_LIMITS, type NodeLimits } from '../host/options.js';
+import { BusyPoller } from '../host/vigil.js';
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import {
@@ -81,7 +81,7 @@ export interface ReplicaOptions {
   /** If false, an idle node does not keep the process running. Default: true. */
   readonly keepAlive?: boolean | undefined;
   readonly storage?: Partial<StorageTuning> | undefined;
-  readonly limits?: Partial<ReplicaLimits> | undefined;
+  readonly limits?: Partial<NodeLimits> | undefined;
   /** A follower campaigns after a random time between one and two election timeouts. Default: 1,000. */
   readonly electionTimeoutMs?: number | undefined;
   /** Default: 100. */
@@ -104,8 +104,8 @@ export interface Settings {
   /** The node's peer address. Empty if it accepts no peer connections. */
   readonly listen: string;
   readonly tls: Tls | undefined;
-  readonly limits: ReplicaLimits;
-  readonly times: HostTimes;
+  readonly limits: NodeLimits;
+  readonly times: RaftTimeouts;
   readonly users: UserOptions;
   readonly clientAddress: string;
   readonly labels: Labels;
@@ -143,10 +143,10 @@ export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () =
 /**
  * Returns undefined if busy polling is disabled, or in virtual time, which does not advance while the event loop spins.
  */
-export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): Vigil | undefined {
+export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
-  return new Vigil({ clock, longestMs: micros / 1_000, giveWay: loadOsScheduler().giveWay });
+  return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().giveWay });
 }
 
 /** @throws EraftError (rejects) ERAFT_TLS */
@@ -164,10 +164,10 @@ export function checked(o: ReplicaOptions, tls?: Tls): Settings {
   const alone = peers.size === 0;
   const id = o.join === undefined ? (o.id ?? (alone ? 1 : 0)) : 0;
   if (o.join === undefined) checkIds(id, peers);
-  const limits = { ...REPLICA_LIMITS, ...defined(o.limits ?? {}) };
-  const { electionTimeoutMs = HOST_TIMES.electionTimeoutMs, heartbeatIntervalMs = HOST_TIMES.heartbeatIntervalMs } = o;
+  const limits = { ...DEFAULT_NODE_LIMITS, ...defined(o.limits ?? {}) };
+  const { electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs, heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs } = o;
   const times = { electionTimeoutMs, heartbeatIntervalMs };
-  checkHostOptions(limits, times);
+  validateNodeOptions(limits, times);
   const keepAlive = o.keepAlive ?? true;
   const clock = o.environment?.clock ?? systemClock({ keepAlive });
   const random = o.environment?.random ?? Math.random;

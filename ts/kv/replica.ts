@@ -4,9 +4,9 @@ import { emitSafely } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
 import { SILENT } from '../base/logger.js';
 import { clearInterval, setInterval } from '../base/timers.js';
-import { Host } from '../host/host.js';
-import { StorageSnapshots } from '../host/snapshots/in-storage.js';
-import type { Vigil } from '../host/vigil.js';
+import { MultiRaft } from '../host/host.js';
+import { StorageSnapshotFiles } from '../host/snapshots/in-storage.js';
+import type { BusyPoller } from '../host/vigil.js';
 import { DEFAULT_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
@@ -45,13 +45,13 @@ export class ReplicaNode {
   readonly tls: Tls | undefined;
   /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
   readonly certificates: Set<Tls>;
-  readonly #host: Host<Pending>;
+  readonly #host: MultiRaft<Pending>;
   readonly #storage: Storage;
   readonly #network: Network;
   readonly #clock: Clock;
   readonly #counters: Counters;
   readonly #vitals: VitalSigns | undefined;
-  readonly #vigil: Vigil | undefined;
+  readonly #vigil: BusyPoller | undefined;
   #closing: Promise<void> | null = null;
   /** The callbacks of pending `ready` calls. */
   readonly #waiting = new Set<(error: EraftError | null) => void>();
@@ -100,16 +100,16 @@ export class ReplicaNode {
       const { limits, times, clientAddress, labels, build } = settings;
       const founders = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
       const vigil = vigilOf(options, clock);
-      const host = new Host<Pending>({
+      const host = new MultiRaft<Pending>({
         id,
-        founders,
+        initialCluster: founders,
         joined,
-        group: DEFAULT_GROUP,
+        metaGroupId: DEFAULT_GROUP,
         storage,
-        snapshotFiles: (group, tags) => new StorageSnapshots(storage.snapshots, group, tags),
+        snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
         clock,
-        vigil,
+        busyPoller: vigil,
         random,
         logger,
         limits,
@@ -118,7 +118,7 @@ export class ReplicaNode {
         labels,
         build,
       });
-      wake = () => host.wake();
+      wake = () => host.requestTurn();
       const events = new EventEmitter<ReplicaEvents>();
       const counters = new Counters();
       const certificates = new Set(tls && [tls]);
@@ -204,42 +204,42 @@ export class ReplicaNode {
    */
   readAlong(onApplied: () => void): void {
     let told = -1;
-    this.#host.group.reader = (applied) => {
+    this.#host.group.appliedObserver = (applied) => {
       if (applied !== told) onApplied();
       told = applied;
     };
   }
 
   metrics(): MetricsSnapshot {
-    const { records, groups } = this.#host;
-    const { node, applier } = this.#host.group;
+    const { entryCounts, groups } = this.#host;
+    const { raft, applier } = this.#host.group;
     const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#host.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
     const down = this.#closing !== null || this.#host.failure !== null;
     return {
       role: this.service.role,
-      term: node.term,
-      leader: node.leader,
-      commitIndex: node.commit,
+      term: raft.term,
+      leader: raft.leader,
+      commitIndex: raft.commit,
       appliedIndex: applier.applied,
-      lastIndex: node.lastIndex,
+      lastIndex: raft.lastIndex,
       revision: down ? 0 : this.#storage.stateMachine.revision(DEFAULT_GROUP),
       ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
-        (each) => each.id !== DEFAULT_GROUP && each.applier.applied > 0 && each.node.leader === 0,
+        (each) => each.id !== DEFAULT_GROUP && each.applier.applied > 0 && each.raft.leader === 0,
       ).length,
       logBytes,
       storeBytes,
       queuedBytes,
       diskFull: diskFull ? 1 : 0,
-      logDamaged: this.#host.logDamaged ? 1 : 0,
+      logDamaged: this.#host.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       polledSeconds: (this.#vigil?.polledMs ?? 0) / 1e3,
       ...worstOf(this.certificates),
       ...counts,
       ...this.#vitals?.machine(),
-      committedRecords: records.committed,
-      appliedRecords: records.applied,
+      committedRecords: entryCounts.committed,
+      appliedRecords: entryCounts.applied,
       rejected: { ...rejected },
       ...this.service.gauges,
       commitSeconds: commitSeconds.snapshot(),
@@ -248,7 +248,7 @@ export class ReplicaNode {
         .counters()
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
       ...this.#host.snapshots.counts(down ? null : this.#host.snapshots.latest),
-      snapshotInstalling: groups.some((group) => group.node.installing) ? 1 : 0,
+      snapshotInstalling: groups.some((group) => group.raft.installing) ? 1 : 0,
       storage: down ? undefined : this.#storage.stats(),
     };
   }
@@ -297,13 +297,13 @@ function closed(inDoubt: boolean): EraftError {
 interface Parts {
   readonly id: ReplicaId;
   readonly service: KvService;
-  readonly host: Host<Pending>;
+  readonly host: MultiRaft<Pending>;
   readonly storage: Storage;
   readonly network: Network;
   readonly clock: Clock;
   readonly counters: Counters;
   readonly vitals: VitalSigns | undefined;
-  readonly vigil: Vigil | undefined;
+  readonly vigil: BusyPoller | undefined;
   readonly tls: Tls | undefined;
   readonly certificates: Set<Tls>;
 }

@@ -19,7 +19,7 @@
 // - ts/kv/backups: backups and compaction requests.
 // - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
-import type { Host } from '../host/host.js';
+import type { MultiRaft } from '../host/host.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Access } from './access/access.js';
 import type { SnapshotDesk } from './backups/snapshot-desk.js';
@@ -43,7 +43,7 @@ export class KvService {
   readonly access: Access;
   /** The internals of the service. For use by `KvNode` only. */
   readonly desks: Desks;
-  readonly #host: Host<Pending>;
+  readonly #host: MultiRaft<Pending>;
 
   constructor(options: KvServiceOptions) {
     this.replica = options.replica;
@@ -62,7 +62,7 @@ export class KvService {
 
   /** Empty until the cluster has formed. */
   get clusterId(): string {
-    return this.#host.membership.cluster;
+    return this.#host.membership.clusterId;
   }
 
   get leader(): LeaderHint {
@@ -75,7 +75,7 @@ export class KvService {
   }
 
   get shardCount(): number {
-    return this.#host.atlas.shards.length;
+    return this.#host.shardMap.shards.length;
   }
 
   /** The groups that this node leads and that have keys with a TTL. */
@@ -98,7 +98,7 @@ export class KvService {
    * no clients.
    */
   advertise(address: string): void {
-    this.#host.advertise(address);
+    this.#host.advertiseClientAddress(address);
     this.desks.leaders.followAddresses();
   }
 

@@ -1,7 +1,7 @@
 import { EraftError } from '../base/errors.js';
-import type { Group } from '../host/group.js';
-import type { GroupListener } from '../host/group-listener.js';
-import type { Gathered } from '../host/log/proposals.js';
+import type { RaftDriver } from '../host/group.js';
+import type { ReplicaListener } from '../host/group-listener.js';
+import type { PendingRecord } from '../host/log/proposals.js';
 import type { KvContext } from './context.js';
 import { Expiry } from './expiry.js';
 import { Loans } from './loans/loans.js';
@@ -29,8 +29,8 @@ export interface ShardsShared extends WriteGauges {
 }
 
 /** The service's state for one local replica: its pending writes, reads, transactions and watches. */
-export class Shard implements GroupListener<Pending> {
-  readonly group: Group<Pending>;
+export class Shard implements ReplicaListener<Pending> {
+  readonly group: RaftDriver<Pending>;
   readonly writes: Writes;
   readonly reads: Reads;
   readonly loans: Loans;
@@ -44,7 +44,7 @@ export class Shard implements GroupListener<Pending> {
   /** Null until the first watch. */
   #feed: ChangeFeed | null = null;
 
-  constructor(context: KvContext, shared: ShardsShared, group: Group<Pending>) {
+  constructor(context: KvContext, shared: ShardsShared, group: RaftDriver<Pending>) {
     this.group = group;
     this.meter = new Meter(context.random);
     this.writes = new Writes(context, group, shared, this.meter);
@@ -69,26 +69,26 @@ export class Shard implements GroupListener<Pending> {
     this.#feed?.onApplied();
   }
 
-  beforeHandOver(): void {
+  beforeLeadershipTransfer(): void {
     this.expiry.keepTime();
   }
 
-  onProposed(index: number, term: number, record: Gathered<Pending>): void {
+  onProposed(index: number, term: number, record: PendingRecord<Pending>): void {
     this.writes.onProposed(index, term, record);
     this.loans.onProposed(index, record.waiters);
     this.#shared.results.expect(this.writes);
   }
 
-  onNotProposed(record: Gathered<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
-    this.loans.onProposed(this.group.node.lastIndex, record.waiters);
+  onNotProposed(record: PendingRecord<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
+    this.loans.onProposed(this.group.raft.lastIndex, record.waiters);
     this.writes.onNotProposed(record, why);
   }
 
-  onRead(context: number, index: number): void {
+  onReadIndex(context: number, index: number): void {
     this.reads.onRead(context, index);
   }
 
-  onReadLost(context: number): void {
+  onReadAborted(context: number): void {
     this.reads.onReadLost(context);
   }
 
@@ -98,10 +98,10 @@ export class Shard implements GroupListener<Pending> {
 
   /** Called when the replica's role, term or leader has changed. */
   onRole(): void {
-    const { node, changes } = this.group;
-    if (node.role !== 'leader') changes.failAll(() => this.hints.notLeader());
-    this.writes.lose(node.role === 'leader', node.term);
-    if (node.role !== 'leader') this.loans.stop();
+    const { raft, changes } = this.group;
+    if (raft.role !== 'leader') changes.failAll(() => this.hints.notLeader());
+    this.writes.lose(raft.role === 'leader', raft.term);
+    if (raft.role !== 'leader') this.loans.stop();
   }
 
   /** Fails all pending requests, because the replica has been removed from this node. */

@@ -1,7 +1,7 @@
 import { EraftError, errorCodeOf } from '../base/errors.js';
-import { isUnfit } from '../host/disk-health.js';
-import type { Group } from '../host/group.js';
-import type { Gathered } from '../host/log/proposals.js';
+import { isUnhealthy } from '../host/disk-health.js';
+import type { RaftDriver } from '../host/group.js';
+import type { PendingRecord } from '../host/log/proposals.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
 import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -41,11 +41,11 @@ export class Writes {
   readonly #gauges: WriteGauges;
   readonly #meter: Meter;
   readonly #context: KvContext;
-  readonly #group: Group<Pending>;
+  readonly #group: RaftDriver<Pending>;
   #proposed: (Proposed | undefined)[] = [];
   #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
 
-  constructor(context: KvContext, group: Group<Pending>, gauges: WriteGauges, meter: Meter) {
+  constructor(context: KvContext, group: RaftDriver<Pending>, gauges: WriteGauges, meter: Meter) {
     this.#meter = meter;
     this.#context = context;
     this.#group = group;
@@ -63,7 +63,7 @@ export class Writes {
     this.#group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
     this.#context.counters.proposedBatches++;
     this.#meter.onWrite(frame, pending.isOfLoan ? 0 : commands);
-    this.#group.onCommands();
+    this.#group.onCommandsAdded();
     return true;
   }
 
@@ -71,7 +71,7 @@ export class Writes {
    * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
    */
   admit(frame: Uint8Array, pending: Pending, gauge: Gauge): number {
-    const refusal = whyNoRoom(this.#group.node.roomless) ?? whyTooMuch(gauge, frame);
+    const refusal = whyNoRoom(this.#group.raft.roomless) ?? whyTooMuch(gauge, frame);
     if (refusal !== null) {
       this.#context.reject(pending, refusal);
       return 0;
@@ -86,7 +86,7 @@ export class Writes {
     return commands;
   }
 
-  onProposed(index: number, term: number, record: Gathered<Pending>): void {
+  onProposed(index: number, term: number, record: PendingRecord<Pending>): void {
     const { counters, clock } = this.#context;
     counters.proposals++;
     counters.proposedCommands += record.commands;
@@ -95,7 +95,7 @@ export class Writes {
     this.#proposed.push({ index, term, waiters: record.waiters, since: clock.now() });
   }
 
-  onNotProposed(record: Gathered<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
+  onNotProposed(record: PendingRecord<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
     for (const pending of record.waiters) {
       if (why === 'not-leader') this.#context.notLeader(pending);
       else
@@ -140,15 +140,15 @@ export class Writes {
    * under any leader, unless the disk is unhealthy.
    */
   lose(leads: boolean, term: number): void {
-    const { node } = this.#group;
-    const certain = isUnfit(node.health) ? 0 : Math.min(node.commit, node.durableIndex);
+    const { raft } = this.#group;
+    const certain = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
     const kept: Proposed[] = [];
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const proposed = this.#proposed[i];
       if (proposed === undefined) continue;
       const { index, term: proposedIn } = proposed;
       if (leads && proposedIn === term) kept.push(proposed);
-      else if (index <= certain && node.termAt(index) === proposedIn) kept.push(proposed);
+      else if (index <= certain && raft.termAt(index) === proposedIn) kept.push(proposed);
       else this.#doubt(proposed);
     }
     this.#proposed = kept;

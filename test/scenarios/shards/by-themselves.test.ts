@@ -134,9 +134,9 @@ test('a split command for an outdated key range is ignored', async () => {
   await using store = await open(4705, 1);
   await store.wait(store.cluster.split('m'));
   const order = { what: 'split', group: 2, id: 99, key: 'l' } as const;
-  store.sim.process(1).host?.order({ ...order, end: '' });
+  store.sim.process(1).host?.sendPlacementCommand({ ...order, end: '' });
   assert.equal((await shardsOf(store)).length, 2);
-  store.sim.process(1).host?.order({ ...order, end: 'm' });
+  store.sim.process(1).host?.sendPlacementCommand({ ...order, end: 'm' });
   assert.equal((await shardsOf(store)).length, 3);
 });
 

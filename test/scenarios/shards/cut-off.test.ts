@@ -7,7 +7,7 @@ test('clients switch away from a partitioned former leader quickly, even with a 
   await using store = await ShardedStore.open({ seed: 1, nodes: 3, splits: '369' });
   const { sim, text } = store;
   const leaderOf = (group: number, among = sim.ids): number =>
-    among.find((id) => sim.process(id).host?.find(group)?.node.role === 'leader') ?? 0;
+    among.find((id) => sim.process(id).host?.find(group)?.raft.role === 'leader') ?? 0;
   const { shards } = await store.query();
   const shard = shards.find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(shard !== undefined);

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
-import { replicaAt } from '../../../ts/host/shards/shard-members.js';
+import { replicaOnNode } from '../../../ts/host/shards/shard-members.js';
 import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
 import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -93,8 +93,8 @@ test('a cross-shard snapshot is retried if a shard leader is deposed after its p
   deafen(store, 2);
   for (const id of [1, 3]) {
     const group = groupAt(store.sim, id, shard);
-    group?.node.onUnreachable(group.node.leader);
-    group?.wake();
+    group?.raft.onUnreachable(group.raft.leader);
+    group?.schedule();
   }
   await store.pass(100);
   await store.wait(kv.put('2', 'cause'));
@@ -115,8 +115,8 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
   await store.pass(10);
   deafen(store, 1);
   const group = groupAt(store.sim, 2, shard);
-  assert.ok(group?.node.handOverTo(replicaAt(group.conf, 1)));
-  group?.wake();
+  assert.ok(group?.raft.handOverTo(replicaOnNode(group.conf, 1)));
+  group?.schedule();
   await store.wait(put);
   await store.wait(kv.put('3', 'effect'));
   assert.deepEqual(await store.wait(scan), ['cause', 'effect']);

@@ -37,7 +37,7 @@ async function scene(seed: number): Promise<Scene> {
   const [shard] = (await store.query()).shards;
   assert.ok(shard !== undefined);
   const { id: group, nodes } = shard;
-  const leads = (id: number): boolean => sim.process(id).host?.find(group)?.node.role === 'leader';
+  const leads = (id: number): boolean => sim.process(id).host?.find(group)?.raft.role === 'leader';
   const outsider = sim.ids.find((id) => !nodes.includes(id)) ?? 0;
   return { store, group, nodes, outsider, leader: () => sim.ids.find(leads) ?? 0 };
 }
@@ -110,7 +110,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     for (const other of others) sim.hub.sever(old, other);
     sim.hub.partition([old], others);
     await store.until(
-      () => others.some((id) => sim.process(id).host?.find(here.group)?.node.role === 'leader'),
+      () => others.some((id) => sim.process(id).host?.find(here.group)?.raft.role === 'leader'),
       'a new leader',
     );
     await store.wait(store.cluster.move(here.group, others));

@@ -38,7 +38,7 @@ test('Snapshot: no data is lost when nodes join and leave with log compaction, a
   await ledger.checkAndAppend();
   await store.pass(1_000);
   const left = [3, 4, 5, 6];
-  const cut = left.flatMap((id) => store.sim.process(id).host?.groups ?? []).filter(({ node }) => node.firstIndex > 1);
+  const cut = left.flatMap((id) => store.sim.process(id).host?.groups ?? []).filter(({ raft }) => raft.firstIndex > 1);
   assert.ok(cut.length > 10, `only ${cut.length} logs were compacted`);
   await store.crash(...left);
   await store.start(...left);
@@ -80,7 +80,7 @@ test('releasing a placement override cancels a move to a crashed node', async ()
   const { id, nodes } = (await store.query()).shards[0] ?? assert.fail();
   const dead = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
   const moving = store.cluster.move(id, [dead, ...nodes.slice(1)], { timeoutMs: 4_000 });
-  await store.until(() => store.sim.process(dead).host?.atlas.find(id)?.learners.length === 1, 'the move to start');
+  await store.until(() => store.sim.process(dead).host?.shardMap.find(id)?.learners.length === 1, 'the move to start');
   await store.crash(dead);
   await assert.rejects(store.wait(moving));
   assert.deepEqual((await store.query()).shards[0]?.learners, [dead]);

@@ -27,7 +27,7 @@ function fillQueues({ sim: { hub } }: ShardedStore, node: number): () => void {
 }
 
 function leaderOf({ sim }: ShardedStore, group: number, among = sim.ids): number {
-  return among.find((id) => sim.process(id).host?.find(group)?.node.role === 'leader') ?? 0;
+  return among.find((id) => sim.process(id).host?.find(group)?.raft.role === 'leader') ?? 0;
 }
 
 /** Returns a shard that has no replica on the meta leader, where the placement controller runs. */
@@ -47,7 +47,7 @@ test('when the meta leader misses the broadcast of a split, the new shard is sti
   const groups = (): number[] =>
     sim.ids.flatMap((node) => sim.process(node).host?.groups.map((group) => group.id) ?? []);
   const length = (): number =>
-    Math.max(...sim.ids.map((node) => sim.process(node).host?.find(id)?.node.lastIndex ?? 0));
+    Math.max(...sim.ids.map((node) => sim.process(node).host?.find(id)?.raft.lastIndex ?? 0));
   const [newest, last] = [Math.max(...groups()), length()];
   const split = cluster.split(`${digit}5`);
   await store.until(() => length() > last, 'the shard leader to append the split entry');
@@ -123,7 +123,7 @@ test('after half of all control messages are lost, the shard maps converge and n
   await store.pass(5_000);
   for (const { id } of shards) {
     const leader = leaderOf(store, id);
-    const known = sim.ids.map((node) => sim.process(node).host?.atlas.find(id)?.leader);
+    const known = sim.ids.map((node) => sim.process(node).host?.shardMap.find(id)?.leader);
     assert.deepEqual(known, [leader, leader, leader, leader, leader], `leader of shard ${id}`);
   }
   const words: GroupWord[] = [];

@@ -9,8 +9,8 @@ const o = { timeoutMs: 20_000 };
 function leaderships({ sim }: ShardedStore): string[] {
   const led = sim.ids.flatMap((id) =>
     (sim.process(id).host?.groups ?? [])
-      .filter(({ node }) => node.role === 'leader')
-      .map((group) => `group ${group.id}, term ${group.node.term}: node ${id}`),
+      .filter(({ raft }) => raft.role === 'leader')
+      .map((group) => `group ${group.id}, term ${group.raft.term}: node ${id}`),
   );
   return led.sort();
 }
@@ -62,7 +62,7 @@ test('in an unsharded store, a follower that cannot reach the leader catches up 
   const follower = (leader % 3) + 1;
   cutBetween(store, leader, follower);
   await store.wait(text.put('k', 'x'));
-  const commitAt = (id: number): number => sim.process(id).host?.group.node.commit ?? 0;
+  const commitAt = (id: number): number => sim.process(id).host?.group.raft.commit ?? 0;
   const commit = commitAt(leader);
   await store.until(() => commitAt(follower) >= commit, 'the follower to commit the write', 15_000);
 });
@@ -155,7 +155,7 @@ test('a rejected leadership transfer appends nothing to the log', async () => {
   await store.wait(store.text.put('k', 'x', { ttlMs: 1e8 }));
   const dead = (sim.leader() % 3) + 1;
   await store.crash(dead);
-  const lastIndex = (): number => sim.process(sim.leader()).host?.group.node.lastIndex ?? 0;
+  const lastIndex = (): number => sim.process(sim.leader()).host?.group.raft.lastIndex ?? 0;
   const before = lastIndex();
   await assert.rejects(store.wait(store.cluster.lead(dead, { timeoutMs: 1_000 })));
   assert.equal(lastIndex(), before);

@@ -18,7 +18,7 @@ for (const [full, lost] of [
     await store.pass(6_000);
     for (const each of makeRoom) each();
     await store.pass(5_000);
-    assert.equal(store.sim.process(1).host?.resting, 3);
+    assert.equal(store.sim.process(1).host?.quiescentCount, 3);
     await store.crash(...lost);
     for (const key of '047') await store.wait(store.client.put(key, 'after', { timeoutMs: 5_000 }));
   });
@@ -28,7 +28,7 @@ test('when a restarted node catches up, all shards of a leader node share one ra
   const limits = { catchUpBytesPerSecondMax: 256 * KiB, appendBytesMax: 128 * KiB };
   await using store = await ShardedStore.open({ seed: 4801, nodes: 3, splits: '123456789', options: { limits } });
   const logOf = (id: number): number =>
-    store.sim.process(id).host?.groups.reduce((sum, { node }) => sum + node.logBytes, 0) ?? 0;
+    store.sim.process(id).host?.groups.reduce((sum, { raft }) => sum + raft.logBytes, 0) ?? 0;
   await store.crash(3);
   for (let i = 0; i < 40; i++)
     for (const key of KEYS) await store.wait(store.client.put(key, new Uint8Array(10 * KiB)));

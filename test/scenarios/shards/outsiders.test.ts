@@ -84,12 +84,12 @@ test('a non-member that receives a misrouted request names the leader of that sh
   await using store = await ShardedStore.open({ seed: 1, nodes: 5, splits: '369' });
   const { sim } = store;
   await store.pass(2_000); // Let the leaders spread over the nodes.
-  const leaderOf = (group: number): number => sim.process(1).host?.atlas.find(group)?.leader ?? 0;
+  const leaderOf = (group: number): number => sim.process(1).host?.shardMap.find(group)?.leader ?? 0;
   const place = (await placesIn(store)).find(({ id }) => leaderOf(id) !== sim.leader());
   assert.ok(place !== undefined);
   const { id, outsiders } = place;
   const [first = 0, second = 0] = outsiders;
-  const { atlas } = sim.process(first).host ?? {};
+  const { shardMap: atlas } = sim.process(first).host ?? {};
   const facts = atlas?.find(id);
   assert.ok(facts !== undefined);
   atlas?.learn({ ...facts, term: facts.term + 1, leader: second });

@@ -128,7 +128,7 @@ export const handOver: Fault = (stage) => {
   const leader = newestLeader(stage, DEFAULT_GROUP);
   if (leader?.raft?.handOver() !== true) return null;
   const to = leader.raft.successor;
-  leader.host?.wake();
+  leader.host?.requestTurn();
   const { chance, options } = stage;
   const soon = options.latencyMs * chance.between(0, 6);
   const meanwhile = chance.pick(['nothing', 'nothing', 'crash', 'cut']);

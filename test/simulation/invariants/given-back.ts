@@ -26,7 +26,7 @@ export class GivenBack implements Invariant {
     const owed = this.#owed.get(holding);
     const { image, lost, id, node } = holding;
     const { host, unaware } = node;
-    if (owed === undefined || lost === null || host === null || host.logDamaged || unaware) return;
+    if (owed === undefined || lost === null || host === null || host.isRepairingLog || unaware) return;
     this.#owed.delete(holding);
     for (let index = 1; index <= owed; index++) {
       const term = this.#world.committed[index - 1]?.term ?? 0;

@@ -23,7 +23,7 @@ export class Monotone implements Invariant {
 
   afterEvent({ id, core }: Holding): void {
     if (core === null) return;
-    const { node: raft } = core;
+    const { raft } = core;
     const { term, commit, firstIndex } = raft;
     const { applied } = core.applier;
     const before = this.#marks.get(raft);

@@ -26,7 +26,7 @@ export class OldCopyNoticed implements Invariant {
   }
 
   onSend(from: Holding, m: Message): void {
-    if (!from.node.unaware || from.node.host?.logDamaged === true || !PROMISES.has(m.type)) return;
+    if (!from.node.unaware || from.node.host?.isRepairingLog === true || !PROMISES.has(m.type)) return;
     this.#world.fail('OldCopyNoticed', `replica ${from.id} sends ${m.type} to ${m.to} before it has detected the rollback of its data directory`);
   }
 }

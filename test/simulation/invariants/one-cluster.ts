@@ -16,7 +16,7 @@ export class OneCluster implements Invariant {
   }
 
   afterEvent({ id, node: { host } }: Holding): void {
-    const cluster = host?.membership.cluster ?? '';
+    const cluster = host?.membership.clusterId ?? '';
     if (cluster === '' || cluster === this.#cluster) return;
     if (this.#cluster !== '') this.#world.fail('OneCluster', `replica ${id} has cluster id ${cluster}, but others have ${this.#cluster}`);
     this.#cluster = cluster;

@@ -17,7 +17,7 @@ export class OrderOfMarks implements Invariant {
 
   afterEvent({ id, core }: Holding): void {
     if (core === null) return;
-    const { firstIndex, commit, lastIndex } = core.node;
+    const { firstIndex, commit, lastIndex } = core.raft;
     const { applied, target } = core.applier;
     if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
     const marks = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;

@@ -123,7 +123,7 @@ export class Lab implements AsyncDisposable {
   raft(id: number): RaftNode {
     const host = this.#endpoints.get(id)?.host;
     assert.ok(this.isUp(id) && host, `node ${id} is not running`);
-    return (host as PeerEvents<unknown>).host.group.node;
+    return (host as PeerEvents<unknown>).multiRaft.group.raft;
   }
 
   disconnect(...ids: readonly number[]): void {

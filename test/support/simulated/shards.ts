@@ -1,6 +1,6 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
-import type { Group } from '../../../ts/host/group.js';
+import type { RaftDriver } from '../../../ts/host/group.js';
 import type { Pending } from '../../../ts/kv/pending.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { decodeError } from '../../../ts/proto/control-frames.js';
@@ -30,7 +30,7 @@ export async function pass(sim: Simulation, ms: number): Promise<void> {
 }
 
 /** Returns the node's replica of the group, or undefined if it has none. */
-export function groupAt(sim: Simulation, at: number, id: number): Group<Pending> | undefined {
+export function groupAt(sim: Simulation, at: number, id: number): RaftDriver<Pending> | undefined {
   return sim.process(at).host?.groups.find((group) => group.id === id);
 }
 
@@ -38,10 +38,10 @@ export function groupAt(sim: Simulation, at: number, id: number): Group<Pending>
 export function holdApply(sim: Simulation, at: number, id: number): () => void {
   const group = groupAt(sim, at, id);
   assert.ok(group !== undefined);
-  group.applier.hold();
+  group.applier.pause();
   return () => {
-    group.applier.release();
-    group.wake();
+    group.applier.resume();
+    group.schedule();
   };
 }
 

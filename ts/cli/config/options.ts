@@ -1,7 +1,7 @@
 // All options of `eraft serve`. The flag (`--data-dir`), the environment variable (`ERAFT_DATA_DIR`) and the
 // configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
 // table.
-import { HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
+import { DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
 import { SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { REPEATS_MAX } from '../log-limit.js';
@@ -39,8 +39,8 @@ function defineOption(group: OptionGroup, name: string, type: OptionType, defaul
 const positiveInteger = integer(1);
 const byteSize = bytes(1);
 
-function replicationOption(name: keyof ReplicaLimits, type: OptionType, description: string): ServeOption {
-  return { name, group: 'replication', type, default: REPLICA_LIMITS[name], description };
+function replicationOption(name: keyof NodeLimits, type: OptionType, description: string): ServeOption {
+  return { name, group: 'replication', type, default: DEFAULT_NODE_LIMITS[name], description };
 }
 
 function serverOption(name: keyof ServerLimits, type: OptionType, description: string): ServeOption {
@@ -169,14 +169,14 @@ export const OPTIONS: readonly ServeOption[] = [
     'replica',
     'electionTimeoutMs',
     milliseconds,
-    HOST_TIMES.electionTimeoutMs,
+    DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs,
     'A follower starts an election after it has received nothing from the leader for a random time between this value and twice this value.',
   ),
   defineOption(
     'replica',
     'heartbeatIntervalMs',
     milliseconds,
-    HOST_TIMES.heartbeatIntervalMs,
+    DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs,
     'The interval between heartbeats from the leader. At most a fifth of `electionTimeoutMs`.',
   ),
 

@@ -1,7 +1,7 @@
 // Converts the loaded settings into the validated configuration of a node and its server.
 import type { Labels } from '../../base/labels.js';
 import { ROOT_TOKEN_LENGTH_MIN } from '../../base/token.js';
-import { checkHostOptions, checkLogSizes, HOST_TIMES, REPLICA_LIMITS, type ReplicaLimits } from '../../host/options.js';
+import { validateNodeOptions, validateLogSizes, DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
 import type { FrontChoice } from '../../server/fronts/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
@@ -39,7 +39,7 @@ export interface ServeConfig {
   readonly storage: StorageTuning;
   /** If undefined, the default depends on the CPUs that are available. */
   readonly pollMicros: number | undefined;
-  readonly limits: ReplicaLimits;
+  readonly limits: NodeLimits;
   readonly server: FrontChoice;
   readonly serverLimits: ServerLimits;
 }
@@ -69,20 +69,20 @@ export function buildServeConfig(settings: Settings): ServeConfig {
     advertise: settingValue('advertise') as string | undefined,
     redis: redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise },
     labels: settingValue('label') as Labels | undefined,
-    electionTimeoutMs: Number(settingValue('electionTimeoutMs') ?? HOST_TIMES.electionTimeoutMs),
-    heartbeatIntervalMs: Number(settingValue('heartbeatIntervalMs') ?? HOST_TIMES.heartbeatIntervalMs),
+    electionTimeoutMs: Number(settingValue('electionTimeoutMs') ?? DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs),
+    heartbeatIntervalMs: Number(settingValue('heartbeatIntervalMs') ?? DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs),
     logLevel: String(settingValue('logLevel')),
     logFormat: String(settingValue('logFormat')),
     logRepeatsMax: Number(settingValue('logRepeatsMax')),
     storage: overrideDefaults(settings, STORAGE_DEFAULTS),
     pollMicros: settingValue('pollMicros') as number | undefined,
-    limits: overrideDefaults(settings, REPLICA_LIMITS),
+    limits: overrideDefaults(settings, DEFAULT_NODE_LIMITS),
     server: settingValue('server') as FrontChoice,
     serverLimits: overrideDefaults(settings, SERVER_LIMITS),
   };
-  checkHostOptions(config.limits, config);
+  validateNodeOptions(config.limits, config);
   validateTuning(config.storage);
-  checkLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
+  validateLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
   checkServerLimits(config.serverLimits);
   checkMembership(config);
   checkListeners(config, settingValue);

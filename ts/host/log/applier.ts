@@ -1,9 +1,9 @@
 import type { StateMachine } from '../../storage/index.js';
-import type { ReplicaLimits } from '../options.js';
-import type { Tide } from '../tide.js';
+import type { NodeLimits } from '../options.js';
+import type { CoalescingTimer } from '../tide.js';
 
-const RUNS_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
-const BEHIND_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.
+const PENDING_BATCHES_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
+const EXECUTION_LAG_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.
 
 /**
  * Decides when committed entries are executed (in memory) and when they are applied (written to RocksDB).
@@ -16,43 +16,43 @@ const BEHIND_MAX = 4; // Proposals are delayed while the apply thread owes the r
  * `Ready` has allowed.
  */
 export class Applier {
-  readonly #machine: StateMachine;
+  readonly #stateMachine: StateMachine;
   readonly #group: number;
-  readonly #limits: ReplicaLimits;
-  readonly #wake: () => void;
-  readonly #runs: number[] = []; // the last index of each unfinished apply batch
+  readonly #limits: NodeLimits;
+  readonly #schedule: () => void;
+  readonly #pendingBatches: number[] = []; // the last index of each unfinished apply batch
   #target: number;
-  #evaluated: number; // the last index submitted for execution
-  #handed: number; // the last index submitted to be applied
+  #submittedForExecution: number; // the last index submitted for execution
+  #submittedForApply: number; // the last index submitted to be applied
   #applied: number;
-  #awaited = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
-  #applyRuns = -1; // the store's write count at the last poll
-  #waitingBytes = 0;
-  #due = false;
+  #awaitedResultIndex = 0; // The last entry whose results are awaited from the apply thread, or zero if there is none.
+  #lastApplyCount = -1; // the store's write count at the last poll
+  #unappliedBytes = 0;
+  #applyDue = false;
   #isUrgent = false;
-  #held = false;
-  readonly #tide: Tide;
-  readonly #onTide = (): void => {
-    this.#due = true;
-    this.#wake();
+  #paused = false;
+  readonly #timer: CoalescingTimer;
+  readonly #onTimer = (): void => {
+    this.#applyDue = true;
+    this.#schedule();
   };
 
   constructor(
-    machine: StateMachine,
+    stateMachine: StateMachine,
     group: number,
     applied: number,
-    limits: ReplicaLimits,
-    wake: () => void,
-    tide: Tide,
+    limits: NodeLimits,
+    schedule: () => void,
+    timer: CoalescingTimer,
   ) {
-    this.#tide = tide;
-    this.#machine = machine;
+    this.#timer = timer;
+    this.#stateMachine = stateMachine;
     this.#group = group;
     this.#limits = limits;
-    this.#wake = wake;
+    this.#schedule = schedule;
     this.#target = applied;
-    this.#evaluated = applied;
-    this.#handed = applied;
+    this.#submittedForExecution = applied;
+    this.#submittedForApply = applied;
     this.#applied = applied;
   }
 
@@ -66,18 +66,18 @@ export class Applier {
   }
 
   /** The number of apply batches that the storage engine has not finished. */
-  get runs(): number {
-    return this.#runs.length;
+  get pendingBatches(): number {
+    return this.#pendingBatches.length;
   }
 
   /** True while the storage engine is executing or applying entries of this replica. */
-  get isAwaited(): boolean {
-    return this.#runs.length > 0 || this.#awaited !== 0;
+  get awaitsStorage(): boolean {
+    return this.#pendingBatches.length > 0 || this.#awaitedResultIndex !== 0;
   }
 
   /** True if nothing more can be submitted now. */
   get isIdle(): boolean {
-    return this.#held || this.#handed >= this.#target || this.#runs.length >= RUNS_MAX;
+    return this.#paused || this.#submittedForApply >= this.#target || this.#pendingBatches.length >= PENDING_BATCHES_MAX;
   }
 
   /**
@@ -85,44 +85,44 @@ export class Applier {
    * work, because each entry has a cost budget.
    */
   get isBehind(): boolean {
-    if (this.#awaited === 0) return false;
-    const left = this.#awaited - this.#machine.executedIndex(this.#group);
-    if (left <= 0) this.#awaited = 0;
-    return left > BEHIND_MAX;
+    if (this.#awaitedResultIndex === 0) return false;
+    const lag = this.#awaitedResultIndex - this.#stateMachine.executedIndex(this.#group);
+    if (lag <= 0) this.#awaitedResultIndex = 0;
+    return lag > EXECUTION_LAG_MAX;
   }
 
   /** Allows entries up to `target` to be applied. `bytes` is the size of the entries appended since the last call. */
-  allow(target: number, bytes: number): void {
+  allowUpTo(target: number, bytes: number): void {
     if (target > this.#target) this.#target = target;
-    this.#waitingBytes += bytes;
+    this.#unappliedBytes += bytes;
   }
 
   /** Stops submitting work, because a snapshot is about to replace the state machine. */
-  hold(): void {
-    this.#held = true;
+  pause(): void {
+    this.#paused = true;
   }
 
   /** Resumes after a snapshot installation that failed without changing the state machine. */
-  release(): void {
-    this.#held = false;
+  resume(): void {
+    this.#paused = false;
   }
 
   /** Resumes after a snapshot at `index` has replaced the state machine. */
-  restart(index: number): void {
-    this.#held = false;
-    this.#due = false;
-    this.#waitingBytes = 0;
-    this.#runs.length = 0;
-    this.#awaited = 0;
+  resetTo(index: number): void {
+    this.#paused = false;
+    this.#applyDue = false;
+    this.#unappliedBytes = 0;
+    this.#pendingBatches.length = 0;
+    this.#awaitedResultIndex = 0;
     this.#target = index;
-    this.#evaluated = index;
-    this.#handed = index;
+    this.#submittedForExecution = index;
+    this.#submittedForApply = index;
     this.#applied = index;
   }
 
   /** Makes the next `run` apply without delay, because a request waits for the write. */
-  demand(): void {
-    this.#due = true;
+  requestApply(): void {
+    this.#applyDue = true;
     this.#isUrgent = true;
   }
 
@@ -133,35 +133,35 @@ export class Applier {
    * @param wantsResults - Returns whether a client waits for the results of entries in (from, to].
    */
   run(wantsResults: (from: number, to: number) => boolean): boolean {
-    if (this.#held) return false;
-    if (this.#handed >= this.#target) {
-      this.#due = false;
+    if (this.#paused) return false;
+    if (this.#submittedForApply >= this.#target) {
+      this.#applyDue = false;
       this.#isUrgent = false;
       return false;
     }
-    const results = wantsResults(this.#evaluated, this.#target);
-    const due = this.#due || this.#waitingBytes >= this.#limits.applyLagBytesMax;
-    if (due && this.#runs.length < RUNS_MAX) return this.#apply(results);
-    if (results) {
-      if (!this.#machine.execute(this.#group, this.#target)) this.#awaited = this.#target;
-      this.#evaluated = this.#target;
+    const needsResults = wantsResults(this.#submittedForExecution, this.#target);
+    const due = this.#applyDue || this.#unappliedBytes >= this.#limits.applyLagBytesMax;
+    if (due && this.#pendingBatches.length < PENDING_BATCHES_MAX) return this.#apply(needsResults);
+    if (needsResults) {
+      if (!this.#stateMachine.execute(this.#group, this.#target)) this.#awaitedResultIndex = this.#target;
+      this.#submittedForExecution = this.#target;
     }
-    if (!due) this.#tide.join(this.#onTide, this.#limits.applyIdleMs);
+    if (!due) this.#timer.schedule(this.#onTimer, this.#limits.applyIdleMs);
     return false;
   }
 
-  #apply(results: boolean): boolean {
+  #apply(needsResults: boolean): boolean {
     const to = this.#target;
-    this.#evaluated = to;
-    this.#handed = to;
-    this.#waitingBytes = 0;
-    this.#due = false;
-    const done = this.#machine.apply(this.#group, to, results, this.#isUrgent);
+    this.#submittedForExecution = to;
+    this.#submittedForApply = to;
+    this.#unappliedBytes = 0;
+    this.#applyDue = false;
+    const done = this.#stateMachine.apply(this.#group, to, needsResults, this.#isUrgent);
     this.#isUrgent = false;
     if (done) this.#applied = to;
     else {
-      this.#runs.push(to);
-      if (results) this.#awaited = to;
+      this.#pendingBatches.push(to);
+      if (needsResults) this.#awaitedResultIndex = to;
     }
     return done;
   }
@@ -170,25 +170,25 @@ export class Applier {
    * Returns whether the apply thread may have made progress for this replica.
    * @param applyCount - The number of writes to the store so far, over all groups.
    */
-  hasNews(applyRuns: number): boolean {
-    return this.#awaited !== 0 || (this.#runs.length > 0 && applyRuns !== this.#applyRuns);
+  mayHaveProgressed(applyCount: number): boolean {
+    return this.#awaitedResultIndex !== 0 || (this.#pendingBatches.length > 0 && applyCount !== this.#lastApplyCount);
   }
 
   /** Reads the applied index from the storage engine. Returns whether it has advanced. */
-  progress(applyRuns: number): boolean {
-    if (this.#awaited > 0 && this.#awaited <= this.#machine.executedIndex(this.#group)) this.#awaited = 0;
+  pollProgress(applyCount: number): boolean {
+    if (this.#awaitedResultIndex > 0 && this.#awaitedResultIndex <= this.#stateMachine.executedIndex(this.#group)) this.#awaitedResultIndex = 0;
     // The index that the storage reports may already belong to the snapshot being installed.
-    if (this.#held && this.#runs.length === 0) return false;
-    if (applyRuns === this.#applyRuns) return false;
-    this.#applyRuns = applyRuns;
-    const applied = this.#machine.appliedIndex(this.#group);
-    while ((this.#runs[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#runs.shift();
+    if (this.#paused && this.#pendingBatches.length === 0) return false;
+    if (applyCount === this.#lastApplyCount) return false;
+    this.#lastApplyCount = applyCount;
+    const applied = this.#stateMachine.appliedIndex(this.#group);
+    while ((this.#pendingBatches[0] ?? Number.POSITIVE_INFINITY) <= applied) this.#pendingBatches.shift();
     if (applied <= this.#applied) return false;
     this.#applied = applied;
     return true;
   }
 
   stop(): void {
-    this.#tide.leave(this.#onTide);
+    this.#timer.cancel(this.#onTimer);
   }
 }

@@ -1,7 +1,7 @@
 /** A replica that has proposed an entry in the current batch. */
-export interface Traveller {
+export interface GroupCommitMember {
   /** True if the replica leads and its last entry is neither durable locally nor committed. */
-  readonly isUnderWay: boolean;
+  readonly hasEntryInFlight: boolean;
 }
 
 /**
@@ -11,32 +11,32 @@ export interface Traveller {
  * peer another message, write and response. Commands of all groups therefore accumulate while the batch is in flight,
  * and are then proposed together.
  */
-export class Convoy {
-  #travellers: Traveller[] = [];
-  #isUnderWay = false;
+export class GroupCommit {
+  #members: GroupCommitMember[] = [];
+  #isInFlight = false;
 
   /** Whether a batch was in flight at the start of this turn. */
-  get isUnderWay(): boolean {
-    return this.#isUnderWay;
+  get isInFlight(): boolean {
+    return this.#isInFlight;
   }
 
   /**
    * Called at the start of each turn. The batch ends as soon as one group's entry is durable or committed, so a group
    * with a slow quorum cannot delay the others.
    */
-  look(): void {
-    if (this.#travellers.length === 0) return;
-    this.#isUnderWay = this.#travellers.every((traveller) => traveller.isUnderWay);
-    if (!this.#isUnderWay) this.#travellers = [];
+  update(): void {
+    if (this.#members.length === 0) return;
+    this.#isInFlight = this.#members.every((member) => member.hasEntryInFlight);
+    if (!this.#isInFlight) this.#members = [];
   }
 
-  join(traveller: Traveller): void {
-    this.#travellers.push(traveller);
+  add(member: GroupCommitMember): void {
+    this.#members.push(member);
   }
 
   /** Called on each tick, so that a stalled disk does not delay groups that can commit without it. */
-  disband(): void {
-    this.#travellers = [];
-    this.#isUnderWay = false;
+  reset(): void {
+    this.#members = [];
+    this.#isInFlight = false;
   }
 }

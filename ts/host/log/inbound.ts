@@ -5,10 +5,10 @@ import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { malformed } from '../../proto/table.js';
 import type { Entry, Message } from '../../raft/messages.js';
 import { RECORD_INFO, RECORD_INFO_LENGTH, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
-import { STEP_MS_MAX } from './log-clock.js';
-import { type Buffers, Slab, type Stage } from './stage.js';
+import { LOG_TIME_STEP_MS_MAX } from './log-clock.js';
+import { type BufferPool, Slab, type StagingArea } from './stage.js';
 
-const NO_NUMBERS = new Float64Array(0);
+const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));
 /**
  * The largest allowed gap between the revisions of consecutive entries. Restoring a cluster skips 2^32 revisions, and a
@@ -27,15 +27,15 @@ export interface LogEnd {
  * Handles the records of incoming appends: copies them for the rest of the turn, has the storage engine verify each
  * one, and extracts the indexes, terms and sizes that the Raft core needs.
  */
-export class Inbound {
+export class InboundAppends {
   readonly slab: Slab;
   readonly #log: LogStore;
-  readonly #stage: Stage;
+  readonly #stage: StagingArea;
   readonly #build: BuildInfo;
-  #numbers = NO_NUMBERS;
+  #inspected = EMPTY;
 
-  constructor(log: LogStore, stage: Stage, build: BuildInfo, buffers: Buffers) {
-    this.slab = new Slab(buffers);
+  constructor(log: LogStore, stage: StagingArea, build: BuildInfo, bufferPool: BufferPool) {
+    this.slab = new Slab(bufferPool);
     this.#log = log;
     this.#stage = stage;
     this.#build = build;
@@ -49,43 +49,43 @@ export class Inbound {
    *   then cannot exceed those of `logEnd`.
    * @throws EraftError `ERAFT_BAD_REQUEST` if the records do not match the message, or need a newer version of eraft.
    */
-  take(
+  accept(
     { message, entries, group, start, end }: IncomingMessage,
     tail: Uint8Array,
     logEnd: LogEnd,
-    holds: boolean,
+    hasPrevEntry: boolean,
   ): Message {
     if (message.type !== 'append' || message.last === message.index) return message;
     const count = message.last - message.index;
     if (count > (end - start) / RECORD_HEADER_BYTES) throw malformed(`append claims ${count} records but has only ${end - start} bytes`);
-    if (this.#numbers.length < count * RECORD_INFO_LENGTH)
-      this.#numbers = new Float64Array(2 * count * RECORD_INFO_LENGTH);
-    const at = this.slab.take(end - start);
-    this.slab.bytes.set(tail.subarray(start, end), at);
-    const found = this.#log.inspectRecords(
+    if (this.#inspected.length < count * RECORD_INFO_LENGTH)
+      this.#inspected = new Float64Array(2 * count * RECORD_INFO_LENGTH);
+    const offset = this.slab.allocate(end - start);
+    this.slab.bytes.set(tail.subarray(start, end), offset);
+    const validCount = this.#log.inspectRecords(
       this.slab.bytes,
-      at,
-      this.slab.fill,
-      this.#numbers.subarray(0, count * RECORD_INFO_LENGTH),
+      offset,
+      this.slab.used,
+      this.#inspected.subarray(0, count * RECORD_INFO_LENGTH),
     );
-    if (found !== count) throw malformed(`append claims ${count} records but ${found} are valid`);
+    if (validCount !== count) throw malformed(`append claims ${count} records but ${validCount} are valid`);
     const { index, logTerm } = message;
-    const known =
+    const prevRecord =
       index === logEnd.index && logTerm === logEnd.term ? logEnd : this.#stage.find({ index, term: logTerm, bytes: 0 });
-    let before: LogEnd = { index, term: logTerm, time: known?.time ?? 0, nextRevision: known?.nextRevision ?? 0 };
-    let latest = known === undefined && holds && index < logEnd.index ? logEnd : before;
-    let place = at;
+    let lowerBound: LogEnd = { index, term: logTerm, time: prevRecord?.time ?? 0, nextRevision: prevRecord?.nextRevision ?? 0 };
+    let upperBound = prevRecord === undefined && hasPrevEntry && index < logEnd.index ? logEnd : lowerBound;
+    let position = offset;
     for (let i = 0; i < count; i++) {
-      const record = this.#record(i, group, message.term, before, latest);
+      const record = this.#validateRecord(i, group, message.term, lowerBound, upperBound);
       const { kind, bytes, time, nextRevision } = record;
       const { index, term } = record;
-      const entry: Entry = kind === RECORD_KINDS.conf ? this.#conf(index, term, place, bytes) : { index, term, bytes };
+      const entry: Entry = kind === RECORD_KINDS.conf ? this.#decodeConfEntry(index, term, position, bytes) : { index, term, bytes };
       entries.push(entry);
-      const end = place + bytes;
-      this.#stage.add({ entry, slab: this.slab, start: place, end, kind, time, nextRevision, from: message.from });
-      place = end;
-      before = record;
-      latest = record;
+      const end = position + bytes;
+      this.#stage.add({ entry, slab: this.slab, start: position, end, kind, time, nextRevision, from: message.from });
+      position = end;
+      lowerBound = record;
+      upperBound = record;
     }
     return message;
   }
@@ -94,47 +94,47 @@ export class Inbound {
    * Validates inspected record `i` against its predecessor. The predecessor's time and revision are known to lie
    * between those of `lowerBound` and `upperBound`; zero means that the bound is unknown.
    */
-  #record(
+  #validateRecord(
     i: number,
     group: number,
     term: number,
-    before: LogEnd,
-    latest: LogEnd,
+    lowerBound: LogEnd,
+    upperBound: LogEnd,
   ): LogEnd & { kind: number; bytes: number } {
-    const number = (what: number): number => this.#numbers[i * RECORD_INFO_LENGTH + what] ?? 0;
+    const field = (fieldOffset: number): number => this.#inspected[i * RECORD_INFO_LENGTH + fieldOffset] ?? 0;
     const record = {
-      index: number(RECORD_INFO.index),
-      term: number(RECORD_INFO.term),
-      time: number(RECORD_INFO.time),
-      nextRevision: number(RECORD_INFO.firstRevision) + number(RECORD_INFO.count),
-      kind: number(RECORD_INFO.kind),
-      bytes: number(RECORD_INFO.bytes),
+      index: field(RECORD_INFO.index),
+      term: field(RECORD_INFO.term),
+      time: field(RECORD_INFO.time),
+      nextRevision: field(RECORD_INFO.firstRevision) + field(RECORD_INFO.count),
+      kind: field(RECORD_INFO.kind),
+      bytes: field(RECORD_INFO.bytes),
     };
-    const where = `record ${record.index} of term ${record.term}`;
-    if (number(RECORD_INFO.group) !== group)
-      throw malformed(`${where} belongs to group ${number(RECORD_INFO.group)}, not ${group}`);
-    if (record.index !== before.index + 1) throw malformed(`${where} does not follow index ${before.index}`);
-    if (record.term < before.term || record.term > term)
-      throw malformed(`${where} follows a record of term ${before.term} in an append of term ${term}`);
-    if (!KINDS.has(record.kind)) throw malformed(`${where} has kind ${record.kind}, which this version of eraft does not support`);
-    const { time, nextRevision } = latest;
-    if (record.time < before.time || (time > 0 && record.time - time > STEP_MS_MAX))
-      throw malformed(`${where} has log time ${record.time}, which cannot follow ${time}`);
-    const firstRevision = number(RECORD_INFO.firstRevision);
+    const label = `record ${record.index} of term ${record.term}`;
+    if (field(RECORD_INFO.group) !== group)
+      throw malformed(`${label} belongs to group ${field(RECORD_INFO.group)}, not ${group}`);
+    if (record.index !== lowerBound.index + 1) throw malformed(`${label} does not follow index ${lowerBound.index}`);
+    if (record.term < lowerBound.term || record.term > term)
+      throw malformed(`${label} follows a record of term ${lowerBound.term} in an append of term ${term}`);
+    if (!KINDS.has(record.kind)) throw malformed(`${label} has kind ${record.kind}, which this version of eraft does not support`);
+    const { time, nextRevision } = upperBound;
+    if (record.time < lowerBound.time || (time > 0 && record.time - time > LOG_TIME_STEP_MS_MAX))
+      throw malformed(`${label} has log time ${record.time}, which cannot follow ${time}`);
+    const firstRevision = field(RECORD_INFO.firstRevision);
     if (
-      firstRevision < before.nextRevision ||
+      firstRevision < lowerBound.nextRevision ||
       (nextRevision > 0 && firstRevision - nextRevision > REVISIONS_SKIPPED_MAX)
     )
-      throw malformed(`${where} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
+      throw malformed(`${label} starts at revision ${firstRevision}, but the next revision is ${nextRevision}`);
     return record;
   }
 
   /** Decodes a configuration on receipt, because an invalid one that got committed would fail every replica. */
-  #conf(index: number, term: number, start: number, bytes: number): Entry {
+  #decodeConfEntry(index: number, term: number, start: number, bytes: number): Entry {
     const payload = this.slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
     const conf = decodeGroupConf(payload);
-    const objection = whyTooOld(conf.level, this.#build);
-    if (objection !== '') throw new EraftError('ERAFT_BAD_REQUEST', objection);
+    const versionError = whyTooOld(conf.level, this.#build);
+    if (versionError !== '') throw new EraftError('ERAFT_BAD_REQUEST', versionError);
     return { index, term, bytes, conf: confStateOf(conf) };
   }
 

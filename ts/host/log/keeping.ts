@@ -1,26 +1,26 @@
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { ReplicaLimits } from '../options.js';
+import type { NodeLimits } from '../options.js';
 
 /** The combined log size of all replicas on a node. The log limits apply to this total. */
-export class LogTotal {
-  groups = 0;
+export class LogUsage {
+  groupCount = 0;
   bytes = 0;
   entries = 0;
   /** Kept per node, because one flush of the store covers all groups. */
-  flushAskedAt = Number.NEGATIVE_INFINITY;
+  lastFlushRequestAt = Number.NEGATIVE_INFINITY;
 }
 
 /** The inputs of the log retention policy for one replica. */
-export interface LogKept {
-  readonly node: Pick<RaftNode, 'truncatable' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'startOfLast'>;
-  readonly total: Pick<LogTotal, 'groups' | 'bytes' | 'entries'>;
-  readonly limits: Pick<ReplicaLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
+export interface RetentionInput {
+  readonly raft: Pick<RaftNode, 'truncatable' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'startOfLast'>;
+  readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
+  readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
   readonly flushed: number;
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
-  readonly keepsLogFrom: number;
+  readonly retainAfterIndex: number;
   /** The factor by which the log may exceed its limits for those followers. */
-  readonly logTimes: number;
+  readonly logLimitFactor: number;
   /** True if compaction was requested explicitly. */
   readonly requested: boolean;
 }
@@ -38,21 +38,21 @@ export interface LogKept {
  * Assumes: the Raft core's compactable index is correct. The storage engine also refuses to pass the flushed index.
  * Tested:  test/host/log-keeping.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/space.test.ts
  */
-export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, requested }: LogKept): number {
-  const { truncatable, lastIndex, logBytes } = node;
+export function compactionIndex({ raft, total, limits, flushed, retainAfterIndex, logLimitFactor, requested }: RetentionInput): number {
+  const { truncatable, lastIndex, logBytes } = raft;
   const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
-  const entries = lastIndex - node.firstIndex + 1;
-  let to = truncatable;
-  if (requested || isLong(total.bytes, total.entries, limits)) {
+  const entries = lastIndex - raft.firstIndex + 1;
+  let target = truncatable;
+  if (requested || exceedsLogLimits(total.bytes, total.entries, limits)) {
     // Keep at most half of the limit, so that the next compaction is not due immediately.
     const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
     const byEntries =
-      maxLogEntries < 0 ? 0 : lastIndex - shareOf(maxLogEntries / 2, entries, total.entries, total.groups);
-    to = Math.max(to, node.startOfLast(shareOf(bytes, logBytes, total.bytes, total.groups)), byEntries);
+      maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
+    target = Math.max(target, raft.startOfLast(groupShare(bytes, logBytes, total.bytes, total.groupCount)), byEntries);
   }
-  const farTooLong = isOver(total.bytes, logTimes * maxLogBytes) || isOver(total.entries, logTimes * maxLogEntries);
-  if (!farTooLong) to = Math.min(to, keepsLogFrom);
-  return Math.min(to, flushed);
+  const exceedsExtendedLimit = exceeds(total.bytes, logLimitFactor * maxLogBytes) || exceeds(total.entries, logLimitFactor * maxLogEntries);
+  if (!exceedsExtendedLimit) target = Math.min(target, retainAfterIndex);
+  return Math.min(target, flushed);
 }
 
 /**
@@ -60,14 +60,14 @@ export function cutTo({ node, total, limits, flushed, keepsLogFrom, logTimes, re
  * that busy groups keep their recent entries. The other half is divided equally, so that a quiet group does not need a
  * snapshot for a few entries.
  */
-function shareOf(stays: number, own: number, all: number, groups: number): number {
-  return Math.floor((stays * (own / Math.max(1, all) + 1 / groups)) / 2);
+function groupShare(budget: number, groupSize: number, totalSize: number, groupCount: number): number {
+  return Math.floor((budget * (groupSize / Math.max(1, totalSize) + 1 / groupCount)) / 2);
 }
 
-export function isLong(logBytes: number, entries: number, limits: LogKept['limits']): boolean {
-  return isOver(logBytes, limits.maxLogBytes) || isOver(entries, limits.maxLogEntries);
+export function exceedsLogLimits(logBytes: number, entries: number, limits: RetentionInput['limits']): boolean {
+  return exceeds(logBytes, limits.maxLogBytes) || exceeds(entries, limits.maxLogEntries);
 }
 
-function isOver(value: number, limit: number): boolean {
+function exceeds(value: number, limit: number): boolean {
   return limit >= 0 && value > limit;
 }

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 
 /** The most that log time may advance from one record to the next. */
-export const STEP_MS_MAX = 60_000;
+export const LOG_TIME_STEP_MS_MAX = 60_000;
 
 /**
  * Computes log time on the leader: the previous record's time plus the time elapsed since this leader's last record,
@@ -9,31 +9,31 @@ export const STEP_MS_MAX = 60_000;
  */
 export class LogClock {
   readonly #clock: Clock;
-  #mark: number;
+  #countedUntil: number;
 
   constructor(clock: Clock) {
     this.#clock = clock;
-    this.#mark = clock.now();
+    this.#countedUntil = clock.now();
   }
 
   /** Called when this replica becomes leader. Time that elapsed earlier is not counted. */
   start(): void {
-    this.#mark = this.#clock.now();
+    this.#countedUntil = this.#clock.now();
   }
 
   /** Returns the log time of the next record in whole milliseconds, and advances the clock. */
-  next(before: number): number {
-    const passed = this.#passed();
-    this.#mark += passed;
-    return before + Math.min(passed, STEP_MS_MAX);
+  next(previousTime: number): number {
+    const elapsedMs = this.#elapsedMs();
+    this.#countedUntil += elapsedMs;
+    return previousTime + Math.min(elapsedMs, LOG_TIME_STEP_MS_MAX);
   }
 
   /** Like `next`, but does not advance the clock. */
-  peek(before: number): number {
-    return before + Math.min(this.#passed(), STEP_MS_MAX);
+  peek(previousTime: number): number {
+    return previousTime + Math.min(this.#elapsedMs(), LOG_TIME_STEP_MS_MAX);
   }
 
-  #passed(): number {
-    return Math.max(0, Math.floor(this.#clock.now() - this.#mark));
+  #elapsedMs(): number {
+    return Math.max(0, Math.floor(this.#clock.now() - this.#countedUntil));
   }
 }

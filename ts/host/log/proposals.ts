@@ -1,17 +1,17 @@
 import { LIMITS } from '../../base/limits.js';
 import { putU32 } from '../../proto/integers.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
-import { type Buffers, recordBytes, Slab } from './stage.js';
+import { type BufferPool, recordBytes, Slab } from './stage.js';
 
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 
 /** A record under construction: space for the header, followed by client batches, with one waiter per batch. */
-export interface Gathered<W> {
+export interface PendingRecord<Waiter> {
   readonly slab: Slab;
   readonly start: number;
   end: number;
   commands: number;
-  readonly waiters: W[];
+  readonly waiters: Waiter[];
 }
 
 /**
@@ -22,16 +22,16 @@ export interface Gathered<W> {
  * record payload: { u32 length | u32 zero | CommandBatch | zero padding to 8 } …
  * ```
  */
-export class Proposals<W> {
-  readonly #lone: Slab;
-  #gathering: Slab;
-  #drained: Slab; // holds the records that `drain` returned in this turn
-  #records: Gathered<W>[] = [];
+export class Proposals<Waiter> {
+  readonly #internalSlab: Slab;
+  #activeSlab: Slab;
+  #drainedSlab: Slab; // holds the records that `drain` returned in this turn
+  #records: PendingRecord<Waiter>[] = [];
 
-  constructor(buffers: Buffers) {
-    this.#lone = new Slab(buffers);
-    this.#gathering = new Slab(buffers);
-    this.#drained = new Slab(buffers);
+  constructor(bufferPool: BufferPool) {
+    this.#internalSlab = new Slab(bufferPool);
+    this.#activeSlab = new Slab(bufferPool);
+    this.#drainedSlab = new Slab(bufferPool);
   }
 
   get isEmpty(): boolean {
@@ -40,50 +40,50 @@ export class Proposals<W> {
 
   /** The size of the records accumulated so far. */
   get bytes(): number {
-    return this.#gathering.fill;
+    return this.#activeSlab.used;
   }
 
   /** Adds the verified batch `bytes[start, end)`. */
-  add(bytes: Uint8Array, start: number, end: number, commands: number, waiter: W): void {
+  add(bytes: Uint8Array, start: number, end: number, commands: number, waiter: Waiter): void {
     const length = end - start;
-    const padded = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
+    const paddedLength = BATCH_PREFIX_BYTES + Math.ceil(length / 8) * 8;
     let record = this.#records.at(-1);
-    if (record === undefined || record.end - record.start + padded > LIMITS.entryBytesMax) {
-      const at = this.#gathering.take(RECORD_HEADER_BYTES);
-      record = { slab: this.#gathering, start: at, end: at + RECORD_HEADER_BYTES, commands: 0, waiters: [] };
+    if (record === undefined || record.end - record.start + paddedLength > LIMITS.entryBytesMax) {
+      const offset = this.#activeSlab.allocate(RECORD_HEADER_BYTES);
+      record = { slab: this.#activeSlab, start: offset, end: offset + RECORD_HEADER_BYTES, commands: 0, waiters: [] };
       this.#records.push(record);
     }
-    const at = this.#gathering.take(padded);
-    const slab = this.#gathering.bytes;
-    putU32(slab, at, length);
-    putU32(slab, at + 4, 0);
-    slab.set(bytes.subarray(start, end), at + BATCH_PREFIX_BYTES);
-    for (let i = at + BATCH_PREFIX_BYTES + length; i < at + padded; i++) slab[i] = 0;
-    record.end = at + padded;
+    const offset = this.#activeSlab.allocate(paddedLength);
+    const slab = this.#activeSlab.bytes;
+    putU32(slab, offset, length);
+    putU32(slab, offset + 4, 0);
+    slab.set(bytes.subarray(start, end), offset + BATCH_PREFIX_BYTES);
+    for (let i = offset + BATCH_PREFIX_BYTES + length; i < offset + paddedLength; i++) slab[i] = 0;
+    record.end = offset + paddedLength;
     record.commands += commands;
     record.waiters.push(waiter);
   }
 
   /** Returns a record that has no client batches, for a no-op entry, a configuration or a split. */
-  lone(payload: Uint8Array): Gathered<W> {
+  internalRecord(payload: Uint8Array): PendingRecord<Waiter> {
     const { length } = payload;
-    const start = this.#lone.take(recordBytes(length));
-    this.#lone.bytes.set(payload, start + RECORD_HEADER_BYTES);
-    return { slab: this.#lone, start, end: start + RECORD_HEADER_BYTES + length, commands: 0, waiters: [] };
+    const start = this.#internalSlab.allocate(recordBytes(length));
+    this.#internalSlab.bytes.set(payload, start + RECORD_HEADER_BYTES);
+    return { slab: this.#internalSlab, start, end: start + RECORD_HEADER_BYTES + length, commands: 0, waiters: [] };
   }
 
   /** Removes and returns the accumulated records, in order. May return records only once per turn. */
-  drain(): Gathered<W>[] {
+  drain(): PendingRecord<Waiter>[] {
     const records = this.#records;
     if (records.length === 0) return records;
-    if (this.#drained.fill > 0) throw new Error('proposals were already drained in this turn');
-    [this.#gathering, this.#drained] = [this.#drained, this.#gathering];
+    if (this.#drainedSlab.used > 0) throw new Error('proposals were already drained in this turn');
+    [this.#activeSlab, this.#drainedSlab] = [this.#drainedSlab, this.#activeSlab];
     this.#records = [];
     return records;
   }
 
   /** Removes and returns the accumulated records, which will never be proposed. */
-  abandon(): Gathered<W>[] {
+  abandon(): PendingRecord<Waiter>[] {
     const records = this.#records;
     this.#records = [];
     return records;
@@ -91,7 +91,7 @@ export class Proposals<W> {
 
   /** Releases the buffers of drained and internal records. */
   clear(): void {
-    this.#drained.clear();
-    this.#lone.clear();
+    this.#drainedSlab.clear();
+    this.#internalSlab.clear();
   }
 }

@@ -11,58 +11,58 @@ export function recordBytes(payloadBytes: number): number {
 const NO_BYTES = new Uint8Array(0);
 const BUFFER_BYTES = 16 * 1024;
 /** The maximum total size of the buffers that the pool keeps for reuse. */
-const SPARE_BYTES_MAX = 16 * 1024 * 1024;
+const POOL_BYTES_MAX = 16 * 1024 * 1024;
 
 /** Buffers for slabs. A slab returns its buffer when it is cleared, so a quiescent replica holds none. */
-export class Buffers {
-  readonly #spare: Uint8Array[] = [];
-  #spareBytes = 0;
+export class BufferPool {
+  readonly #free: Uint8Array[] = [];
+  #freeBytes = 0;
 
-  take(bytes: number): Uint8Array {
-    const spare = this.#spare.pop();
-    this.#spareBytes -= spare?.length ?? 0;
-    return spare !== undefined && spare.length >= bytes ? spare : new Uint8Array(Math.max(bytes, BUFFER_BYTES));
+  acquire(bytes: number): Uint8Array {
+    const pooled = this.#free.pop();
+    this.#freeBytes -= pooled?.length ?? 0;
+    return pooled !== undefined && pooled.length >= bytes ? pooled : new Uint8Array(Math.max(bytes, BUFFER_BYTES));
   }
 
-  giveBack(buffer: Uint8Array): void {
-    if (this.#spareBytes + buffer.length > SPARE_BYTES_MAX) return;
-    this.#spareBytes += buffer.length;
-    this.#spare.push(buffer);
+  release(buffer: Uint8Array): void {
+    if (this.#freeBytes + buffer.length > POOL_BYTES_MAX) return;
+    this.#freeBytes += buffer.length;
+    this.#free.push(buffer);
   }
 }
 
 /** An append-only buffer for the bytes of one turn. Offsets stay valid when it grows. */
 export class Slab {
   bytes: Uint8Array = NO_BYTES;
-  fill = 0;
-  readonly #buffers: Buffers;
+  used = 0;
+  readonly #pool: BufferPool;
 
-  constructor(buffers: Buffers) {
-    this.#buffers = buffers;
+  constructor(pool: BufferPool) {
+    this.#pool = pool;
   }
 
   /** Reserves `count` bytes at the end and returns their offset. The bytes are not zeroed. */
-  take(count: number): number {
-    const at = this.fill;
-    this.fill += count;
-    if (this.fill > this.bytes.length) {
-      const bigger = this.#buffers.take(Math.max(2 * this.bytes.length, this.fill));
-      bigger.set(this.bytes.subarray(0, at));
+  allocate(count: number): number {
+    const offset = this.used;
+    this.used += count;
+    if (this.used > this.bytes.length) {
+      const bigger = this.#pool.acquire(Math.max(2 * this.bytes.length, this.used));
+      bigger.set(this.bytes.subarray(0, offset));
       this.bytes = bigger;
     }
-    return at;
+    return offset;
   }
 
   clear(): void {
-    this.fill = 0;
+    this.used = 0;
     if (this.bytes === NO_BYTES) return;
-    this.#buffers.giveBack(this.bytes);
+    this.#pool.release(this.bytes);
     this.bytes = NO_BYTES;
   }
 }
 
 /** The location of one entry's record, and the header fields that the Raft core does not track. */
-export interface Staged {
+export interface StagedRecord {
   readonly entry: Entry;
   readonly slab: Slab;
   readonly start: number;
@@ -74,7 +74,7 @@ export interface Staged {
   /** The replica that sent the record, or zero if it was created here. */
   readonly from: ReplicaId;
   /** Another record of this turn with the same index. Set by `StagingArea`. */
-  other?: Staged | undefined;
+  nextAtSameIndex?: StagedRecord | undefined;
 }
 
 /**
@@ -84,18 +84,18 @@ export interface Staged {
  * Two records with the same index and term have the same bytes (the Log Matching property), so either may be returned.
  * Records that the Raft core rejected are never looked up, and are dropped at the end of the turn.
  */
-export class Stage {
-  #byIndex = new Map<number, Staged>();
+export class StagingArea {
+  #byIndex = new Map<number, StagedRecord>();
 
-  add(staged: Staged): void {
+  add(staged: StagedRecord): void {
     const { index } = staged.entry;
-    staged.other = this.#byIndex.get(index);
+    staged.nextAtSameIndex = this.#byIndex.get(index);
     this.#byIndex.set(index, staged);
   }
 
-  find(entry: Entry): Staged | undefined {
+  find(entry: Entry): StagedRecord | undefined {
     let staged = this.#byIndex.get(entry.index);
-    while (staged !== undefined && staged.entry.term !== entry.term) staged = staged.other;
+    while (staged !== undefined && staged.entry.term !== entry.term) staged = staged.nextAtSameIndex;
     return staged;
   }
 
@@ -106,26 +106,26 @@ export class Stage {
 }
 
 /** The bytes `[start, end)` of a buffer. */
-export interface Run {
+export interface ByteRange {
   readonly bytes: Uint8Array;
   readonly start: number;
   readonly end: number;
 }
 
 /** Returns the records as one contiguous range. Copies them only if they are not already adjacent in one slab. */
-export function contiguous(records: readonly Staged[]): Run {
+export function contiguous(records: readonly StagedRecord[]): ByteRange {
   const first = records[0];
   if (first === undefined) return { bytes: NO_BYTES, start: 0, end: 0 };
   let end = first.start;
   for (const { slab, start, end: next } of records) {
-    if (slab !== first.slab || start !== end) return gathered(records);
+    if (slab !== first.slab || start !== end) return concatenate(records);
     end = next;
   }
   return { bytes: first.slab.bytes, start: first.start, end };
 }
 
-function gathered(records: readonly Staged[]): Run {
-  const parts = records.map((r) => r.slab.bytes.subarray(r.start, r.end));
+function concatenate(records: readonly StagedRecord[]): ByteRange {
+  const parts = records.map((record) => record.slab.bytes.subarray(record.start, record.end));
   const bytes = Buffer.concat(parts);
   return { bytes, start: 0, end: bytes.length };
 }

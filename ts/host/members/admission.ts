@@ -12,23 +12,23 @@ import { hostPortOf } from '../../transport/address.js';
 import { judgeHello } from '../../transport/handshake.js';
 import type { Network } from '../../transport/network.js';
 import type { Refusal, Trouble } from '../../transport/trouble.js';
-import { PeerBook } from '../peers/book.js';
-import { ConfNews } from './conf-news.js';
-import { Membership, type Standing } from './membership.js';
-import { Notes } from './notes.js';
-import { Openings } from './openings.js';
-import { Remarks } from './remarks.js';
-import { Repair } from './repair.js';
-import { type Circle, Witnesses } from './witnesses.js';
+import { PeerTable } from '../peers/book.js';
+import { MembershipChangeLogger } from './conf-news.js';
+import { Membership, type MembershipState } from './membership.js';
+import { MembershipPersistence } from './notes.js';
+import { Incarnations } from './openings.js';
+import { MembershipWarnings } from './remarks.js';
+import { LogRepair } from './repair.js';
+import { type KnownMembers, RecoveryQuorum } from './witnesses.js';
 
 /** Slightly longer than the longest interval at which members redial a disconnected node. */
-const CALLERS_MS = 4_000;
+const BOOTSTRAP_WAIT_MS = 4_000;
 
 export interface AdmissionOptions {
   readonly id: ReplicaId;
-  readonly group: number;
+  readonly metaGroupId: number;
   /** The id and peer address of each node of the initial cluster, including this one. */
-  readonly founders: ReadonlyMap<ReplicaId, string>;
+  readonly initialCluster: ReadonlyMap<ReplicaId, string>;
   readonly joined?: { readonly conf: GroupConf; readonly index: number } | undefined;
   readonly storage: Storage;
   readonly network: Network;
@@ -38,17 +38,17 @@ export interface AdmissionOptions {
   readonly clientAddress: string;
   readonly labels: Labels;
   /** Returns whether this node leads the meta group. */
-  readonly leads: () => boolean;
+  readonly isLeader: () => boolean;
   /** Called when this node finds that it may have lost an unknown amount of acknowledged data. */
-  readonly onDoubt: () => void;
+  readonly onDataLossSuspected: () => void;
   /** Called when this node starts or stops participating. */
-  readonly onStanding: () => void;
+  readonly onMembershipStateChange: () => void;
   /** Returns the current term of the meta group. */
   readonly term: () => number;
   /** Returns the feature level that a connecting peer must support. */
   readonly level: () => FeatureLevel;
   /** Returns the meta group's members according to the whole log, including uncommitted configurations. */
-  readonly circle: () => Circle;
+  readonly knownMembers: () => KnownMembers;
   readonly build: Build;
 }
 
@@ -58,59 +58,59 @@ export interface AdmissionOptions {
  */
 export class Admission {
   readonly membership: Membership;
-  readonly book: PeerBook;
+  readonly peerTable: PeerTable;
   /** The address at which this node serves clients. */
   clientAddress: string;
-  readonly #o: AdmissionOptions;
-  readonly repair: Repair;
+  readonly #options: AdmissionOptions;
+  readonly repair: LogRepair;
   /** The addresses of connected nodes that joined after the latest configuration known here. */
-  readonly #newcomers = new Map<ReplicaId, string>();
-  readonly #began: number;
-  readonly #openings: Openings;
-  readonly #notes: Notes;
-  readonly #remarks: Remarks;
-  #runsTwice = '';
-  #isSucceeded = false;
-  readonly #news: ConfNews;
+  readonly #recentlyJoined = new Map<ReplicaId, string>();
+  readonly #startedAt: number;
+  readonly #incarnations: Incarnations;
+  readonly #persistence: MembershipPersistence;
+  readonly #warnings: MembershipWarnings;
+  #duplicateNodeWarning = '';
+  #replacesFormerMember = false;
+  readonly #changeLog: MembershipChangeLogger;
 
   constructor(
     options: AdmissionOptions,
-    saved: {
+    recovered: {
       readonly conf?: Uint8Array | undefined;
       readonly confIndex: number;
       readonly damaged?: LogDamage | undefined;
     },
   ) {
-    this.#o = options;
+    this.#options = options;
     this.clientAddress = options.clientAddress;
-    this.#began = options.clock.now();
-    this.book = new PeerBook(options.clock);
-    this.#remarks = new Remarks(options.id, options.logger);
-    const { id, founders, joined, storage, build } = options;
-    this.#openings = new Openings(storage.incarnations, drawId(options.random));
-    const { uid, blank, drawn } = storage.identity;
-    const begun = saved.conf === undefined ? joined : undefined;
+    this.#startedAt = options.clock.now();
+    this.peerTable = new PeerTable(options.clock);
+    this.#warnings = new MembershipWarnings(options.id, options.logger);
+    const { id, initialCluster, joined, storage, build } = options;
+    this.#incarnations = new Incarnations(storage.incarnations, randomId(options.random));
+    const { uid, blank: isUninitialized, drawn: clusterIdCandidate } = storage.identity;
+    const joinResult = recovered.conf === undefined ? joined : undefined;
     this.membership = new Membership({
-      ...{ id, uid, blank, drawn, build, saved: saved.conf },
-      ...{ founders: [...founders.keys()], addresses: founders },
-      joined: begun?.conf,
-      index: begun?.index ?? saved.confIndex,
+      ...{ id, uid, isUninitialized, clusterIdCandidate, build, savedConf: recovered.conf },
+      ...{ initialNodeIds: [...initialCluster.keys()], addresses: initialCluster },
+      joined: joinResult?.conf,
+      index: joinResult?.index ?? recovered.confIndex,
     });
-    this.membership.cluster = storage.stateMachine.clusterId(options.group);
-    this.#notes = new Notes({ ...options, membership: this.membership });
-    this.#news = new ConfNews(this.membership, options.logger);
-    if (saved.damaged !== undefined)
+    this.membership.clusterId = storage.stateMachine.clusterId(options.metaGroupId);
+    this.#persistence = new MembershipPersistence({ ...options, membership: this.membership });
+    this.#changeLog = new MembershipChangeLogger(this.membership, options.logger);
+    if (recovered.damaged !== undefined)
       options.logger.error("this node's log is corrupt; it does not vote until the log is repaired", {
         event: 'log-damaged',
         replica: id,
-        where: saved.damaged.description,
+        where: recovered.damaged.description,
       });
-    this.repair = new Repair(saved.damaged, new Witnesses(id, this.membership.circle));
+    this.repair = new LogRepair(recovered.damaged, new RecoveryQuorum(id, this.membership.knownMembers));
   }
 
   /** True if this node may vote, acknowledge entries and lead. */
-  get takesPart(): boolean {
-    return this.isAdmitted && this.#runsTwice === '';
+  get isParticipating(): boolean {
+    return this.isAdmitted && this.#duplicateNodeWarning === '';
   }
 
   /**
@@ -118,9 +118,9 @@ export class Admission {
    * running, so that a leader notices the missing responses and steps down.
    */
   get isAdmitted(): boolean {
-    const { standing } = this.membership;
+    const { state: membershipState } = this.membership;
     // A removed leader keeps running until it has transferred leadership.
-    return (standing === 'member' || (standing === 'removed' && this.#o.leads())) && !this.repair.asks;
+    return (membershipState === 'member' || (membershipState === 'removed' && this.#options.isLeader())) && !this.repair.isCollectingTerms;
   }
 
   /**
@@ -128,23 +128,23 @@ export class Admission {
    * that removes it, and learns of it only when its peers refuse it. Those refusals are unauthenticated, so they affect
    * only this report.
    */
-  get standing(): Standing {
-    const { standing } = this.membership;
-    return standing === 'member' && this.#isLetGo ? 'removed' : standing;
+  get membershipState(): MembershipState {
+    const { state: membershipState } = this.membership;
+    return membershipState === 'member' && this.#isRejectedByPeers ? 'removed' : membershipState;
   }
 
-  get #isLetGo(): boolean {
-    const others = this.membership.ids.filter((peer) => peer !== this.#o.id);
-    return 2 * others.filter((peer) => this.book.isLetGoBy(peer)).length > others.length;
+  get #isRejectedByPeers(): boolean {
+    const others = this.membership.ids.filter((peer) => peer !== this.#options.id);
+    return 2 * others.filter((peer) => this.peerTable.isRejectedBy(peer)).length > others.length;
   }
 
   /** The most important membership warning for the operator, or an empty string. */
-  get remark(): string {
-    return this.#remarks.of(this, this.#runsTwice, this.#isLetGo);
+  get warning(): string {
+    return this.#warnings.mostImportant(this, this.#duplicateNodeWarning, this.#isRejectedByPeers);
   }
 
   get mayCampaign(): boolean {
-    return this.takesPart && (this.repair.phase === 'whole' || this.repair.phase === 'noting');
+    return this.isParticipating && (this.repair.phase === 'whole' || this.repair.phase === 'noting');
   }
 
   // SAFETY: the cluster id.
@@ -155,73 +155,73 @@ export class Admission {
   // Assumes: the id is not revealed before that entry is applied, and only committed entries are applied.
   // Tested:  test/kv/cluster-id.test.ts
   /** Reads the cluster id from the state machine, unless it is already known. */
-  findCluster(): void {
+  loadClusterId(): void {
     const { membership } = this;
-    if (membership.cluster !== '') return;
-    membership.cluster = this.#o.storage.stateMachine.clusterId(this.#o.group);
-    if (membership.cluster === '') return;
-    this.#o.logger.info('learned the cluster id', { replica: this.#o.id, cluster: membership.cluster });
-    this.#o.network.announce();
+    if (membership.clusterId !== '') return;
+    membership.clusterId = this.#options.storage.stateMachine.clusterId(this.#options.metaGroupId);
+    if (membership.clusterId === '') return;
+    this.#options.logger.info('learned the cluster id', { replica: this.#options.id, cluster: membership.clusterId });
+    this.#options.network.announce();
   }
 
   /** Called when a configuration of the meta group commits. */
-  onConf(corrected: readonly ReplicaId[]): void {
-    this.#notes.saveMembers();
-    this.repair.onMembers(this.membership.index);
-    for (const id of corrected) this.#o.network.disconnect(id);
-    this.meetMembers();
-    const { standing } = this.membership;
-    if (standing === 'removed') {
-      this.#remarks.removed();
-      this.#o.onStanding();
-    } else if (standing === 'stranger') this.#disowned('the committed membership records a different directory id for this node');
+  onConfCommitted(corrected: readonly ReplicaId[]): void {
+    this.#persistence.saveMembers();
+    this.repair.onConfAdopted(this.membership.index);
+    for (const id of corrected) this.#options.network.disconnect(id);
+    this.syncPeers();
+    const { state: membershipState } = this.membership;
+    if (membershipState === 'removed') {
+      this.#warnings.onRemoved();
+      this.#options.onMembershipStateChange();
+    } else if (membershipState === 'stranger') this.#onIdentityMismatch('the committed membership records a different directory id for this node');
   }
 
   /** Connects the network to the current members only, and disconnects peers that are too old for the feature level. */
-  meetMembers(): void {
+  syncPeers(): void {
     const { membership } = this;
-    const isNews = this.#news.tell();
-    for (const id of this.book.tooOldFor(membership.conf.level)) this.#o.network.disconnect(id);
+    const membersChanged = this.#changeLog.logChanges();
+    for (const id of this.peerTable.tooOldFor(membership.conf.level)) this.#options.network.disconnect(id);
     const peers = new Map(membership.ids.map((id) => [id, membership.addressesOf(id)]));
     peers.delete(membership.id);
-    for (const [id, address] of this.#newcomers) {
-      if (id > membership.newestId) peers.set(id, [address]);
-      else this.#newcomers.delete(id);
+    for (const [id, address] of this.#recentlyJoined) {
+      if (id > membership.highestNodeId) peers.set(id, [address]);
+      else this.#recentlyJoined.delete(id);
     }
-    this.#o.network.setPeers(peers);
-    if (isNews) this.#o.network.announce();
+    this.#options.network.setPeers(peers);
+    if (membersChanged) this.#options.network.announce();
   }
 
   /**
    * Returns the encoded configuration to persist with a snapshot: the snapshot's `conf`, merged with local knowledge.
    */
-  noting(conf: Uint8Array): Uint8Array {
-    return conf.length === 0 ? this.membership.encode() : this.membership.noting(decodeGroupConf(conf));
+  confForSnapshot(conf: Uint8Array): Uint8Array {
+    return conf.length === 0 ? this.membership.encode() : this.membership.encodeWithSnapshotConf(decodeGroupConf(conf));
   }
 
   /** Called when `bytes`, the result of `confForSnapshot`, is durable as the configuration at `index`. */
-  onNoted(index: number, bytes: Uint8Array): void {
-    this.membership.note(decodeGroupConf(bytes), index);
-    this.repair.onMembers(index);
-    this.meetMembers();
-    if (this.membership.saved(bytes)) this.#o.network.announce();
+  onSnapshotConfSaved(index: number, bytes: Uint8Array): void {
+    this.membership.adoptSnapshotConf(decodeGroupConf(bytes), index);
+    this.repair.onConfAdopted(index);
+    this.syncPeers();
+    if (this.membership.onSaved(bytes)) this.#options.network.announce();
   }
 
   /** Called when the WAL is durable up to `walSeq`. */
-  saved(ticket: number): void {
-    if (!this.#notes.saved(ticket)) return;
-    this.#o.network.announce();
-    this.admitIfKnown();
+  onDurable(walSeq: number): void {
+    if (!this.#persistence.onDurable(walSeq)) return;
+    this.#options.network.announce();
+    this.tryAdmit();
   }
 
   /**
    * Starts admission. A node that has just joined first persists the membership it received, and participates after
    * that.
    */
-  begin(): void {
-    if (this.membership.knownUid(this.membership.id) === null && !this.membership.isFounding) this.#notes.saveMembers();
-    this.meetMembers();
-    this.admitIfKnown();
+  start(): void {
+    if (this.membership.durableUidOf(this.membership.id) === null && !this.membership.isInitialCluster) this.#persistence.saveMembers();
+    this.syncPeers();
+    this.tryAdmit();
   }
 
   // SAFETY: the first node of a cluster that grew from a standalone store is restarted with its old options on a wiped
@@ -236,50 +236,50 @@ export class Admission {
   /**
    * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
    */
-  get #maySucceedItself(): boolean {
-    const { id, founders } = this.#o;
-    const { standing, isFounding } = this.membership;
-    return standing === 'blank' && isFounding && founders.size === 1 && founders.get(id) !== '';
+  get #mayReplaceFormerMember(): boolean {
+    const { id, initialCluster } = this.#options;
+    const { state: membershipState, isInitialCluster } = this.membership;
+    return membershipState === 'blank' && isInitialCluster && initialCluster.size === 1 && initialCluster.get(id) !== '';
   }
 
-  #judgeCaller({ replica, knownUid }: PeerHello): void {
+  #checkForFormerCluster({ replica, knownUid }: PeerHello): void {
     if (knownUid === null || knownUid === this.membership.uid) return;
-    this.#isSucceeded = true;
-    this.membership.disown();
-    this.#disowned(`node ${replica} belongs to a cluster that records a different data directory for this node`);
+    this.#replacesFormerMember = true;
+    this.membership.markIdentityMismatch();
+    this.#onIdentityMismatch(`node ${replica} belongs to a cluster that records a different data directory for this node`);
   }
 
   /**
    * Makes this node a member, if enough peers have recorded its directory id.
    * @throws EraftError if that cannot be persisted. In a cluster of several nodes, a full disk is retried instead.
    */
-  admitIfKnown(): void {
-    const isEarly = this.#maySucceedItself && this.#o.clock.now() - this.#began < CALLERS_MS;
-    if (isEarly || this.#isSucceeded) return;
-    if (!this.membership.mayBeAdmitted || !this.#notes.write(() => this.#o.storage.markInitialized())) return;
+  tryAdmit(): void {
+    const isStillWaiting = this.#mayReplaceFormerMember && this.#options.clock.now() - this.#startedAt < BOOTSTRAP_WAIT_MS;
+    if (isStillWaiting || this.#replacesFormerMember) return;
+    if (!this.membership.mayBeAdmitted || !this.#persistence.tryWrite(() => this.#options.storage.markInitialized())) return;
     this.membership.admit();
-    this.#o.logger.info('this node was admitted to the cluster', { replica: this.#o.id });
-    this.#o.network.announce();
-    this.#o.onStanding();
+    this.#options.logger.info('this node was admitted to the cluster', { replica: this.#options.id });
+    this.#options.network.announce();
+    this.#options.onMembershipStateChange();
   }
 
   /** Called on each tick. Retries an admission that was delayed by a full disk or by the bootstrap wait. */
-  goOnWithNotes(): void {
-    if (this.#notes.isOwed || this.#maySucceedItself) this.admitIfKnown();
+  retryAdmission(): void {
+    if (this.#persistence.isRetryPending || this.#mayReplaceFormerMember) this.tryAdmit();
   }
 
   /**
    * Advances log repair by one phase, if possible. Returns whether it did.
    * @param isPersisted - True if all state of the Raft core is durable.
    */
-  goOnWithRepair(node: RaftNode, settled: boolean): boolean {
+  advanceRepair(raft: RaftNode, isPersisted: boolean): boolean {
     const { repair } = this;
-    const { storage, logger, id, group, network } = this.#o;
-    if (repair.phase === 'noting' && settled && !this.#notes.write(() => storage.setRepaired(group))) return false;
-    if (!repair.advance(node, settled)) return false;
+    const { storage, logger, id, metaGroupId, network } = this.#options;
+    if (repair.phase === 'noting' && isPersisted && !this.#persistence.tryWrite(() => storage.setRepaired(metaGroupId))) return false;
+    if (!repair.advance(raft, isPersisted)) return false;
     if (repair.phase === 'whole') {
-      this.#openings.accountForAll();
-      storage.setRepaired(group);
+      this.#incarnations.markAllRecovered();
+      storage.setRepaired(metaGroupId);
       logger.info('the log is repaired; this node votes again', { event: 'log-repaired', replica: id });
       network.announce();
     } else logger.info('log repair is in progress', { replica: id, phase: repair.phase });
@@ -287,96 +287,96 @@ export class Admission {
   }
 
   hello(to: ReplicaId): PeerHello {
-    const { id, storage, labels, founders } = this.#o;
+    const { id, storage, labels, initialCluster } = this.#options;
     return {
-      ...infoOf(this.#o.build),
-      ...this.#o.circle(),
+      ...infoOf(this.#options.build),
+      ...this.#options.knownMembers(),
       founders: storage.identity.founders,
-      cluster: this.membership.cluster,
+      cluster: this.membership.clusterId,
       replica: id,
       uid: this.membership.uid,
       to,
       clientAddress: this.clientAddress,
       labels,
-      peerAddress: founders.get(id) ?? '',
-      blank: this.membership.standing !== 'member',
-      knownUid: this.membership.knownUid(to),
-      knownBoots: this.#openings.knownOf(to, this.membership.knownUid(to)),
-      continues: this.#openings.continuedFrom(to),
+      peerAddress: initialCluster.get(id) ?? '',
+      blank: this.membership.state !== 'member',
+      knownUid: this.membership.durableUidOf(to),
+      knownBoots: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
+      continues: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
-      term: this.#o.term(),
+      term: this.#options.term(),
       damaged: this.repair.phase !== 'whole',
-      boot: this.#openings.boot,
+      boot: this.#incarnations.current,
     };
   }
 
-  judge(theirs: PeerHello, dialled: ReplicaId | null): Refusal | null {
-    const { id, storage } = this.#o;
-    const { uid, cluster, newestId } = this.membership;
+  validateHello(peerHello: PeerHello, dialled: ReplicaId | null): Refusal | null {
+    const { id, storage } = this.#options;
+    const { uid, clusterId, highestNodeId } = this.membership;
     // Do this regardless of which id the peer dialled: a node that had joined loses its id along with its disk.
-    if (this.#maySucceedItself && theirs.founders === storage.identity.founders) this.#judgeCaller(theirs);
+    if (this.#mayReplaceFormerMember && peerHello.founders === storage.identity.founders) this.#checkForFormerCluster(peerHello);
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
-    const { founders } = storage.identity;
-    const level = this.#o.level();
-    return judgeHello({ founders, cluster, replica: id, uid, newestId, level, memberUid }, theirs, dialled);
+    const { founders: initialCluster } = storage.identity;
+    const level = this.#options.level();
+    return judgeHello({ founders: initialCluster, cluster: clusterId, replica: id, uid, newestId: highestNodeId, level, memberUid }, peerHello, dialled);
   }
 
   onHello(hello: PeerHello): void {
     const peerAddress = hostPortOf(hello.peerAddress) === null ? '' : hello.peerAddress;
-    const theirs = { ...hello, peerAddress };
-    const { clientAddress, uid, levelMax, labels, damaged } = theirs;
-    if (this.membership.uidOf(theirs.replica) === undefined) this.#newcomers.set(theirs.replica, peerAddress);
-    const { trouble } = this.book.factsOf(theirs.replica);
-    this.book.peers.set(theirs.replica, { clientAddress, peerAddress, uid, levelMax, labels, damaged, trouble });
-    if (this.membership.onHello(theirs)) this.#notes.saveMembers();
-    this.repair.onHello(theirs);
-    const forgotten = this.#openings.onHello(theirs);
-    if (forgotten !== '') this.#doubt(forgotten);
-    else if (this.#openings.owesHello(theirs.replica)) this.#o.network.announce();
-    this.admitIfKnown();
+    const peerHello = { ...hello, peerAddress };
+    const { clientAddress, uid, levelMax, labels, damaged } = peerHello;
+    if (this.membership.uidOf(peerHello.replica) === undefined) this.#recentlyJoined.set(peerHello.replica, peerAddress);
+    const { error: peerError } = this.peerTable.infoOf(peerHello.replica);
+    this.peerTable.peers.set(peerHello.replica, { clientAddress, peerAddress, uid, levelMax, labels, isRepairing: damaged, error: peerError });
+    if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
+    this.repair.onHello(peerHello);
+    const rollbackReason = this.#incarnations.onHello(peerHello);
+    if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
+    else if (this.#incarnations.needsNewHello(peerHello.replica)) this.#options.network.announce();
+    this.tryAdmit();
   }
 
   /**
    * Starts log repair and notifies the peers at once, so that leaders stop counting this node's earlier
    * acknowledgements.
    */
-  #doubt(why: string): void {
-    if (!this.repair.doubt(why)) return;
-    const { storage, logger, network, onStanding, onDoubt, id } = this.#o;
-    storage.incarnations.setRollbackSuspected(why);
-    onDoubt();
+  #suspectDataLoss(reason: string): void {
+    if (!this.repair.suspectDataLoss(reason)) return;
+    const { storage, logger, network, onMembershipStateChange, onDataLossSuspected, id } = this.#options;
+    storage.incarnations.setRollbackSuspected(reason);
+    onDataLossSuspected();
     logger.error(
       'this node may have lost acknowledged writes; it does not vote until it has recovered them from its peers',
       {
         event: 'data-loss-suspected',
         replica: id,
-        why,
+        reason,
       },
     );
     network.announce();
-    onStanding();
+    onMembershipStateChange();
   }
 
-  onTrouble(id: ReplicaId, trouble: Trouble | null): void {
-    const wasLetGo = this.#isLetGo;
-    this.book.peers.set(id, { ...this.book.factsOf(id), trouble });
-    if (this.#isLetGo && !wasLetGo) this.#o.logger.warn(this.#remarks.letGo, { event: 'removed' });
-    this.#judgeTwins();
-    if (trouble === null) return;
-    const { by, code, about, why } = trouble;
-    const facts = { replica: this.#o.id, peer: id, code, why };
+  onPeerError(id: ReplicaId, peerError: Trouble | null): void {
+    const wasRejected = this.#isRejectedByPeers;
+    this.peerTable.peers.set(id, { ...this.peerTable.infoOf(id), error: peerError });
+    if (this.#isRejectedByPeers && !wasRejected) this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
+    this.#updateDuplicateNodeState();
+    if (peerError === null) return;
+    const { by, code, about, why: reason } = peerError;
+    const logFields = { replica: this.#options.id, peer: id, code, reason };
     if (by === 'network') {
-      this.#o.logger.info('a peer is unreachable', facts);
+      this.#options.logger.info('a peer is unreachable', logFields);
       return;
     }
-    this.#o.logger.error(by === 'us' ? 'refused a peer' : 'a peer refused this node', facts);
-    if (code !== 'ERAFT_REPLICA_UNKNOWN' || about !== this.#o.id || this.membership.standing !== 'blank') return;
-    this.membership.disown();
-    this.#disowned(why);
+    this.#options.logger.error(by === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
+    if (code !== 'ERAFT_REPLICA_UNKNOWN' || about !== this.#options.id || this.membership.state !== 'blank') return;
+    this.membership.markIdentityMismatch();
+    this.#onIdentityMismatch(reason);
   }
 
-  onListening(problem: string): void {
-    this.#remarks.onListening(problem);
+  onListenStatus(problem: string): void {
+    this.#warnings.onListenStatus(problem);
   }
 
   // SAFETY: a data directory was copied, and the copy runs alongside the original.
@@ -387,21 +387,21 @@ export class Admission {
   //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
   //          never be run (docs/operations.md).
   // Tested:  test/kv/copied-folder.test.ts
-  #judgeTwins(): void {
-    const { twin } = this.book;
-    if (twin === this.#runsTwice) return;
-    this.#runsTwice = twin;
-    this.#o.onStanding();
+  #updateDuplicateNodeState(): void {
+    const { duplicateNodeWarning } = this.peerTable;
+    if (duplicateNodeWarning === this.#duplicateNodeWarning) return;
+    this.#duplicateNodeWarning = duplicateNodeWarning;
+    this.#options.onMembershipStateChange();
   }
 
-  #disowned(why: string): void {
-    this.#remarks.disowned(why, this.membership.uid);
-    this.#o.onStanding();
+  #onIdentityMismatch(reason: string): void {
+    this.#warnings.onIdentityMismatch(reason, this.membership.uid);
+    this.#options.onMembershipStateChange();
   }
 }
 
 /** Returns 16 random hexadecimal digits. */
-export function drawId(random: Random): string {
+export function randomId(random: Random): string {
   const half = (): string => (1 + Math.floor(random() * 0xffff_ffff)).toString(16).padStart(8, '0');
   return half() + half();
 }

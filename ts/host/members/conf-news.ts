@@ -3,34 +3,34 @@ import { confStateOf } from '../../proto/group-conf.js';
 import type { Membership } from './membership.js';
 
 /** Logs changes of the cluster's members and of its feature level. */
-export class ConfNews {
+export class MembershipChangeLogger {
   readonly #logger: Logger;
   readonly #membership: Membership;
-  #members: string;
-  #level: number;
+  #loggedMembers: string;
+  #loggedLevel: number;
 
   constructor(membership: Membership, logger: Logger) {
     this.#logger = logger;
     this.#membership = membership;
-    this.#members = membership.described;
-    this.#level = membership.conf.level.number;
+    this.#loggedMembers = membership.description;
+    this.#loggedLevel = membership.conf.level.number;
   }
 
   /** Returns whether the members have changed since the last call. */
-  tell(): boolean {
-    const { id: replica, described, conf } = this.#membership;
+  logChanges(): boolean {
+    const { id: replica, description, conf } = this.#membership;
     const { number, since } = conf.level;
-    const isNews = described !== '' && described !== this.#members;
-    if (isNews) {
+    const membersChanged = description !== '' && description !== this.#loggedMembers;
+    if (membersChanged) {
       const voters = confStateOf(conf).voters.toSorted((a, b) => a - b);
-      this.#logger.info(`cluster members: ${described}`, { replica, voters });
+      this.#logger.info(`cluster members: ${description}`, { replica, voters });
     }
-    if (number > this.#level) {
-      const what = `feature level ${number} is now active; eraft versions before ${since} are refused`;
-      this.#logger.info(what, { replica, featureLevel: number });
+    if (number > this.#loggedLevel) {
+      const message = `feature level ${number} is now active; eraft versions before ${since} are refused`;
+      this.#logger.info(message, { replica, featureLevel: number });
     }
-    if (isNews) this.#members = described;
-    this.#level = number;
-    return isNews;
+    if (membersChanged) this.#loggedMembers = description;
+    this.#loggedLevel = number;
+    return membersChanged;
   }
 }

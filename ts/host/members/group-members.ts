@@ -1,28 +1,28 @@
 import type { Build } from '../../base/feature-level.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Circle } from './witnesses.js';
+import type { KnownMembers } from './witnesses.js';
 
 /**
  * A replica's view of its group's members. `Membership` implements it for the meta group, and `ShardMembers` for
  * shards.
  */
-export interface Members {
+export interface GroupMembers {
   /** The id of the local replica. */
   readonly id: ReplicaId;
   readonly build: Build;
   /** The payload of the no-op entries that this replica creates as leader. */
-  readonly drawn: Uint8Array;
+  readonly noopPayload: Uint8Array;
   /** The latest committed configuration. */
   readonly conf: GroupConf;
   /** The log index of `conf`. */
   readonly index: number;
-  readonly circle: Circle;
+  readonly knownMembers: KnownMembers;
   /** Adopts the committed configuration at `index`. Returns the members whose recorded directory id it has changed. */
   adopt(conf: GroupConf, index: number): readonly ReplicaId[];
-  newLeadership(): void;
+  onBecomeLeader(): void;
   /** Returns a configuration with updated member details for the leader to propose, or null if nothing has changed. */
-  propose(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
+  pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null;
   /** Called when this leader has proposed a configuration. */
-  proposed(): void;
+  onConfProposed(): void;
 }

@@ -17,12 +17,12 @@ import type { ReplicaId } from '../../raft/messages.js';
  *
  * @param levelMaxOf - Returns the highest level that a member supports, or zero if it is disconnected.
  */
-export function risen(
+export function nextFeatureLevel(
   { level, members }: GroupConf,
   levels: Build['levels'],
   levelMaxOf: (id: ReplicaId) => number,
 ): FeatureLevel {
   if (highestOf(levels).number <= level.number) return level;
-  const understood = Math.min(...[...members.keys()].map(levelMaxOf));
-  return levels.findLast(({ number }) => number <= understood && number > level.number) ?? level;
+  const supportedByAll = Math.min(...[...members.keys()].map(levelMaxOf));
+  return levels.findLast(({ number }) => number <= supportedByAll && number > level.number) ?? level;
 }

@@ -9,32 +9,32 @@ import {
 } from '../../proto/group-conf.js';
 import type { PeerHello, Uid } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import { risen } from './level-rise.js';
-import type { Circle } from './witnesses.js';
+import { nextFeatureLevel } from './level-rise.js';
+import type { KnownMembers } from './witnesses.js';
 
 /** A node's relationship to its cluster. */
-export type Standing =
+export type MembershipState =
   | 'member' // votes and acknowledges entries
   | 'blank' // has never voted or acknowledged; checks its identity with its peers first
   | 'stranger' // the cluster records a different directory id for this node id
   | 'removed'; // was removed from the cluster
 
-export interface MembershipStart {
+export interface MembershipInit {
   readonly id: ReplicaId;
   readonly uid: Uid;
   /** The peer addresses from this node's options. */
   readonly addresses: ReadonlyMap<ReplicaId, string>;
-  readonly blank: boolean;
+  readonly isUninitialized: boolean;
   /** The initial cluster from this node's options. A saved configuration overrides it. */
-  readonly founders: readonly ReplicaId[];
+  readonly initialNodeIds: readonly ReplicaId[];
   /** The encoded configuration on disk, or undefined if none has been saved. */
-  readonly saved: Uint8Array | undefined;
+  readonly savedConf: Uint8Array | undefined;
   /** The configuration received on joining a running cluster. It replaces the initial cluster until one is saved. */
   readonly joined?: GroupConf | undefined;
   /** The log index of `savedConf` or `joined`, or zero if there is neither. */
   readonly index: number;
   /** 32 random hexadecimal digits, which become the cluster id if this node is the first leader. */
-  readonly drawn: string;
+  readonly clusterIdCandidate: string;
   readonly build: Build;
 }
 
@@ -74,44 +74,44 @@ export class Membership {
   readonly build: Build;
   readonly #addresses: ReadonlyMap<ReplicaId, string>;
   /** The payload of this node's no-op entries. That of the first entry in the log becomes the cluster id. */
-  readonly drawn: Uint8Array;
+  readonly noopPayload: Uint8Array;
   /** The cluster id, or an empty string until the entry that defines it is applied here. */
-  cluster = '';
+  clusterId = '';
   /** The log index of the last adopted configuration. */
   index: number;
   // The committed configuration, with missing uids filled in from the hellos that this node has received.
   #conf: GroupConf;
-  readonly #durable: Map<ReplicaId, Uid | null>;
+  readonly #durableUids: Map<ReplicaId, Uid | null>;
   // Peers that have reported themselves as initialized since this process started.
-  readonly #lived = new Map<ReplicaId, PeerHello>();
+  readonly #initializedPeers = new Map<ReplicaId, PeerHello>();
   // Nodes whose uid is in a configuration committed since this node last became leader.
-  readonly #confirmed = new Set<ReplicaId>();
-  readonly #answers = new Set<ReplicaId>();
+  readonly #publishedUids = new Set<ReplicaId>();
+  readonly #confirmations = new Set<ReplicaId>();
   /** Peers under log repair, with the incarnation that reported it. They may have lost configuration entries. */
-  readonly #damaged = new Map<ReplicaId, string>();
-  #owesMembers = false;
-  #standing: Standing;
+  readonly #repairingPeers = new Map<ReplicaId, string>();
+  #mustRepublishConf = false;
+  #state: MembershipState;
 
-  constructor(start: MembershipStart) {
-    this.id = start.id;
-    this.uid = start.uid;
-    this.build = start.build;
-    this.#addresses = start.addresses;
-    this.drawn = Buffer.from(start.drawn, 'hex');
-    this.index = start.index;
-    const begun = start.joined ?? foundedBy(start.founders, start.build.levels[0]);
-    this.#conf = start.saved === undefined ? begun : decodeGroupConf(start.saved);
-    this.#durable = new Map(start.saved === undefined ? [] : uidsOf(this.#conf));
-    this.#standing = start.blank ? 'blank' : 'member';
-    this.#judgeSelf();
+  constructor(init: MembershipInit) {
+    this.id = init.id;
+    this.uid = init.uid;
+    this.build = init.build;
+    this.#addresses = init.addresses;
+    this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
+    this.index = init.index;
+    const begun = init.joined ?? foundedBy(init.initialNodeIds, init.build.levels[0]);
+    this.#conf = init.savedConf === undefined ? begun : decodeGroupConf(init.savedConf);
+    this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
+    this.#state = init.isUninitialized ? 'blank' : 'member';
+    this.#updateOwnState();
   }
 
-  get standing(): Standing {
-    return this.#standing;
+  get state(): MembershipState {
+    return this.#state;
   }
 
   /** The highest id that any member is known to have had. */
-  get newestId(): ReplicaId {
+  get highestNodeId(): ReplicaId {
     return Math.max(this.#conf.nextId - 1, ...this.#conf.members.keys());
   }
 
@@ -126,7 +126,7 @@ export class Membership {
   }
 
   /** The voters and learners, formatted for logs. Empty during a joint configuration. */
-  get described(): string {
+  get description(): string {
     if ([...this.#conf.members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0)) return '';
     const inRole = (role: number): string =>
       this.ids.filter((id) => this.#conf.members.get(id)?.role === role).join(', ');
@@ -135,22 +135,22 @@ export class Membership {
   }
 
   /** True until the first membership change. */
-  get isFounding(): boolean {
+  get isInitialCluster(): boolean {
     return this.#conf.nextId === 0;
   }
 
-  get circle(): Circle {
+  get knownMembers(): KnownMembers {
     return { members: this.ids, nextId: this.#conf.nextId };
   }
 
   /** The number of peers that must have recorded this node's uid before it may participate. */
-  get askedOf(): number {
+  get requiredConfirmations(): number {
     const n = this.#conf.members.size;
-    return n === 1 || !this.isFounding ? 0 : n - (Math.floor(n / 2) + 1) + 1;
+    return n === 1 || !this.isInitialCluster ? 0 : n - (Math.floor(n / 2) + 1) + 1;
   }
 
-  get answers(): number {
-    return this.#answers.size;
+  get confirmationCount(): number {
+    return this.#confirmations.size;
   }
 
   /** Returns a member's uid, null if that is not known yet, or undefined if `id` is not a member. */
@@ -169,50 +169,50 @@ export class Membership {
    * change. After that the committed address does, and the options are a fallback in case all nodes have moved at once.
    */
   addressesOf(id: ReplicaId): readonly string[] {
-    const said = this.#conf.members.get(id)?.address ?? '';
-    const given = this.#addresses.get(id) ?? '';
-    const known = this.isFounding ? [given || said] : [said, given];
+    const committedAddress = this.#conf.members.get(id)?.address ?? '';
+    const configuredAddress = this.#addresses.get(id) ?? '';
+    const known = this.isInitialCluster ? [configuredAddress || committedAddress] : [committedAddress, configuredAddress];
     return [...new Set(known.filter((address) => address !== ''))];
   }
 
   /** Returns the uid that is durably recorded for node `id`, or null. Only this value may be confirmed to that node. */
-  knownUid(id: ReplicaId): Uid | null {
-    return this.#durable.get(id) ?? null;
+  durableUidOf(id: ReplicaId): Uid | null {
+    return this.#durableUids.get(id) ?? null;
   }
 
   /** Processes an accepted hello. Returns true if the configuration has changed and must be saved. */
-  onHello(theirs: PeerHello): boolean {
-    const { replica, uid } = theirs;
+  onHello(hello: PeerHello): boolean {
+    const { replica, uid } = hello;
     const member = this.#conf.members.get(replica);
     if (member === undefined) return false;
-    if (theirs.knownUid === this.uid) this.#answers.add(replica);
-    if (!theirs.blank) this.#lived.set(replica, theirs);
-    if (!theirs.damaged) this.#damaged.delete(replica);
-    else if (this.#damaged.get(replica) !== theirs.boot) {
-      this.#damaged.set(replica, theirs.boot);
-      this.#owesMembers = true;
+    if (hello.knownUid === this.uid) this.#confirmations.add(replica);
+    if (!hello.blank) this.#initializedPeers.set(replica, hello);
+    if (!hello.damaged) this.#repairingPeers.delete(replica);
+    else if (this.#repairingPeers.get(replica) !== hello.boot) {
+      this.#repairingPeers.set(replica, hello.boot);
+      this.#mustRepublishConf = true;
     }
     if (member.uid !== null) return false;
-    this.#set(replica, { ...member, uid });
+    this.#setMember(replica, { ...member, uid });
     return true;
   }
 
   /** True if this uninitialized node may become a member. The caller first marks the disk, and then calls `admit`. */
   get mayBeAdmitted(): boolean {
-    const asks = this.#standing === 'blank' || (this.#standing === 'stranger' && !this.#isReplaced);
-    const isKnown = this.isFounding ? this.#answers.size >= this.askedOf : this.knownUid(this.id) === this.uid;
-    return asks && isKnown;
+    const awaitsAdmission = this.#state === 'blank' || (this.#state === 'stranger' && !this.#isReplaced);
+    const isKnown = this.isInitialCluster ? this.#confirmations.size >= this.requiredConfirmations : this.durableUidOf(this.id) === this.uid;
+    return awaitsAdmission && isKnown;
   }
 
   admit(): void {
-    this.#standing = 'member';
+    this.#state = 'member';
   }
 
   /**
    * Called when a peer records a different uid for this node. Enough confirmations from other peers can still admit it.
    */
-  disown(): void {
-    if (this.#standing === 'blank') this.#standing = 'stranger';
+  markIdentityMismatch(): void {
+    if (this.#state === 'blank') this.#state = 'stranger';
   }
 
   /** Returns the bytes to persist. Call `onSaved` with the same bytes once they are durable. */
@@ -221,23 +221,23 @@ export class Membership {
   }
 
   /** Called when `bytes` are durable. Returns true if a durable uid has changed, so that hellos must be sent again. */
-  saved(bytes: Uint8Array): boolean {
+  onSaved(bytes: Uint8Array): boolean {
     let changed = false;
     for (const [id, uid] of uidsOf(decodeGroupConf(bytes))) {
-      if (this.#durable.get(id) !== uid) changed = true;
-      this.#durable.set(id, uid);
+      if (this.#durableUids.get(id) !== uid) changed = true;
+      this.#durableUids.set(id, uid);
     }
     return changed;
   }
 
   /** Makes the new leader publish all uids again, because earlier leaders may not have reached every node. */
-  newLeadership(): void {
-    this.#confirmed.clear();
-    this.#owesMembers = this.#damaged.size > 0;
+  onBecomeLeader(): void {
+    this.#publishedUids.clear();
+    this.#mustRepublishConf = this.#repairingPeers.size > 0;
   }
 
-  proposed(): void {
-    this.#owesMembers = false;
+  onConfProposed(): void {
+    this.#mustRepublishConf = false;
   }
 
   /**
@@ -246,28 +246,28 @@ export class Membership {
    *
    * @param levelMaxOf - Returns the highest level that another member supports, or zero if it is disconnected.
    */
-  propose(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
-    const others = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
-    const level = risen(this.#conf, this.build.levels, others);
-    let news = level !== this.#conf.level || this.#owesMembers;
+  pendingUpdate(levelMaxOf: (id: ReplicaId) => number): GroupConf | null {
+    const supportedLevel = (id: ReplicaId): number => (id === this.id ? Number.POSITIVE_INFINITY : levelMaxOf(id));
+    const level = nextFeatureLevel(this.#conf, this.build.levels, supportedLevel);
+    let hasUpdate = level !== this.#conf.level || this.#mustRepublishConf;
     for (const [id, { address }] of this.#conf.members) {
-      news ||=
-        this.#addressNow(id) !== address || (this.isFounding && !this.#confirmed.has(id) && this.#uidNow(id) !== null);
+      hasUpdate ||=
+        this.#currentAddress(id) !== address || (this.isInitialCluster && !this.#publishedUids.has(id) && this.#currentUid(id) !== null);
     }
-    if (!news) return null; // the common case
+    if (!hasUpdate) return null; // the common case
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => [
       id,
-      { ...member, uid: this.isFounding ? this.#uidNow(id) : member.uid, address: this.#addressNow(id) },
+      { ...member, uid: this.isInitialCluster ? this.#currentUid(id) : member.uid, address: this.#currentAddress(id) },
     ]);
     return { ...this.#conf, members: new Map(members), level };
   }
 
-  #addressNow(id: ReplicaId): string {
-    return this.#lived.get(id)?.peerAddress || (id === this.id ? this.#addresses.get(id) : '') || this.addressOf(id);
+  #currentAddress(id: ReplicaId): string {
+    return this.#initializedPeers.get(id)?.peerAddress || (id === this.id ? this.#addresses.get(id) : '') || this.addressOf(id);
   }
 
-  #uidNow(id: ReplicaId): Member['uid'] {
-    return id === this.id ? this.uid : (this.#lived.get(id)?.uid ?? null);
+  #currentUid(id: ReplicaId): Member['uid'] {
+    return id === this.id ? this.uid : (this.#initializedPeers.get(id)?.uid ?? null);
   }
 
   /**
@@ -281,30 +281,30 @@ export class Membership {
     this.index = index;
     const corrected: ReplicaId[] = [];
     const members = [...conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
-      const before = this.#conf.members.get(id)?.uid ?? null;
-      if (member.uid === null) return [id, { ...member, uid: before }];
-      if (before !== null && before !== member.uid) corrected.push(id);
-      this.#confirmed.add(id);
+      const previousUid = this.#conf.members.get(id)?.uid ?? null;
+      if (member.uid === null) return [id, { ...member, uid: previousUid }];
+      if (previousUid !== null && previousUid !== member.uid) corrected.push(id);
+      this.#publishedUids.add(id);
       return [id, member];
     });
     this.#conf = { ...conf, members: new Map(members) };
-    this.#judgeSelf();
+    this.#updateOwnState();
     return corrected.filter((id) => id !== this.id);
   }
 
   /** Adopts the configuration of a snapshot. In the initial cluster, uids that are already recorded here are kept. */
-  note(conf: GroupConf, index: number): void {
+  adoptSnapshotConf(conf: GroupConf, index: number): void {
     this.index = index;
-    this.#conf = this.#noted(conf);
-    this.#judgeSelf();
+    this.#conf = this.#mergeSnapshotConf(conf);
+    this.#updateOwnState();
   }
 
   /** Returns what `encode` would return after `adoptSnapshotConf`. */
-  noting(conf: GroupConf): Uint8Array {
-    return encodeGroupConf(this.#noted(conf));
+  encodeWithSnapshotConf(conf: GroupConf): Uint8Array {
+    return encodeGroupConf(this.#mergeSnapshotConf(conf));
   }
 
-  #noted(conf: GroupConf): GroupConf {
+  #mergeSnapshotConf(conf: GroupConf): GroupConf {
     if (conf.nextId !== 0) return conf;
     const members = [...this.#conf.members].map(([id, member]): readonly [ReplicaId, Member] => {
       const uid = member.uid ?? conf.members.get(id)?.uid ?? null;
@@ -314,14 +314,14 @@ export class Membership {
     return { ...this.#conf, members: new Map(members), voters, level, splitLimits };
   }
 
-  #set(id: ReplicaId, member: Member): void {
+  #setMember(id: ReplicaId, member: Member): void {
     this.#conf = { ...this.#conf, members: new Map(this.#conf.members).set(id, member) };
   }
 
-  #judgeSelf(): void {
+  #updateOwnState(): void {
     const { members, nextId } = this.#conf;
-    if (!members.has(this.id) && this.id < nextId) this.#standing = 'removed';
-    else if (this.#isReplaced) this.#standing = 'stranger';
+    if (!members.has(this.id) && this.id < nextId) this.#state = 'removed';
+    else if (this.#isReplaced) this.#state = 'stranger';
   }
 
   /** True if the configuration has a different uid for this node, or does not list it. */

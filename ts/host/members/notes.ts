@@ -4,45 +4,45 @@ import type { Storage } from '../../storage/index.js';
 import type { Membership } from './membership.js';
 
 /** The delay before a write that failed on a full disk is retried. */
-const AGAIN_MS = 1_000;
+const RETRY_MS = 1_000;
 
-export interface NotesOptions {
-  readonly group: number;
+export interface MembershipPersistenceOptions {
+  readonly metaGroupId: number;
   readonly storage: Storage;
   readonly clock: Clock;
   readonly membership: Membership;
 }
 
 /** Persists the meta group's configuration, and this node's admission and repair marks. */
-export class Notes {
-  readonly #o: NotesOptions;
-  #saving: { ticket: number; bytes: Uint8Array }[] = [];
-  #againAt = Number.NEGATIVE_INFINITY;
+export class MembershipPersistence {
+  readonly #options: MembershipPersistenceOptions;
+  #pendingSaves: { walSeq: number; bytes: Uint8Array }[] = [];
+  #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(options: NotesOptions) {
-    this.#o = options;
+  constructor(options: MembershipPersistenceOptions) {
+    this.#options = options;
   }
 
   /** True if a write failed on a full disk and has not succeeded since. */
-  get isOwed(): boolean {
-    return this.#againAt !== Number.NEGATIVE_INFINITY;
+  get isRetryPending(): boolean {
+    return this.#retryAt !== Number.NEGATIVE_INFINITY;
   }
 
   /** Submits the current configuration to the WAL. */
   saveMembers(): void {
-    const { storage, membership, group } = this.#o;
+    const { storage, membership, metaGroupId } = this.#options;
     const bytes = membership.encode();
-    this.#saving.push({ ticket: storage.log.saveConf(group, membership.index, bytes), bytes });
+    this.#pendingSaves.push({ walSeq: storage.log.saveConf(metaGroupId, membership.index, bytes), bytes });
   }
 
   /** Called when the WAL is durable up to `walSeq`. Returns true if a durable uid has changed and must be announced. */
-  saved(ticket: number): boolean {
-    let isNews = false;
-    while ((this.#saving[0]?.ticket ?? Number.POSITIVE_INFINITY) <= ticket) {
-      const saved = this.#saving.shift();
-      if (saved !== undefined && this.#o.membership.saved(saved.bytes)) isNews = true;
+  onDurable(walSeq: number): boolean {
+    let changed = false;
+    while ((this.#pendingSaves[0]?.walSeq ?? Number.POSITIVE_INFINITY) <= walSeq) {
+      const completed = this.#pendingSaves.shift();
+      if (completed !== undefined && this.#options.membership.onSaved(completed.bytes)) changed = true;
     }
-    return isNews;
+    return changed;
   }
 
   /**
@@ -50,16 +50,16 @@ export class Notes {
    *
    * @throws EraftError if the write fails for another reason, or if the disk of a single-node cluster is full.
    */
-  write(write: () => void): boolean {
-    const { clock, membership } = this.#o;
-    if (clock.now() < this.#againAt) return false;
+  tryWrite(durableWrite: () => void): boolean {
+    const { clock, membership } = this.#options;
+    if (clock.now() < this.#retryAt) return false;
     try {
-      write();
-      this.#againAt = Number.NEGATIVE_INFINITY;
+      durableWrite();
+      this.#retryAt = Number.NEGATIVE_INFINITY;
       return true;
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_DISK_FULL' || membership.ids.length === 1) throw error;
-      this.#againAt = clock.now() + AGAIN_MS;
+      this.#retryAt = clock.now() + RETRY_MS;
       return false;
     }
   }

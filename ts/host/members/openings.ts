@@ -3,23 +3,23 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
 /** The current incarnation that a storage reports if it does not record incarnations. */
-const NONE = '0'.repeat(16);
+const NO_INCARNATION = '0'.repeat(16);
 /** The number of recovered incarnations that are remembered. The oldest are dropped first. */
-const ACCOUNTED_MAX = 1024;
+const RECOVERED_MAX = 1024;
 
-interface Met {
+interface PeerIncarnations {
   readonly uid: Uid;
   /** Oldest first. */
-  readonly boots: readonly string[];
+  readonly incarnations: readonly string[];
 }
 
 /** The state that is stored as JSON in the data directory. */
-interface Notes {
-  readonly met: readonly (readonly [ReplicaId, Met])[];
-  readonly accounted: readonly string[];
+interface SavedState {
+  readonly peers: readonly (readonly [ReplicaId, PeerIncarnations])[];
+  readonly recovered: readonly string[];
 }
 
-const NO_NOTES: Notes = { met: [], accounted: [] };
+const EMPTY_STATE: SavedState = { peers: [], recovered: [] };
 
 // SAFETY: a data directory is replaced by an older copy of itself (rollback detection).
 //
@@ -44,66 +44,66 @@ const NO_NOTES: Notes = { met: [], accounted: [] };
 // - All peers that saw a later incarnation are down, or there are none.
 // - The copy was taken from a running node, such as by a volume snapshot, and the node has not restarted since.
 // - The peer crashed within milliseconds of the first hello, before it had stored the incarnation.
-export class Openings {
+export class Incarnations {
   /** The incarnation id of this process: 16 hexadecimal digits. */
-  readonly boot: string;
+  readonly current: string;
   readonly #store: Pick<IncarnationStore, 'has' | 'setMembershipRecord'>;
-  readonly #met: Map<ReplicaId, Met>;
-  readonly #told = new Map<ReplicaId, readonly string[]>();
-  readonly #said = new Map<ReplicaId, string | null>();
+  readonly #peers: Map<ReplicaId, PeerIncarnations>;
+  readonly #reportedByPeer = new Map<ReplicaId, readonly string[]>();
+  readonly #confirmedToPeer = new Map<ReplicaId, string | null>();
   /** Incarnations that this directory did not run, but whose acknowledged state log repair has restored. */
-  readonly #accounted: Set<string>;
+  readonly #recovered: Set<string>;
 
   /** @param fallbackId - The incarnation id to use if the storage does not record incarnations. */
-  constructor(store: Omit<IncarnationStore, 'setRollbackSuspected'>, drawn: string) {
+  constructor(store: Omit<IncarnationStore, 'setRollbackSuspected'>, fallbackId: string) {
     this.#store = store;
-    this.boot = store.current === NONE ? drawn : store.current;
-    const notes = store.membershipRecord();
-    const kept = notes.length === 0 ? NO_NOTES : (JSON.parse(new TextDecoder().decode(notes)) as Notes);
-    this.#met = new Map(kept.met);
-    this.#accounted = new Set(kept.accounted);
+    this.current = store.current === NO_INCARNATION ? fallbackId : store.current;
+    const savedBytes = store.membershipRecord();
+    const saved = savedBytes.length === 0 ? EMPTY_STATE : (JSON.parse(new TextDecoder().decode(savedBytes)) as SavedState);
+    this.#peers = new Map(saved.peers);
+    this.#recovered = new Set(saved.recovered);
   }
 
   /** Returns the recorded incarnations of node `id`, for a hello to it. Empty unless they belong to directory `uid`. */
-  knownOf(id: ReplicaId, uid: Uid | null): readonly string[] {
-    const met = this.#met.get(id);
-    return met !== undefined && met.uid === uid ? met.boots : [];
+  incarnationsOf(id: ReplicaId, uid: Uid | null): readonly string[] {
+    const peer = this.#peers.get(id);
+    return peer !== undefined && peer.uid === uid ? peer.incarnations : [];
   }
 
   /**
    * Returns the latest incarnation of this node that peer `id` has reported, if this directory knows it. Otherwise
    * null.
    */
-  continuedFrom(id: ReplicaId): string | null {
-    const told = this.#told.get(id)?.at(-1);
-    const known = told !== undefined && this.#knows(told) ? told : null;
-    this.#said.set(id, known);
-    return known;
+  confirmFor(id: ReplicaId): string | null {
+    const reported = this.#reportedByPeer.get(id)?.at(-1);
+    const incarnation = reported !== undefined && this.#isOwn(reported) ? reported : null;
+    this.#confirmedToPeer.set(id, incarnation);
+    return incarnation;
   }
 
   /**
    * Returns whether peer `id` still needs confirmation of the incarnation that it reported. Hellos that cross in flight
    * lack it, and without it the peer would never record the current incarnation.
    */
-  owesHello(id: ReplicaId): boolean {
-    const told = this.#told.get(id)?.at(-1);
-    return told !== undefined && told !== this.boot && told !== this.#said.get(id) && this.#knows(told);
+  needsNewHello(id: ReplicaId): boolean {
+    const reported = this.#reportedByPeer.get(id)?.at(-1);
+    return reported !== undefined && reported !== this.current && reported !== this.#confirmedToPeer.get(id) && this.#isOwn(reported);
   }
 
   /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
-  onHello({ replica, uid, boot, knownBoots, continues }: PeerHello): string {
-    const met = this.#met.get(replica);
-    const before = met?.uid === uid ? met.boots : [];
-    const last = before.at(-1);
-    if (last === undefined || (last === continues && last !== boot)) {
-      this.#met.set(replica, { uid, boots: [...before, boot].slice(-KNOWN_BOOTS_MAX) });
+  onHello({ replica, uid, boot: peerIncarnation, knownBoots, continues }: PeerHello): string {
+    const peer = this.#peers.get(replica);
+    const previous = peer?.uid === uid ? peer.incarnations : [];
+    const last = previous.at(-1);
+    if (last === undefined || (last === continues && last !== peerIncarnation)) {
+      this.#peers.set(replica, { uid, incarnations: [...previous, peerIncarnation].slice(-KNOWN_BOOTS_MAX) });
       this.#save();
     }
-    const known = knownBoots.at(-1);
-    if (known === undefined) return '';
-    this.#told.set(replica, knownBoots);
-    if (this.#knows(known)) return '';
-    return `node ${replica} saw an incarnation of this node (${known}) that the data directory does not know, so the directory is an older copy`;
+    const incarnation = knownBoots.at(-1);
+    if (incarnation === undefined) return '';
+    this.#reportedByPeer.set(replica, knownBoots);
+    if (this.#isOwn(incarnation)) return '';
+    return `node ${replica} saw an incarnation of this node (${incarnation}) that the data directory does not know, so the directory is an older copy`;
   }
 
   /**
@@ -111,19 +111,19 @@ export class Openings {
    * clearing the repair mark. Otherwise a peer could report the same incarnation after a restart, and trigger another
    * repair.
    */
-  accountForAll(): void {
-    const forgotten = [...this.#told.values()].flat().filter((told) => !this.#knows(told));
-    if (forgotten.length === 0) return;
-    for (const told of forgotten) this.#accounted.add(told);
+  markAllRecovered(): void {
+    const unknown = [...this.#reportedByPeer.values()].flat().filter((reported) => !this.#isOwn(reported));
+    if (unknown.length === 0) return;
+    for (const reported of unknown) this.#recovered.add(reported);
     this.#save();
   }
 
   #save(): void {
-    const notes: Notes = { met: [...this.#met], accounted: [...this.#accounted].slice(-ACCOUNTED_MAX) };
-    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(notes)));
+    const state: SavedState = { peers: [...this.#peers], recovered: [...this.#recovered].slice(-RECOVERED_MAX) };
+    this.#store.setMembershipRecord(new TextEncoder().encode(JSON.stringify(state)));
   }
 
-  #knows(boot: string): boolean {
-    return boot === this.boot || this.#accounted.has(boot) || this.#store.has(boot);
+  #isOwn(incarnation: string): boolean {
+    return incarnation === this.current || this.#recovered.has(incarnation) || this.#store.has(incarnation);
   }
 }

@@ -2,7 +2,7 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage } from '../../storage/index.js';
-import type { Witnesses } from './witnesses.js';
+import type { RecoveryQuorum } from './witnesses.js';
 
 /**
  * - `intact`: no loss is known.
@@ -40,22 +40,22 @@ export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
 //          under repair themselves are not counted. The damage mark stays on disk until the new term and vote are
 //          durable. A standalone store has no peers to repair from, and refuses to open instead.
 // Tested:  test/host/repair.test.ts, test/raft/transcripts/follower-forgot.txt
-export class Repair {
-  readonly #witnesses: Witnesses;
+export class LogRepair {
+  readonly #recoveryQuorum: RecoveryQuorum;
   #damage: LogDamage | undefined;
   #phase: RepairPhase;
-  #told = { term: 0, commit: 0 }; // the latest values received from a leader
-  #from = 0; // The commit index when catch-up began. All later entries are received without a gap.
-  #knowsMembers = false;
+  #leaderCommit = { term: 0, commit: 0 }; // the latest values received from a leader
+  #startCommit = 0; // The commit index when catch-up began. All later entries are received without a gap.
+  #hasFreshConf = false;
 
-  constructor(damage: LogDamage | undefined, witnesses: Witnesses) {
-    this.#witnesses = witnesses;
+  constructor(damage: LogDamage | undefined, recoveryQuorum: RecoveryQuorum) {
+    this.#recoveryQuorum = recoveryQuorum;
     this.#damage = damage;
     this.#phase = damage === undefined ? 'whole' : 'asking';
   }
 
   /** Starts repair for a loss of unknown extent. Returns false if such a repair is already in progress. */
-  doubt(description: string): boolean {
+  suspectDataLoss(description: string): boolean {
     if (this.#phase !== 'whole' && this.#damage?.known === false) return false;
     this.#damage = { description, maybeIndex: 0, maybeTerm: 0, maybeVote: 0, known: false, storeAhead: false };
     this.#phase = 'asking';
@@ -66,67 +66,67 @@ export class Repair {
     return this.#phase;
   }
 
-  get asks(): boolean {
+  get isCollectingTerms(): boolean {
     return this.#phase === 'asking';
   }
 
   /** A warning for the operator, or an empty string if the log is intact. */
   get problem(): string {
     if (this.#phase === 'whole') return '';
-    const doing = this.asks
-      ? this.#witnesses.describe(this.#damage?.known === false)
+    const activity = this.isCollectingTerms
+      ? this.#recoveryQuorum.describe(this.#damage?.known === false)
       : 'it is catching up from the leader';
-    return `this node may have lost acknowledged writes (${this.#damage?.description}) and does not vote; ${doing}`;
+    return `this node may have lost acknowledged writes (${this.#damage?.description}) and does not vote; ${activity}`;
   }
 
   /** Records the term and the members that a peer reports. */
   onHello(hello: PeerHello): void {
-    this.#witnesses.hear(hello);
+    this.#recoveryQuorum.onHello(hello);
   }
 
   /** Called when the configuration at `index` was adopted, from the log or from a snapshot. */
-  onMembers(index: number): void {
-    if (this.#phase === 'filling' && index > this.#from) this.#knowsMembers = true;
+  onConfAdopted(index: number): void {
+    if (this.#phase === 'filling' && index > this.#startCommit) this.#hasFreshConf = true;
   }
 
   /** Records the commit index in a leader's message. */
-  onMessage(m: Message): void {
-    if (m.type !== 'append' && m.type !== 'heartbeat' && m.type !== 'snapshot') return;
-    const { term, commit } = m;
-    if (this.#phase !== 'filling' || term < this.#told.term) return;
-    this.#told = { term, commit: term > this.#told.term ? commit : Math.max(commit, this.#told.commit) };
+  onMessage(message: Message): void {
+    if (message.type !== 'append' && message.type !== 'heartbeat' && message.type !== 'snapshot') return;
+    const { term, commit } = message;
+    if (this.#phase !== 'filling' || term < this.#leaderCommit.term) return;
+    this.#leaderCommit = { term, commit: term > this.#leaderCommit.term ? commit : Math.max(commit, this.#leaderCommit.commit) };
   }
 
   /**
    * Moves to the next phase if possible, and returns whether it did.
    * @param isPersisted - True if all state of the Raft core is durable.
    */
-  advance(node: RaftNode, settled: boolean): boolean {
+  advance(raft: RaftNode, isPersisted: boolean): boolean {
     switch (this.#phase) {
       case 'whole':
         return false;
       case 'asking':
-        if (!(this.#damage?.known === false ? this.#witnesses.all : this.#witnesses.enough)) return false;
-        node.mayCampaign(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#witnesses.highestTerm));
-        this.#from = node.commit;
-        this.#knowsMembers = false;
+        if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded)) return false;
+        raft.mayCampaign(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
+        this.#startCommit = raft.commit;
+        this.#hasFreshConf = false;
         this.#phase = 'filling';
         return true;
       case 'filling':
-        if (!this.#knowsMembers || !this.#holdsAll(node)) return false;
-        node.mayCampaign(true);
+        if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
+        raft.mayCampaign(true);
         this.#phase = 'noting';
         return true;
       case 'noting':
-        if (!settled) return false;
+        if (!isPersisted) return false;
         this.#phase = 'whole';
         return true;
     }
   }
 
-  #holdsAll(node: RaftNode): boolean {
-    const { term, commit } = this.#told;
-    if (node.leader === 0 || term !== node.term || Math.min(node.durableIndex, node.commit) < commit) return false;
-    return node.termAt(commit) === term;
+  #hasCaughtUp(raft: RaftNode): boolean {
+    const { term, commit } = this.#leaderCommit;
+    if (raft.leader === 0 || term !== raft.term || Math.min(raft.durableIndex, raft.commit) < commit) return false;
+    return raft.termAt(commit) === term;
   }
 }

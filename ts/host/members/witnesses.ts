@@ -2,7 +2,7 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
 /** One replica's view of the members of its group. */
-export interface Circle {
+export interface KnownMembers {
   /** The members of its committed configuration, and of any later ones in its log. */
   readonly members: readonly ReplicaId[];
   /** A lower id that is not in `members` was removed permanently. Zero if the membership has never changed. */
@@ -19,38 +19,38 @@ export interface Circle {
 // Assumes: ids are never reused (ts/host/members/changes.ts).
 // Tested:  test/host/repair.test.ts
 /** Collects the terms of the peers during log repair, and tracks which peers have yet to respond. */
-export class Witnesses {
+export class RecoveryQuorum {
   readonly #id: ReplicaId;
   readonly #terms = new Map<ReplicaId, number>();
   readonly #members = new Set<ReplicaId>();
-  readonly #gone = new Set<ReplicaId>();
-  readonly #enough: number;
-  #isFounding = true;
+  readonly #removed = new Set<ReplicaId>();
+  readonly #requiredCount: number;
+  #isInitialCluster = true;
 
-  constructor(id: ReplicaId, own: Circle) {
+  constructor(id: ReplicaId, localView: KnownMembers) {
     this.#id = id;
     // Enough peers to intersect every quorum that included this node.
-    this.#enough = own.members.length - Math.floor(own.members.length / 2);
-    this.#learn(own);
+    this.#requiredCount = localView.members.length - Math.floor(localView.members.length / 2);
+    this.#mergeMembers(localView);
   }
 
   /** Records an accepted hello. The term counts only if the peer is initialized and not under repair itself. */
-  hear({ replica, term, damaged, blank, members, nextId }: PeerHello): void {
-    this.#learn({ members, nextId });
+  onHello({ replica, term, damaged, blank, members, nextId }: PeerHello): void {
+    this.#mergeMembers({ members, nextId });
     if (!damaged && !blank) this.#terms.set(replica, Math.max(term, this.#terms.get(replica) ?? 0));
   }
 
-  #learn({ members, nextId }: Circle): void {
-    if (nextId !== 0) this.#isFounding = false;
+  #mergeMembers({ members, nextId }: KnownMembers): void {
+    if (nextId !== 0) this.#isInitialCluster = false;
     for (const id of members) this.#members.add(id);
-    for (const id of this.#members) if (id < nextId && !members.includes(id)) this.#gone.add(id);
+    for (const id of this.#members) if (id < nextId && !members.includes(id)) this.#removed.add(id);
   }
 
   get highestTerm(): number {
     return Math.max(0, ...this.#terms.values());
   }
 
-  get all(): boolean {
+  get allResponded(): boolean {
     return this.#missing.length === 0;
   }
 
@@ -58,19 +58,19 @@ export class Witnesses {
    * True if the responders intersect every quorum that included this node. After a membership change, that requires all
    * peers.
    */
-  get enough(): boolean {
-    return this.#isFounding ? this.#terms.size >= this.#enough : this.all;
+  get quorumResponded(): boolean {
+    return this.#isInitialCluster ? this.#terms.size >= this.#requiredCount : this.allResponded;
   }
 
   /** Describes what the repair is waiting for, for the operator. */
-  describe(all: boolean): string {
-    if (!all && this.#isFounding)
-      return `it needs responses from ${this.#enough} peers and has ${this.#terms.size}`;
+  describe(needsAll: boolean): string {
+    if (!needsAll && this.#isInitialCluster)
+      return `it needs responses from ${this.#requiredCount} peers and has ${this.#terms.size}`;
     return `it is waiting for node ${this.#missing.join(', ')} (if a node is permanently lost, remove it with eraft node remove)`;
   }
 
   get #missing(): readonly ReplicaId[] {
-    const others = [...this.#members].filter((id) => id !== this.#id && !this.#gone.has(id));
+    const others = [...this.#members].filter((id) => id !== this.#id && !this.#removed.has(id));
     return others.filter((id) => !this.#terms.has(id)).sort((a, b) => a - b);
   }
 }

@@ -4,13 +4,13 @@ import type { Labels } from '../../base/labels.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Trouble } from '../../transport/trouble.js';
 
-const NOTHING: PeerFacts = {
+const UNKNOWN_PEER: PeerInfo = {
   ...{ clientAddress: '', labels: {}, peerAddress: '', uid: '', levelMax: 0 },
-  ...{ damaged: false, trouble: null },
+  ...{ isRepairing: false, error: null },
 };
 
 /** The details from a peer's last hello, and its current connection error. */
-export interface PeerFacts {
+export interface PeerInfo {
   clientAddress: string;
   labels: Labels;
   peerAddress: string;
@@ -18,38 +18,38 @@ export interface PeerFacts {
   /** The highest feature level that the peer supports, or zero if it has not sent a hello. */
   levelMax: number;
   /** True while the peer is under log repair, and does not vote. */
-  damaged: boolean;
+  isRepairing: boolean;
   /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
-  trouble: Trouble | null;
+  error: Trouble | null;
 }
 
 /** Tracks what each peer has reported about itself, and how long it has been disconnected. */
-export class PeerBook {
-  readonly peers = new Map<ReplicaId, PeerFacts>();
+export class PeerTable {
+  readonly peers = new Map<ReplicaId, PeerInfo>();
   readonly #clock: Clock;
-  readonly #began: number;
-  readonly #awaySince = new Map<ReplicaId, number>();
+  readonly #startedAt: number;
+  readonly #disconnectedAt = new Map<ReplicaId, number>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
-    this.#began = clock.now();
+    this.#startedAt = clock.now();
   }
 
-  factsOf(id: ReplicaId): PeerFacts {
-    return this.peers.get(id) ?? NOTHING;
+  infoOf(id: ReplicaId): PeerInfo {
+    return this.peers.get(id) ?? UNKNOWN_PEER;
   }
 
   onConnected(id: ReplicaId, connected: boolean): void {
-    if (connected) this.#awaySince.delete(id);
-    else this.#awaySince.set(id, this.#clock.now());
+    if (connected) this.#disconnectedAt.delete(id);
+    else this.#disconnectedAt.set(id, this.#clock.now());
   }
 
   /**
    * Returns how long a disconnected peer has been unreachable, and whether it has ever been connected to this process.
    */
-  awayFor(id: ReplicaId): { readonly ms: number; readonly ever: boolean } {
-    const since = this.#awaySince.get(id);
-    return { ms: this.#clock.now() - (since ?? this.#began), ever: since !== undefined };
+  disconnectedFor(id: ReplicaId): { readonly ms: number; readonly wasConnected: boolean } {
+    const since = this.#disconnectedAt.get(id);
+    return { ms: this.#clock.now() - (since ?? this.#startedAt), wasConnected: since !== undefined };
   }
 
   /** Returns the peers whose version does not support the given feature level. */
@@ -58,14 +58,14 @@ export class PeerBook {
   }
 
   /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
-  get twin(): string {
-    const troubles = [...this.peers.values()].map(({ trouble }) => trouble);
-    return troubles.findLast((it) => it?.by === 'them' && it.code === 'ERAFT_REPLICA_TWICE' && it.proven)?.why ?? '';
+  get duplicateNodeWarning(): string {
+    const errors = [...this.peers.values()].map(({ error }) => error);
+    return errors.findLast((peerError) => peerError?.by === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.proven)?.why ?? '';
   }
 
   /** Returns whether peer `id` has refused this node as not being a member. */
-  isLetGoBy(id: ReplicaId): boolean {
-    const trouble = this.peers.get(id)?.trouble;
-    return trouble?.by === 'them' && trouble.code === 'ERAFT_REPLICA_UNKNOWN' && trouble.about === 0;
+  isRejectedBy(id: ReplicaId): boolean {
+    const error = this.peers.get(id)?.error;
+    return error?.by === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.about === 0;
   }
 }

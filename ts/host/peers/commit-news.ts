@@ -1,15 +1,15 @@
 import type { Heartbeat, Message, ReplicaId } from '../../raft/messages.js';
-import type { Tide } from '../tide.js';
+import type { CoalescingTimer } from '../tide.js';
 
 /** The delay grows with the number of active groups: the more groups share the load, the rarer each one's appends. */
-const PATIENCE_MS = 5;
-const NOTHING: readonly Message[] = [];
+const DELAY_PER_GROUP_MS = 5;
+const NO_MESSAGES: readonly Message[] = [];
 
-interface Lane {
+interface FollowerSlot {
   /** The term and ReadIndex round of the last message sent to this follower. */
   term: number;
   round: number;
-  waiting: Heartbeat | null;
+  delayed: Heartbeat | null;
 }
 
 /**
@@ -26,71 +26,71 @@ interface Lane {
  *          loses no information.
  * Tested:  test/host/commit-news.test.ts
  */
-export class CommitNews {
-  readonly #tide: Tide;
-  readonly #patienceMsMax: number;
-  readonly #wake: () => void;
-  readonly #lanes = new Map<ReplicaId, Lane>();
+export class CommitPiggyback {
+  readonly #timer: CoalescingTimer;
+  readonly #delayMsMax: number;
+  readonly #schedule: () => void;
+  readonly #followers = new Map<ReplicaId, FollowerSlot>();
   #due = false;
 
   /** @param schedule - Called when `takeDue` has messages to return. */
-  constructor(tide: Tide, tickMs: number, wake: () => void) {
-    this.#tide = tide;
-    this.#patienceMsMax = Math.max(PATIENCE_MS, tickMs);
-    this.#wake = wake;
+  constructor(timer: CoalescingTimer, tickMs: number, schedule: () => void) {
+    this.#timer = timer;
+    this.#delayMsMax = Math.max(DELAY_PER_GROUP_MS, tickMs);
+    this.#schedule = schedule;
   }
 
   /** Returns the messages to send now, and keeps the heartbeats that can be delayed. */
-  pass(messages: readonly Message[]): readonly Message[] {
-    if (!messages.some((m) => m.type === 'heartbeat')) {
-      for (const m of messages) this.#left(m);
+  filterOutgoing(messages: readonly Message[]): readonly Message[] {
+    if (!messages.some((message) => message.type === 'heartbeat')) {
+      for (const message of messages) this.#onSent(message);
       return messages;
     }
-    return messages.filter((m) => {
-      if (m.type === 'heartbeat' && this.#holds(m)) return false;
-      this.#left(m);
+    return messages.filter((message) => {
+      if (message.type === 'heartbeat' && this.#tryDelay(message)) return false;
+      this.#onSent(message);
       return true;
     });
   }
 
   /** Ends the delay, so that the kept heartbeats are sent in the next turn. */
-  readonly hurry = (): void => {
+  readonly flushSoon = (): void => {
     this.#due = true;
-    this.#wake();
+    this.#schedule();
   };
 
   /** Removes and returns the heartbeats whose delay has ended. */
   takeDue(): readonly Message[] {
-    if (!this.#due) return NOTHING;
+    if (!this.#due) return NO_MESSAGES;
     this.#due = false;
     const due: Message[] = [];
-    for (const lane of this.#lanes.values()) {
-      if (lane.waiting !== null) due.push(lane.waiting);
-      lane.waiting = null;
+    for (const follower of this.#followers.values()) {
+      if (follower.delayed !== null) due.push(follower.delayed);
+      follower.delayed = null;
     }
     return due;
   }
 
   stop(): void {
-    this.#tide.leave(this.hurry);
+    this.#timer.cancel(this.flushSoon);
   }
 
-  #holds(m: Heartbeat): boolean {
-    const lane = this.#lanes.get(m.to);
-    if (lane === undefined || lane.term !== m.term || lane.round !== m.round) return false;
-    lane.waiting = m;
-    this.#tide.join(this.hurry, Math.min(PATIENCE_MS * Math.max(1, this.#tide.crowd), this.#patienceMsMax));
+  #tryDelay(message: Heartbeat): boolean {
+    const follower = this.#followers.get(message.to);
+    if (follower === undefined || follower.term !== message.term || follower.round !== message.round) return false;
+    follower.delayed = message;
+    this.#timer.schedule(this.flushSoon, Math.min(DELAY_PER_GROUP_MS * Math.max(1, this.#timer.lastBatchSize), this.#delayMsMax));
     return true;
   }
 
-  #left(m: Message): void {
-    if (m.type !== 'append' && m.type !== 'heartbeat') return;
-    const lane = this.#lanes.get(m.to);
-    if (lane === undefined) this.#lanes.set(m.to, { term: m.term, round: m.round, waiting: null });
+  #onSent(message: Message): void {
+    if (message.type !== 'append' && message.type !== 'heartbeat') return;
+    const follower = this.#followers.get(message.to);
+    if (follower === undefined) this.#followers.set(message.to, { term: message.term, round: message.round, delayed: null });
     else {
-      lane.term = m.term;
-      lane.round = m.round;
-      lane.waiting = null;
+      follower.term = message.term;
+      follower.round = message.round;
+      follower.delayed = null;
     }
   }
 }

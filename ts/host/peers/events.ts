@@ -5,112 +5,112 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { Guest, NetworkHost } from '../../transport/network.js';
 import type { Refusal, Trouble } from '../../transport/trouble.js';
-import type { Groups } from '../groups.js';
-import type { Host } from '../host.js';
-import type { Hosted, Shared } from '../hosted.js';
+import type { Scheduler } from '../groups.js';
+import type { MultiRaft } from '../host.js';
+import type { Replica, NodeContext } from '../hosted.js';
 import type { Admission } from '../members/admission.js';
-import type { RestWord } from '../shards/rest.js';
-import type { HostService } from '../surroundings.js';
-import { PeerMessages } from './messages.js';
+import type { QuiesceMessage } from '../shards/rest.js';
+import type { MultiRaftService } from '../surroundings.js';
+import { Inbox } from './messages.js';
 
-export interface PeerEventsOptions<W> extends Shared<W> {
+export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
   readonly admission: Admission;
   /** This node's replica of the meta group. */
-  readonly first: Hosted<W>;
-  readonly groups: Groups<W>;
-  readonly service: HostService<W>;
+  readonly metaReplica: Replica<Waiter>;
+  readonly scheduler: Scheduler<Waiter>;
+  readonly service: MultiRaftService<Waiter>;
 }
 
 /**
  * Implements the network's callbacks: routes handshakes, connection changes and frames to the components that handle
  * them.
  */
-export class PeerEvents<W> implements NetworkHost {
-  readonly host: Host<W>;
-  readonly #o: PeerEventsOptions<W>;
-  readonly #messages: PeerMessages<W>;
+export class PeerEvents<Waiter> implements NetworkHost {
+  readonly multiRaft: MultiRaft<Waiter>;
+  readonly #options: PeerEventsOptions<Waiter>;
+  readonly #messages: Inbox<Waiter>;
 
-  constructor(host: Host<W>, options: PeerEventsOptions<W>) {
-    this.host = host;
-    this.#o = options;
-    const { id, groups, first, admission, visit, fail } = options;
-    const { residents, rest } = groups;
-    this.#messages = new PeerMessages({
+  constructor(multiRaft: MultiRaft<Waiter>, options: PeerEventsOptions<Waiter>) {
+    this.multiRaft = multiRaft;
+    this.#options = options;
+    const { id, scheduler, metaReplica, admission, scheduleQuietly, fail } = options;
+    const { lifecycle, quiescence } = scheduler;
+    this.#messages = new Inbox({
       id,
-      find: (group) => groups.find(group),
-      onUnknown: (from, group, message) => residents.onUnknown(from, group, message),
-      admits: (hosted, message) => residents.admits(hosted, message),
-      takesPart: () => admission.takesPart,
-      onMessage: (hosted, message) => {
-        if (hosted === first) admission.repair.onMessage(message);
-        rest.onMessage(hosted, message);
-        visit(hosted);
+      find: (group) => scheduler.find(group),
+      onUnknownReplica: (from, group, message) => lifecycle.onUnknownReplica(from, group, message),
+      acceptsSender: (replica, message) => lifecycle.acceptsSender(replica, message),
+      isParticipating: () => admission.isParticipating,
+      onMessage: (replica, message) => {
+        if (replica === metaReplica) admission.repair.onMessage(message);
+        quiescence.onMessage(replica, message);
+        scheduleQuietly(replica);
       },
       fail,
     });
   }
 
   hello(to: number): PeerHello {
-    return this.#o.admission.hello(to);
+    return this.#options.admission.hello(to);
   }
 
-  judge(theirs: PeerHello, dialled: number | null): Refusal | null {
-    const why = this.#o.first.objectionToTerm(theirs.term);
-    if (why === null) return this.#o.admission.judge(theirs, dialled);
-    return { code: 'ERAFT_BAD_REQUEST', about: 0, why, told: why };
+  judge(hello: PeerHello, dialled: number | null): Refusal | null {
+    const reason = this.#options.metaReplica.checkTerm(hello.term);
+    if (reason === null) return this.#options.admission.validateHello(hello, dialled);
+    return { code: 'ERAFT_BAD_REQUEST', about: 0, why: reason, told: reason };
   }
 
-  onHello(theirs: PeerHello): void {
-    const { admission, groups, fail } = this.#o;
+  onHello(hello: PeerHello): void {
+    const { admission, scheduler, fail } = this.#options;
     try {
-      admission.onHello(theirs);
-      if (theirs.damaged) for (const hosted of groups.all) hosted.onForgot(theirs.replica);
+      admission.onHello(hello);
+      if (hello.damaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.replica);
     } catch (error) {
       fail(error);
     }
-    groups.reach.flaps.onHello(theirs.replica, theirs.boot);
-    groups.touchAll();
+    scheduler.partitionDetector.flapDetector.onHello(hello.replica, hello.boot);
+    scheduler.scheduleAll();
   }
 
   onConnected(node: number, connected: boolean): void {
-    const { id: replica, admission, groups, service, logger } = this.#o;
-    logger.info(connected ? 'peer connected' : 'peer disconnected', { replica, peer: node });
+    const { id: localNodeId, admission, scheduler, service, logger } = this.#options;
+    logger.info(connected ? 'peer connected' : 'peer disconnected', { localNodeId, peer: node });
     // Must come first: a replica forgets its leader when it is notified of the disconnection.
-    groups.rest.onConnected(node);
+    scheduler.quiescence.onConnectionChange(node);
     if (connected) {
-      this.#o.laggards.count(groups.rest.awake);
-      groups.atlas.onFound(node);
-      groups.comparisons.onConnected(node);
+      this.#options.laggingFollowers.recount(scheduler.quiescence.activeReplicas);
+      scheduler.shardMap.onFound(node);
+      scheduler.antiEntropy.onConnected(node);
     } else {
-      groups.atlas.onLost(node);
-      groups.reach.flaps.onLost(node, this.#o.clock.now());
-      for (const hosted of groups.all) hosted.onDisconnected(node);
+      scheduler.shardMap.onLost(node);
+      scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
+      for (const replica of scheduler.all) replica.onDisconnected(node);
     }
-    admission.book.onConnected(node, connected);
+    admission.peerTable.onConnected(node, connected);
     service.onConnected(node, connected);
-    groups.touchAll();
+    scheduler.scheduleAll();
   }
 
-  onTrouble(node: number, trouble: Trouble | null): void {
-    this.#o.admission.onTrouble(node, trouble);
+  onTrouble(node: number, peerError: Trouble | null): void {
+    this.#options.admission.onPeerError(node, peerError);
   }
 
   onListening(problem: string): void {
-    this.#o.admission.onListening(problem);
+    this.#options.admission.onListenStatus(problem);
   }
 
-  onGuest(frame: Uint8Array, guest: Guest): void {
-    this.#o.service.onGuest(frame, guest);
-    this.host.wake();
+  onGuest(frame: Uint8Array, request: Guest): void {
+    this.#options.service.onJoinRequest(frame, request);
+    this.multiRaft.requestTurn();
   }
 
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
-    const { service, groups, fail } = this.#o;
-    if (this.host.isStopped) return;
-    groups.rest.heard(from);
+    const { service, scheduler, fail } = this.#options;
+    if (this.multiRaft.isStopped) return;
+    scheduler.quiescence.markAlive(from);
     try {
-      if (kind === PEER_FRAME.raft) this.#messages.take(from, head, tail);
-      else if (kind === PEER_FRAME.groupWords) this.#onWords(from, head);
+      if (kind === PEER_FRAME.raft) this.#messages.onFrame(from, head, tail);
+      else if (kind === PEER_FRAME.groupWords) this.#onControlMessages(from, head);
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);
     } catch (error) {
@@ -118,44 +118,44 @@ export class PeerEvents<W> implements NetworkHost {
       if (!EraftError.is(error) || error.code !== 'ERAFT_FAILED') throw error;
       fail(error);
     }
-    this.host.wake();
+    this.multiRaft.requestTurn();
   }
 
-  #onWords(from: number, head: Uint8Array): void {
-    const { takesPart } = this.#o.admission;
-    const { residents, census, comparisons, reach } = this.#o.groups;
-    for (const word of decodeGroupWords(head)) {
+  #onControlMessages(from: number, head: Uint8Array): void {
+    const { isParticipating } = this.#options.admission;
+    const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
+    for (const message of decodeGroupWords(head)) {
       // A node under log repair still accepts requests, so it needs shard descriptors even though it does not
       // participate.
-      if (word.what === 'shard') census.onWord(word);
-      else if (word.what === 'known') comparisons.onWord(from, word.sums);
-      else if (word.what === 'misses' || word.what === 'unheard') reach.onWord(from, word, this.#o.clock.now());
-      else if (!takesPart) continue;
-      else if (word.what === 'rest' || word.what === 'rests' || word.what === 'woken') this.#onRest(from, word);
-      else if (word.what === 'split' || word.what === 'place' || word.what === 'lead') this.#onOrder(from, word);
-      else residents.onWord(from, word);
-      if (word.what === 'lost') this.#onOrder(from, word);
+      if (message.what === 'shard') descriptorBroadcast.onDescriptor(message);
+      else if (message.what === 'known') antiEntropy.onDigest(from, message.sums);
+      else if (message.what === 'misses' || message.what === 'unheard') partitionDetector.onControlMessage(from, message, this.#options.clock.now());
+      else if (!isParticipating) continue;
+      else if (message.what === 'rest' || message.what === 'rests' || message.what === 'woken') this.#onQuiesceMessage(from, message);
+      else if (message.what === 'split' || message.what === 'place' || message.what === 'lead') this.#onPlacementCommand(from, message);
+      else lifecycle.onControlMessage(from, message);
+      if (message.what === 'lost') this.#onPlacementCommand(from, message);
     }
   }
 
-  #onOrder(from: number, word: GroupWord): void {
-    const { groups } = this.#o;
-    if (!groups.orders.take(word)) groups.census.remind(from, word.group);
+  #onPlacementCommand(from: number, message: GroupWord): void {
+    const { scheduler } = this.#options;
+    if (!scheduler.placementCommands.handle(message)) scheduler.descriptorBroadcast.sendDescriptor(from, message.group);
   }
 
-  #onRest(from: number, word: RestWord): void {
-    const { groups } = this.#o;
-    const hosted = groups.find(word.group);
-    if (hosted !== undefined) groups.rest.onWord(from, word, hosted);
+  #onQuiesceMessage(from: number, message: QuiesceMessage): void {
+    const { scheduler } = this.#options;
+    const replica = scheduler.find(message.group);
+    if (replica !== undefined) scheduler.quiescence.onControlMessage(from, message, replica);
   }
 
   #onSnapshotFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
     const frame = decodeSnapshotFrame(kind, head);
-    const { groups } = this.#o;
-    const hosted = groups.find(frame.group);
-    if (hosted === undefined || !this.#o.admission.takesPart) return;
-    hosted.snapshots.onFrame(from, frame, tail);
-    groups.rest.wake(hosted);
-    this.#o.join(hosted);
+    const { scheduler } = this.#options;
+    const replica = scheduler.find(frame.group);
+    if (replica === undefined || !this.#options.admission.isParticipating) return;
+    replica.snapshots.onFrame(from, frame, tail);
+    scheduler.quiescence.unquiesce(replica);
+    this.#options.enqueue(replica);
   }
 }

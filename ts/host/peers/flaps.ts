@@ -2,23 +2,23 @@
  * A link that breaks this often within `FLAP_WINDOW_MS` counts as partitioned. That happens if it drops only large
  * packets.
  */
-const BREAKS = 3;
-const WITHIN_MS = 60_000;
+const FLAP_DISCONNECTS = 3;
+const FLAP_WINDOW_MS = 60_000;
 
 /**
  * Detects links that break repeatedly. The count is per incarnation of the peer, because a restart is not a link
  * failure.
  */
-export class Flaps {
-  readonly #links = new Map<number, { readonly boot: string; breaks: readonly number[] }>();
+export class FlapDetector {
+  readonly #links = new Map<number, { readonly incarnation: string; disconnectTimes: readonly number[] }>();
 
-  onHello(node: number, boot: string): void {
-    if (this.#links.get(node)?.boot !== boot) this.#links.set(node, { boot, breaks: [] });
+  onHello(node: number, incarnation: string): void {
+    if (this.#links.get(node)?.incarnation !== incarnation) this.#links.set(node, { incarnation, disconnectTimes: [] });
   }
 
-  onLost(node: number, now: number): void {
+  onDisconnected(node: number, now: number): void {
     const link = this.#links.get(node);
-    if (link !== undefined) link.breaks = [...link.breaks, now].slice(-BREAKS);
+    if (link !== undefined) link.disconnectTimes = [...link.disconnectTimes, now].slice(-FLAP_DISCONNECTS);
   }
 
   keepOnly(nodes: readonly number[]): void {
@@ -26,7 +26,7 @@ export class Flaps {
   }
 
   isFlapping(node: number, now: number): boolean {
-    const first = this.#links.get(node)?.breaks.at(-BREAKS);
-    return first !== undefined && now - first < WITHIN_MS;
+    const oldest = this.#links.get(node)?.disconnectTimes.at(-FLAP_DISCONNECTS);
+    return oldest !== undefined && now - oldest < FLAP_WINDOW_MS;
   }
 }

@@ -6,28 +6,28 @@ import type { RaftNode } from '../../raft/raft-node.js';
 /**
  * Counts, for each peer, the locally led groups in which it lags. Those groups share the peer's catch-up rate limit.
  */
-export class Laggards {
-  readonly #groups = new Map<number, number>();
-  readonly #bytesMin: number;
+export class LaggingFollowers {
+  readonly #groupCountByNode = new Map<number, number>();
+  readonly #lagBytesMin: number;
 
   constructor(appendBytesMax: number) {
-    this.#bytesMin = pacedBytesOf(appendBytesMax);
+    this.#lagBytesMin = pacedBytesOf(appendBytesMax);
   }
 
   /** Returns the count for the node that hosts `replica`, and at least 1. */
-  readonly groupsOf = (replica: ReplicaId): number => this.#groups.get(nodeOf(replica)) ?? 1;
+  readonly laggingGroupCount = (replica: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replica)) ?? 1;
 
   /** Called on each tick, and when a peer reconnects. */
-  count(awake: Iterable<{ readonly group: { readonly node: RaftNode } }>): void {
-    this.#groups.clear();
-    for (const { group } of awake) if (group.node.role === 'leader') this.#add(group.node);
+  recount(activeReplicas: Iterable<{ readonly group: { readonly raft: RaftNode } }>): void {
+    this.#groupCountByNode.clear();
+    for (const { group } of activeReplicas) if (group.raft.role === 'leader') this.#add(group.raft);
   }
 
   #add(leader: RaftNode): void {
-    const recent = Math.min(leader.commit, leader.startOfLast(this.#bytesMin));
+    const recentIndex = Math.min(leader.commit, leader.startOfLast(this.#lagBytesMin));
     for (const member of [...leader.conf.electors, ...leader.conf.learners]) {
-      if (member === leader.id || leader.isHeldBy(member, recent) || leader.wantsSnapshot(member)) continue;
-      this.#groups.set(nodeOf(member), (this.#groups.get(nodeOf(member)) ?? 0) + 1);
+      if (member === leader.id || leader.isHeldBy(member, recentIndex) || leader.wantsSnapshot(member)) continue;
+      this.#groupCountByNode.set(nodeOf(member), (this.#groupCountByNode.get(nodeOf(member)) ?? 0) + 1);
     }
   }
 }

@@ -3,20 +3,20 @@ import { decodeRaftFrame } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { malformed } from '../../proto/table.js';
 import type { Message } from '../../raft/messages.js';
-import type { Hosted } from '../hosted.js';
+import type { Replica } from '../hosted.js';
 
-export interface PeerMessagesOptions<W> {
+export interface InboxOptions<Waiter> {
   /** The id of this node. */
   readonly id: number;
-  readonly find: (group: number) => Hosted<W> | undefined;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
   /** Called with a message for a replica that is not on this node. */
-  readonly onUnknown: (from: number, group: number, message: Message) => void;
+  readonly onUnknownReplica: (from: number, group: number, message: Message) => void;
   /** Returns whether the group accepts messages from this message's sender. */
-  readonly admits: (hosted: Hosted<W>, message: Message) => boolean;
+  readonly acceptsSender: (replica: Replica<Waiter>, message: Message) => boolean;
   /** Returns whether this node may vote, acknowledge entries and lead. */
-  readonly takesPart: () => boolean;
+  readonly isParticipating: () => boolean;
   /** Called just before a valid message is passed to the Raft core. */
-  readonly onMessage: (hosted: Hosted<W>, message: Message) => void;
+  readonly onMessage: (replica: Replica<Waiter>, message: Message) => void;
   readonly fail: (error: unknown) => void;
 }
 
@@ -24,36 +24,36 @@ export interface PeerMessagesOptions<W> {
  * Decodes and validates Raft messages from peers. A message that no correct replica could send never reaches a Raft
  * core.
  */
-export class PeerMessages<W> {
-  readonly #o: PeerMessagesOptions<W>;
+export class Inbox<Waiter> {
+  readonly #options: InboxOptions<Waiter>;
 
-  constructor(options: PeerMessagesOptions<W>) {
-    this.#o = options;
+  constructor(options: InboxOptions<Waiter>) {
+    this.#options = options;
   }
 
   /**
    * @throws EraftError `ERAFT_BAD_REQUEST` if a message is invalid. That closes the connection, but does not fail the
    *   node.
    */
-  take(from: number, head: Uint8Array, tail: Uint8Array): void {
-    const { id, find, onUnknown, admits, takesPart, onMessage, fail } = this.#o;
+  onFrame(from: number, head: Uint8Array, tail: Uint8Array): void {
+    const { id, find, onUnknownReplica, acceptsSender, isParticipating, onMessage, fail } = this.#options;
     for (const incoming of decodeRaftFrame(head, tail.length)) {
       const { message } = incoming;
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== id)
         throw malformed(`message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`);
-      const hosted = find(incoming.group);
-      if (hosted?.group.node.id !== message.to) {
-        onUnknown(from, incoming.group, message); // the replica was removed, or is not created yet
+      const replica = find(incoming.group);
+      if (replica?.group.raft.id !== message.to) {
+        onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
         continue;
       }
-      const objection = hosted.objectionToTerm(message.term);
-      if (objection !== null) throw malformed(objection);
-      if (!takesPart() || !admits(hosted, message)) continue;
+      const termError = replica.checkTerm(message.term);
+      if (termError !== null) throw malformed(termError);
+      if (!isParticipating() || !acceptsSender(replica, message)) continue;
       try {
-        const sound = hosted.group.receive(incoming, tail);
-        if (sound === null) continue;
-        onMessage(hosted, sound);
-        if (sound.type !== 'snapshot' || hosted.snapshots.mayStep(sound)) hosted.group.node.step(sound);
+        const validated = replica.group.receive(incoming, tail);
+        if (validated === null) continue;
+        onMessage(replica, validated);
+        if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.group.raft.step(validated);
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
         fail(error);

@@ -9,14 +9,14 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { Append, Message, ReplicaId } from '../../raft/messages.js';
 import type { LogStore } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
-import type { Tags } from '../tags.js';
+import type { RequestTags } from '../tags.js';
 
 const ARENA_BYTES = 1024 * 1024;
 // Records read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would trigger
 // several garbage collections per second, and delay clients. A larger append gets its own buffer.
 const POOLED_BYTES = 256 * 1024;
 const POOLED_MAX = 8;
-const HEAD_ROOM_BYTES = PEER_PREFIX_BYTES + 64;
+const FRAME_OVERHEAD_BYTES = PEER_PREFIX_BYTES + 64;
 
 /** The replica whose messages the outbox sends. */
 export interface AppendSource {
@@ -25,20 +25,20 @@ export interface AppendSource {
   /** Returns whether an append that waited for a disk read is still valid in the current term and log epoch. */
   mayStillSend(append: Append, epoch: number): boolean;
   /** Returns whether the follower has already acknowledged all entries of the append. */
-  isHeld(append: Append): boolean;
+  isAcknowledged(append: Append): boolean;
   readonly epoch: number;
   /** Called when an append to replica `to` was dropped before it was sent. */
-  onLost(to: ReplicaId): void;
+  onSendFailed(to: ReplicaId): void;
 }
 
 /** An append that waits until an earlier one has been read from disk. */
-interface Waiting {
+interface QueuedAppend {
   readonly append: Append;
   readonly epoch: number;
 }
 
 /** The outgoing messages for one node. */
-interface Lane {
+interface PeerQueue {
   messages: OutgoingMessage[];
   tail: Uint8Array[];
   tailBytes: number;
@@ -47,7 +47,7 @@ interface Lane {
   /** The groups with appends in `messages`, and the recipient of each. */
   readonly sources: Map<AppendSource, ReplicaId>;
   /** The groups with a disk read in progress, and the appends that wait for each read. */
-  readonly waiting: Map<AppendSource, Waiting[]>;
+  readonly waiting: Map<AppendSource, QueuedAppend[]>;
 }
 
 /**
@@ -60,16 +60,16 @@ interface Lane {
 export class Outbox {
   readonly #network: Network;
   readonly #log: LogStore;
-  readonly #tags: Tags;
+  readonly #tags: RequestTags;
   /** Keyed by node id. */
-  readonly #lanes = new Map<number, Lane>();
-  readonly #busy = new Set<number>();
+  readonly #queues = new Map<number, PeerQueue>();
+  readonly #nodesToFlush = new Set<number>();
   #arena: Uint8Array<ArrayBuffer> = new Uint8Array(ARENA_BYTES);
-  #used = 0;
+  #arenaUsed = 0;
   readonly #pool: Uint8Array[] = [];
-  #last: { group: number; from: number; to: number; bytes: Uint8Array } | null = null;
+  #lastRead: { group: number; from: number; to: number; bytes: Uint8Array } | null = null;
 
-  constructor(network: Network, log: LogStore, tags: Tags) {
+  constructor(network: Network, log: LogStore, tags: RequestTags) {
     this.#network = network;
     this.#log = log;
     this.#tags = tags;
@@ -77,42 +77,42 @@ export class Outbox {
 
   add(source: AppendSource, messages: readonly Message[]): void {
     for (const message of messages) {
-      const lane = this.#lane(nodeOf(message.to));
-      const isBare = message.type !== 'append' || message.last === message.index;
-      const waiting = isBare || lane.waiting.size === 0 ? undefined : lane.waiting.get(source);
-      if (isBare) this.#put(lane, source.id, message, null);
+      const queue = this.#queueFor(nodeOf(message.to));
+      const hasNoEntries = message.type !== 'append' || message.last === message.index;
+      const waiting = hasNoEntries || queue.waiting.size === 0 ? undefined : queue.waiting.get(source);
+      if (hasNoEntries) this.#enqueue(queue, source.id, message, null);
       else if (waiting !== undefined) waiting.push({ append: message, epoch: source.epoch });
-      else this.#append(lane, source, message);
+      else this.#enqueueAppend(queue, source, message);
     }
   }
 
   /** Passes each peer's frame to the network. Returns whether there was anything to send. */
   flush(): boolean {
-    this.#last = null;
-    if (this.#busy.size === 0) return false;
-    for (const id of this.#busy) this.#send(id, this.#lane(id));
-    this.#busy.clear();
+    this.#lastRead = null;
+    if (this.#nodesToFlush.size === 0) return false;
+    for (const id of this.#nodesToFlush) this.#send(id, this.#queueFor(id));
+    this.#nodesToFlush.clear();
     return true;
   }
 
-  #lane(node: number): Lane {
-    let lane = this.#lanes.get(node);
-    if (lane === undefined) {
-      lane = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), waiting: new Map() };
-      this.#lanes.set(node, lane);
+  #queueFor(node: number): PeerQueue {
+    let queue = this.#queues.get(node);
+    if (queue === undefined) {
+      queue = { messages: [], tail: [], tailBytes: 0, pooled: [], sources: new Map(), waiting: new Map() };
+      this.#queues.set(node, queue);
     }
-    return lane;
+    return queue;
   }
 
-  #append(lane: Lane, source: AppendSource, append: Append): void {
-    const bytes = this.#fromMemory(source.id, append.index + 1, append.last);
-    if (bytes === null) this.#fetch(lane, source, append);
-    else this.#put(lane, source.id, append, bytes, source);
+  #enqueueAppend(queue: PeerQueue, source: AppendSource, append: Append): void {
+    const bytes = this.#readFromMemory(source.id, append.index + 1, append.last);
+    if (bytes === null) this.#readFromDisk(queue, source, append);
+    else this.#enqueue(queue, source.id, append, bytes, source);
   }
 
   /** @param pooled - The pooled buffer that contains `bytes`, if any. */
-  #put(
-    lane: Lane,
+  #enqueue(
+    queue: PeerQueue,
     group: number,
     message: Message,
     bytes: Uint8Array | null,
@@ -120,54 +120,54 @@ export class Outbox {
     pooled: Uint8Array | null = null,
   ): void {
     const recordBytes = bytes?.length ?? 0;
-    const head = HEAD_ROOM_BYTES + (lane.messages.length + 1) * RAFT_MESSAGE_BYTES;
-    if (head + lane.tailBytes + recordBytes > LIMITS.peerFrameBytesMax) this.#send(nodeOf(message.to), lane);
-    lane.messages.push({ group, message, recordBytes });
-    if (bytes !== null) lane.tail.push(bytes);
-    if (pooled !== null) lane.pooled.push(pooled);
-    lane.tailBytes += recordBytes;
-    if (source !== undefined) lane.sources.set(source, message.to);
-    this.#busy.add(nodeOf(message.to));
+    const headBytes = FRAME_OVERHEAD_BYTES + (queue.messages.length + 1) * RAFT_MESSAGE_BYTES;
+    if (headBytes + queue.tailBytes + recordBytes > LIMITS.peerFrameBytesMax) this.#send(nodeOf(message.to), queue);
+    queue.messages.push({ group, message, recordBytes });
+    if (bytes !== null) queue.tail.push(bytes);
+    if (pooled !== null) queue.pooled.push(pooled);
+    queue.tailBytes += recordBytes;
+    if (source !== undefined) queue.sources.set(source, message.to);
+    this.#nodesToFlush.add(nodeOf(message.to));
   }
 
-  #send(node: number, lane: Lane): void {
-    if (lane.messages.length === 0) return;
-    const { pooled } = lane;
-    const gone = pooled.length === 0 ? undefined : () => this.#giveBack(pooled);
-    const sent = this.#network.send(node, encodeRaftFrame(lane.messages), lane.tail, gone);
+  #send(node: number, queue: PeerQueue): void {
+    if (queue.messages.length === 0) return;
+    const { pooled } = queue;
+    const onWritten = pooled.length === 0 ? undefined : () => this.#returnToPool(pooled);
+    const sent = this.#network.send(node, encodeRaftFrame(queue.messages), queue.tail, onWritten);
     if (!sent) {
-      gone?.();
-      for (const [source, to] of lane.sources) source.onLost(to);
+      onWritten?.();
+      for (const [source, to] of queue.sources) source.onSendFailed(to);
     }
-    lane.pooled = [];
-    lane.messages = [];
-    lane.tail = [];
-    lane.tailBytes = 0;
-    lane.sources.clear();
+    queue.pooled = [];
+    queue.messages = [];
+    queue.tail = [];
+    queue.tailBytes = 0;
+    queue.sources.clear();
   }
 
   /**
    * Returns the records `[from, to]`, or null if they are no longer in memory. The returned bytes are never
    * overwritten, so followers that receive the same records share them.
    */
-  #fromMemory(group: number, from: number, to: number): Uint8Array | null {
-    const last = this.#last;
+  #readFromMemory(group: number, from: number, to: number): Uint8Array | null {
+    const last = this.#lastRead;
     if (last !== null && last.group === group && last.from === from && last.to === to) return last.bytes;
     for (;;) {
-      const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#used);
+      const count = this.#log.readTail(group, from, to, LIMITS.peerFrameBytesMax, this.#arena, this.#arenaUsed);
       if (count === 0) return null;
       if (count > 0) {
-        const bytes = this.#arena.subarray(this.#used, this.#used + count);
-        this.#used += count;
-        this.#last = { group, from, to, bytes };
+        const bytes = this.#arena.subarray(this.#arenaUsed, this.#arenaUsed + count);
+        this.#arenaUsed += count;
+        this.#lastRead = { group, from, to, bytes };
         return bytes;
       }
       this.#arena = new Uint8Array(Math.max(ARENA_BYTES, -count));
-      this.#used = 0;
+      this.#arenaUsed = 0;
     }
   }
 
-  #giveBack(buffers: readonly Uint8Array[]): void {
+  #returnToPool(buffers: readonly Uint8Array[]): void {
     for (const buffer of buffers) if (this.#pool.length < POOLED_MAX) this.#pool.push(buffer);
   }
 
@@ -178,33 +178,33 @@ export class Outbox {
   //          again. The append is therefore dropped unless role, term and log epoch are unchanged.
   // Assumes: Raft retransmits dropped appends (`onSendFailed` makes the leader probe).
   // Tested:  test/host/outbox.test.ts, test/kv/faults.test.ts
-  #fetch(lane: Lane, source: AppendSource, append: Append): void {
-    const behind = lane.waiting.get(source) ?? [];
-    lane.waiting.set(source, behind);
+  #readFromDisk(queue: PeerQueue, source: AppendSource, append: Append): void {
+    const laterAppends = queue.waiting.get(source) ?? [];
+    queue.waiting.set(source, laterAppends);
     const epoch = source.epoch;
-    const tag = this.#tags.take((status, slab, start, end) => {
-      lane.waiting.delete(source);
+    const tag = this.#tags.register((status, buffer, start, end) => {
+      queue.waiting.delete(source);
       if (status !== 0 || !source.mayStillSend(append, epoch)) {
-        source.onLost(append.to);
+        source.onSendFailed(append.to);
         return;
       }
-      if (!source.isHeld(append)) this.#putCopy(lane, source, append, slab.subarray(start, end));
-      for (const next of behind) {
+      if (!source.isAcknowledged(append)) this.#enqueueCopy(queue, source, append, buffer.subarray(start, end));
+      for (const next of laterAppends) {
         // Skip stale and acknowledged appends. Re-reading duplicates at disk speed could starve the follower of new
         // entries.
-        if (!source.mayStillSend(next.append, next.epoch) || source.isHeld(next.append)) continue;
-        const waiting = lane.waiting.get(source);
-        if (waiting === undefined) this.#append(lane, source, next.append);
+        if (!source.mayStillSend(next.append, next.epoch) || source.isAcknowledged(next.append)) continue;
+        const waiting = queue.waiting.get(source);
+        if (waiting === undefined) this.#enqueueAppend(queue, source, next.append);
         else waiting.push(next);
       }
     });
     this.#log.fetch(source.id, append.index + 1, append.last, LIMITS.peerFrameBytesMax, tag);
   }
 
-  #putCopy(lane: Lane, source: AppendSource, append: Append, lent: Uint8Array): void {
-    const buffer = lent.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
-    buffer?.set(lent);
-    const bytes = buffer === null ? lent.slice() : buffer.subarray(0, lent.length);
-    this.#put(lane, source.id, append, bytes, source, buffer);
+  #enqueueCopy(queue: PeerQueue, source: AppendSource, append: Append, borrowed: Uint8Array): void {
+    const buffer = borrowed.length > POOLED_BYTES ? null : (this.#pool.pop() ?? new Uint8Array(POOLED_BYTES));
+    buffer?.set(borrowed);
+    const bytes = buffer === null ? borrowed.slice() : buffer.subarray(0, borrowed.length);
+    this.#enqueue(queue, source.id, append, bytes, source, buffer);
   }
 }

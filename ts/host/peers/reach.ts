@@ -2,37 +2,37 @@ import type { Logger } from '../../base/logger.js';
 import type { GroupWord } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Network } from '../../transport/network.js';
-import { isUnfit } from '../disk-health.js';
-import type { Group } from '../group.js';
-import { Flaps } from './flaps.js';
-import type { Words } from './words.js';
+import { isUnhealthy } from '../disk-health.js';
+import type { RaftDriver } from '../group.js';
+import { FlapDetector } from './flaps.js';
+import type { ControlMessageSender } from './words.js';
 
-const TELL_MS = 1_000;
+const REPORT_INTERVAL_MS = 1_000;
 /** Older reports are ignored, because their sender may be paused. */
-const FRESH_MS = 2.5 * TELL_MS;
+const REPORT_TTL_MS = 2.5 * REPORT_INTERVAL_MS;
 /** Allows for nodes noticing a peer's failure or return at different times. */
-const PATIENCE_MS = 3 * TELL_MS;
+const GRACE_MS = 3 * REPORT_INTERVAL_MS;
 /**
  * How long a link still counts as broken after it recovers, so that a flapping link does not move leaders back and
  * forth.
  */
-const DOUBT_MS = 30_000;
+const HOLD_DOWN_MS = 30_000;
 
-const MAKES_WAY = 'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
+const YIELD_WARNING = 'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
 
-export type ReachWord = GroupWord & { what: 'misses' | 'unheard' };
+export type ConnectivityMessage = GroupWord & { what: 'misses' | 'unheard' };
 
-export interface ReachOptions<W> {
+export interface PartitionDetectorOptions<Waiter> {
   /** The id of this node. */
   readonly id: number;
   /** This node's replica of the meta group. */
-  readonly first: Group<W>;
-  readonly words: Words;
+  readonly metaGroup: RaftDriver<Waiter>;
+  readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
   readonly network: Pick<Network, 'connected' | 'disconnect'>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
-  readonly groups: () => Iterable<Group<W>>;
+  readonly groups: () => Iterable<RaftDriver<Waiter>>;
 }
 
 // SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
@@ -43,23 +43,23 @@ export interface ReachOptions<W> {
 //          because each transfer goes to a node with a lower count, and the placement controller does not move it back.
 // Tested:  test/scenarios/shards/one-link.test.ts
 /** Detects nodes with a broken link, and gives up this node's leaderships if it is one of them. */
-export class Reach<W> {
-  readonly flaps = new Flaps();
-  readonly #o: ReachOptions<W>;
+export class PartitionDetector<Waiter> {
+  readonly flapDetector = new FlapDetector();
+  readonly #options: PartitionDetectorOptions<Waiter>;
   /** The number of peers that each node, including this one, cannot reach. */
-  readonly #missed = new Map<number, { readonly count: number; readonly at: number }>();
+  readonly #unreachableCounts = new Map<number, { readonly count: number; readonly at: number }>();
   /** For each node whose count is above the minimum, the time since when it has been. */
   #worseSince = new Map<number, number>();
   /** The time at which each node was last found to have a broken link. */
   readonly #brokenAt = new Map<number, number>();
   /** The peers that were disconnected at the last check. */
-  #away: readonly number[] = [];
+  #disconnected: readonly number[] = [];
   /** The log index of the configuration to which the counts refer. */
-  #conf = 0;
-  #lookedAt = 0;
+  #confIndex = 0;
+  #lastCheckAt = 0;
 
-  constructor(options: ReachOptions<W>) {
-    this.#o = options;
+  constructor(options: PartitionDetectorOptions<Waiter>) {
+    this.#options = options;
   }
 
   /**
@@ -70,62 +70,62 @@ export class Reach<W> {
     return this.#brokenAt.has(node) || this.#worseSince.has(node);
   }
 
-  onWord(from: number, word: ReachWord, now: number): void {
-    const { network } = this.#o;
-    if (word.what === 'misses') {
-      if (word.conf === this.#conf) this.#missed.set(from, { count: word.count, at: now });
+  onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
+    const { network } = this.#options;
+    if (message.what === 'misses') {
+      if (message.conf === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
     } else if (network.connected(from)) network.disconnect(from);
   }
 
   /**
    * Exchanges and compares the counts, once per interval. Counts are sent only while some node has an unreachable peer.
    */
-  look(now: number): void {
-    if (now - this.#lookedAt < TELL_MS) return;
-    this.#lookedAt = now;
-    const { id, first, words, nodes, network } = this.#o;
-    const others = nodes().filter((node) => node !== id);
-    const reached = others.filter((node) => network.connected(node));
-    this.flaps.keepOnly(others);
-    this.#tellUnheard(others.filter((node) => !reached.includes(node)));
-    const count = others.length - reached.filter((node) => !this.flaps.isFlapping(node, now)).length;
-    for (const [node, { at }] of this.#missed)
-      if (now - at > FRESH_MS || !reached.includes(node) || first.confIndex !== this.#conf) this.#missed.delete(node);
-    this.#conf = first.confIndex;
-    this.#missed.set(id, { count, at: now });
+  tick(now: number): void {
+    if (now - this.#lastCheckAt < REPORT_INTERVAL_MS) return;
+    this.#lastCheckAt = now;
+    const { id, metaGroup, controlMessages, nodes, network } = this.#options;
+    const peers = nodes().filter((node) => node !== id);
+    const connected = peers.filter((node) => network.connected(node));
+    this.flapDetector.keepOnly(peers);
+    this.#notifyOneWayLinks(peers.filter((node) => !connected.includes(node)));
+    const count = peers.length - connected.filter((node) => !this.flapDetector.isFlapping(node, now)).length;
+    for (const [node, { at }] of this.#unreachableCounts)
+      if (now - at > REPORT_TTL_MS || !connected.includes(node) || metaGroup.confIndex !== this.#confIndex) this.#unreachableCounts.delete(node);
+    this.#confIndex = metaGroup.confIndex;
+    this.#unreachableCounts.set(id, { count, at: now });
     const wasBroken = this.#brokenAt.has(id);
-    this.#judge(now);
+    this.#updateBrokenLinks(now);
     if (!wasBroken && this.#brokenAt.has(id))
-      this.#o.logger.warn(MAKES_WAY, { event: 'yielding-leadership', replica: id, away: this.#away });
-    if ([...this.#missed.values()].some((each) => each.count > 0))
-      for (const node of reached) words.tell(node, { what: 'misses', group: first.id, conf: this.#conf, count });
-    if (this.#brokenAt.get(id) === now) for (const group of this.#o.groups()) this.#makeWay(group, count);
+      this.#options.logger.warn(YIELD_WARNING, { event: 'yielding-leadership', replica: id, away: this.#disconnected });
+    if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
+      for (const node of connected) controlMessages.send(node, { what: 'misses', group: metaGroup.id, conf: this.#confIndex, count });
+    if (this.#brokenAt.get(id) === now) for (const group of this.#options.groups()) this.#yieldLeadership(group, count);
   }
 
   /**
    * Asks peers that stay disconnected to reconnect. If a firewall blocks only one direction, the peer still receives
    * from this node, and would otherwise consider the link healthy.
    */
-  #tellUnheard(away: readonly number[]): void {
-    const { first, words } = this.#o;
-    for (const node of away) if (this.#away.includes(node)) words.tell(node, { what: 'unheard', group: first.id });
-    this.#away = away;
+  #notifyOneWayLinks(disconnected: readonly number[]): void {
+    const { metaGroup, controlMessages } = this.#options;
+    for (const node of disconnected) if (this.#disconnected.includes(node)) controlMessages.send(node, { what: 'unheard', group: metaGroup.id });
+    this.#disconnected = disconnected;
   }
 
-  #judge(now: number): void {
-    const fewest = Math.min(...[...this.#missed.values()].map(({ count }) => count));
-    const worse = [...this.#missed].filter(([, { count }]) => count > fewest);
+  #updateBrokenLinks(now: number): void {
+    const fewest = Math.min(...[...this.#unreachableCounts.values()].map(({ count }) => count));
+    const worse = [...this.#unreachableCounts].filter(([, { count }]) => count > fewest);
     this.#worseSince = new Map(worse.map(([node]) => [node, this.#worseSince.get(node) ?? now]));
-    for (const [node, since] of this.#worseSince) if (now - since >= PATIENCE_MS) this.#brokenAt.set(node, now);
-    for (const [node, at] of this.#brokenAt) if (now - at > DOUBT_MS) this.#brokenAt.delete(node);
+    for (const [node, since] of this.#worseSince) if (now - since >= GRACE_MS) this.#brokenAt.set(node, now);
+    for (const [node, at] of this.#brokenAt) if (now - at > HOLD_DOWN_MS) this.#brokenAt.delete(node);
   }
 
   /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
-  #makeWay(group: Group<W>, own: number): void {
-    const { node } = group;
-    if (node.role !== 'leader') return;
-    const countOf = (replica: number): number => this.#missed.get(nodeOf(replica))?.count ?? own;
-    const heirs = node.conf.voters.filter((replica) => countOf(replica) < own && !isUnfit(node.healthOf(replica)));
-    if (heirs.sort((a, b) => countOf(a) - countOf(b)).some((heir) => group.handOverTo(heir))) group.wake();
+  #yieldLeadership(group: RaftDriver<Waiter>, ownCount: number): void {
+    const { raft } = group;
+    if (raft.role !== 'leader') return;
+    const countOf = (replica: number): number => this.#unreachableCounts.get(nodeOf(replica))?.count ?? ownCount;
+    const candidates = raft.conf.voters.filter((replica) => countOf(replica) < ownCount && !isUnhealthy(raft.healthOf(replica)));
+    if (candidates.sort((a, b) => countOf(a) - countOf(b)).some((transferee) => group.transferLeadership(transferee))) group.schedule();
   }
 }

@@ -1,7 +1,7 @@
 import type { Clock } from '../../base/clock.js';
 
 /** The most terms that a replica can have missed while it was down: 49 days of one election per millisecond. */
-const LEAP_MAX = 2 ** 32;
+const TERM_JUMP_MAX = 2 ** 32;
 
 // SAFETY: messages with implausibly high terms are refused. Terms are durable, so a group that entered the highest
 // possible term could never elect a leader again.
@@ -17,27 +17,27 @@ const LEAP_MAX = 2 ** 32;
 export class TermGuard {
   readonly #clock: Clock;
   readonly #term: () => number;
-  #allowance = LEAP_MAX;
-  #seen: number;
-  #at: number;
+  #allowance = TERM_JUMP_MAX;
+  #lastTerm: number;
+  #lastCheckAt: number;
 
   /** @param term - Returns the replica's current term. */
   constructor(clock: Clock, term: () => number) {
     this.#clock = clock;
     this.#term = term;
-    this.#seen = term();
-    this.#at = clock.now();
+    this.#lastTerm = term();
+    this.#lastCheckAt = clock.now();
   }
 
   /** Returns whether a correct replica can have reached `term`. */
-  admits(term: number): boolean {
-    const own = this.#term();
-    if (term <= own) return true;
+  isPlausible(term: number): boolean {
+    const currentTerm = this.#term();
+    if (term <= currentTerm) return true;
     const now = this.#clock.now();
-    const passed = Math.max(0, now - this.#at);
-    this.#allowance = Math.min(LEAP_MAX, this.#allowance - (own - this.#seen) + passed);
-    this.#seen = own;
-    this.#at = now;
-    return term - own <= this.#allowance;
+    const elapsedMs = Math.max(0, now - this.#lastCheckAt);
+    this.#allowance = Math.min(TERM_JUMP_MAX, this.#allowance - (currentTerm - this.#lastTerm) + elapsedMs);
+    this.#lastTerm = currentTerm;
+    this.#lastCheckAt = now;
+    return term - currentTerm <= this.#allowance;
   }
 }

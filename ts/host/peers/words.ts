@@ -3,43 +3,43 @@ import { encodeGroupWords, type GroupWord } from '../../proto/group-words.js';
 import type { Network } from '../../transport/network.js';
 
 /** `sendThrottled` sends the same message at most once per interval. */
-const AGAIN_MS = 100;
+const REPEAT_INTERVAL_MS = 100;
 
 /** Queues outgoing control messages, and sends those of a turn in one batch per node. */
-export class Words {
+export class ControlMessageSender {
   readonly #network: Network;
   readonly #clock: Clock;
-  readonly #waiting = new Map<number, GroupWord[]>();
-  readonly #told = new Set<string>();
-  #since = 0;
+  readonly #queued = new Map<number, GroupWord[]>();
+  readonly #recentlySent = new Set<string>();
+  #intervalStart = 0;
 
   constructor(network: Network, clock: Clock) {
     this.#network = network;
     this.#clock = clock;
   }
 
-  tell(node: number, word: GroupWord): void {
-    const words = this.#waiting.get(node);
-    if (words === undefined) this.#waiting.set(node, [word]);
-    else words.push(word);
+  send(node: number, message: GroupWord): void {
+    const messages = this.#queued.get(node);
+    if (messages === undefined) this.#queued.set(node, [message]);
+    else messages.push(message);
   }
 
   /** Makes sure that `node` receives a frame in this turn, even an empty one, as a sign of liveness. */
-  greet(node: number): void {
-    if (!this.#waiting.has(node)) this.#waiting.set(node, []);
+  sendKeepAlive(node: number): void {
+    if (!this.#queued.has(node)) this.#queued.set(node, []);
   }
 
   /** Like `send`, but skips the message if one of the same kind and group was recently sent to that node. */
-  remind(node: number, word: GroupWord): void {
+  sendThrottled(node: number, message: GroupWord): void {
     const now = this.#clock.now();
-    if (now - this.#since > AGAIN_MS) {
-      this.#told.clear();
-      this.#since = now;
+    if (now - this.#intervalStart > REPEAT_INTERVAL_MS) {
+      this.#recentlySent.clear();
+      this.#intervalStart = now;
     }
-    const name = `${node} ${word.what} ${word.group}`;
-    if (this.#told.has(name)) return;
-    this.#told.add(name);
-    this.tell(node, word);
+    const key = `${node} ${message.what} ${message.group}`;
+    if (this.#recentlySent.has(key)) return;
+    this.#recentlySent.add(key);
+    this.send(node, message);
   }
 
   /**
@@ -47,11 +47,11 @@ export class Words {
    * repeat their messages, and `AntiEntropy` repairs missed descriptors.
    */
   flush(): boolean {
-    if (this.#waiting.size === 0) return false;
-    for (const [node, words] of this.#waiting) {
-      for (const frame of encodeGroupWords(words)) this.#network.send(node, frame, []);
+    if (this.#queued.size === 0) return false;
+    for (const [node, messages] of this.#queued) {
+      for (const frame of encodeGroupWords(messages)) this.#network.send(node, frame, []);
     }
-    this.#waiting.clear();
+    this.#queued.clear();
     return true;
   }
 }

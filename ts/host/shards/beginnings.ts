@@ -1,14 +1,14 @@
 import { replicaOn } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, Storage } from '../../storage/index.js';
-import type { Hosted } from '../hosted.js';
+import type { Replica } from '../hosted.js';
 
-export interface BeginningsOptions<W> {
+export interface CreationGuardOptions<Waiter> {
   readonly storage: Storage;
   readonly id: number;
   /** The id of the meta group. */
-  readonly group: number;
-  readonly find: (group: number) => Hosted<W> | undefined;
+  readonly metaGroupId: number;
+  readonly find: (metaGroupId: number) => Replica<Waiter> | undefined;
   /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
 }
@@ -28,24 +28,24 @@ export interface BeginningsOptions<W> {
 //
 // Tested:  test/kv/forgotten-beginnings.test.ts
 /** Decides whether a replica may be created on this node. */
-export class Beginnings<W> {
-  readonly #o: BeginningsOptions<W>;
+export class CreationGuard<Waiter> {
+  readonly #options: CreationGuardOptions<Waiter>;
 
-  constructor(options: BeginningsOptions<W>) {
-    this.#o = options;
+  constructor(options: CreationGuardOptions<Waiter>) {
+    this.#options = options;
   }
 
   /** Returns whether this node may create `replica`, which a split of `parent` has assigned to it. */
-  isOwn(parent: number, replica: ReplicaId): boolean {
-    const { find, group: first, isRepairing } = this.#o;
-    return find(parent)?.group.node.id === replica && !(parent === first && isRepairing());
+  mayInheritId(parent: number, replica: ReplicaId): boolean {
+    const { find, metaGroupId, isRepairing } = this.#options;
+    return find(parent)?.group.raft.id === replica && !(parent === metaGroupId && isRepairing());
   }
 
   /**
    * Returns whether a replica has neither voted nor appended since its split, so `mayInheritId` may not have been
    * checked yet.
    */
-  isFresh({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
+  isUntouchedSinceSplit({ vote, lastIndex, confIndex }: GroupRecovery): boolean {
     return vote === 0 && lastIndex === confIndex;
   }
 
@@ -53,11 +53,11 @@ export class Beginnings<W> {
    * The replica of the first shard to tombstone before the meta group's repair ends. Zero if the meta group has never
    * split, and null if that is not known yet.
    */
-  get forgotten(): ReplicaId | null {
-    const { storage, group, id, find } = this.#o;
-    const first = find(group)?.group;
-    if (first === undefined || first.applier.applied < first.node.commit) return null;
-    return storage.stateMachine.keyRange(group)?.system === true ? replicaOn(id, 0) : 0;
+  get replicaToTombstone(): ReplicaId | null {
+    const { storage, metaGroupId, id, find } = this.#options;
+    const metaGroup = find(metaGroupId)?.group;
+    if (metaGroup === undefined || metaGroup.applier.applied < metaGroup.raft.commit) return null;
+    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? replicaOn(id, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.
@@ -72,15 +72,15 @@ export class Beginnings<W> {
    * Returns whether a split that involves `group` may still be applied on this node.
    * @param others - The local groups with their start keys, which are empty if unknown.
    */
-  isToCome(group: number, start: Uint8Array, others: Iterable<readonly [group: number, start: Uint8Array]>): boolean {
-    for (const [other, from] of others) {
-      const place = this.#o.storage.stateMachine.keyRange(other);
-      if (place === null) {
+  isSplitPending(group: number, start: Uint8Array, others: Iterable<readonly [group: number, start: Uint8Array]>): boolean {
+    for (const [other, otherStart] of others) {
+      const descriptor = this.#options.storage.stateMachine.keyRange(other);
+      if (descriptor === null) {
         // An ancestor has a lower group id than its descendants, and its start key is not after theirs.
-        const isPart = other < group ? Buffer.compare(from, start) <= 0 : Buffer.compare(start, from) <= 0;
-        if (isPart) return true;
-      } else if (!place.system && Buffer.compare(place.start, start) <= 0) {
-        if (place.end.length === 0 || Buffer.compare(start, place.end) < 0) return true;
+        const mayContainStart = other < group ? Buffer.compare(otherStart, start) <= 0 : Buffer.compare(start, otherStart) <= 0;
+        if (mayContainStart) return true;
+      } else if (!descriptor.system && Buffer.compare(descriptor.start, start) <= 0) {
+        if (descriptor.end.length === 0 || Buffer.compare(start, descriptor.end) < 0) return true;
       }
     }
     return false;

@@ -1,14 +1,14 @@
 import type { Atlas } from '../../cluster/atlas.js';
-import type { Words } from '../peers/words.js';
+import type { ControlMessageSender } from '../peers/words.js';
 
 /** How often the digest of the whole shard map is sent to each peer. */
-const COMPARE_MS = 1_000;
+const DIGEST_INTERVAL_MS = 1_000;
 
-export interface ComparisonsOptions {
-  readonly first: number;
-  readonly atlas: Atlas;
-  readonly words: Words;
-  readonly others: () => readonly number[];
+export interface AntiEntropyOptions {
+  readonly metaGroupId: number;
+  readonly shardMap: Atlas;
+  readonly controlMessages: ControlMessageSender;
+  readonly connectedPeers: () => readonly number[];
 }
 
 // SAFETY: a node misses a descriptor broadcast, because a queue was full, or it was disconnected or not yet started.
@@ -19,37 +19,37 @@ export interface ComparisonsOptions {
 // Assumes: a shard's leader has its current descriptor, and takes part in this exchange.
 // Tested:  test/scenarios/shards/lost-news.test.ts, test/placement/atlas.test.ts
 /** Finds and repairs differences between the shard maps of nodes. */
-export class Comparisons {
-  readonly #o: ComparisonsOptions;
-  #comparedAt = 0;
+export class AntiEntropy {
+  readonly #options: AntiEntropyOptions;
+  #lastSentAt = 0;
 
-  constructor(options: ComparisonsOptions) {
-    this.#o = options;
+  constructor(options: AntiEntropyOptions) {
+    this.#options = options;
   }
 
   /** Sends nothing if this node knows only one group. If it has missed a split, a peer starts the exchange. */
-  look(now: number): void {
-    if (now - this.#comparedAt < COMPARE_MS) return;
-    this.#comparedAt = now;
-    const { others, atlas } = this.#o;
-    if (atlas.groups > 1) for (const node of others()) this.#tell(node, [atlas.digest.total]);
+  tick(now: number): void {
+    if (now - this.#lastSentAt < DIGEST_INTERVAL_MS) return;
+    this.#lastSentAt = now;
+    const { connectedPeers, shardMap } = this.#options;
+    if (shardMap.groups > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
   }
 
   /** Sends per-bucket digests to a newly connected peer, so that it returns the missed descriptors at once. */
   onConnected(node: number): void {
-    const { atlas } = this.#o;
-    if (atlas.groups > 1) this.#tell(node, atlas.digest.parts);
+    const { shardMap } = this.#options;
+    if (shardMap.groups > 1) this.#sendDigest(node, shardMap.digest.parts);
   }
 
   /** Handles a peer's digest. `sums` is either one digest of its whole shard map, or one digest per bucket. */
-  onWord(from: number, sums: readonly number[]): void {
-    const { atlas, words } = this.#o;
-    const { total, parts } = atlas.digest;
-    if (sums.length > 1) for (const facts of atlas.differing(sums)) words.tell(from, { what: 'shard', ...facts });
-    else if (sums[0] !== total) this.#tell(from, parts);
+  onDigest(from: number, sums: readonly number[]): void {
+    const { shardMap, controlMessages } = this.#options;
+    const { total, parts } = shardMap.digest;
+    if (sums.length > 1) for (const descriptor of shardMap.differing(sums)) controlMessages.send(from, { what: 'shard', ...descriptor });
+    else if (sums[0] !== total) this.#sendDigest(from, parts);
   }
 
-  #tell(node: number, sums: readonly number[]): void {
-    this.#o.words.tell(node, { what: 'known', group: this.#o.first, sums });
+  #sendDigest(node: number, sums: readonly number[]): void {
+    this.#options.controlMessages.send(node, { what: 'known', group: this.#options.metaGroupId, sums });
   }
 }

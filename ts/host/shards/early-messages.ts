@@ -2,13 +2,13 @@ import type { Clock } from '../../base/clock.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message, VoteRequest } from '../../raft/messages.js';
 
-const KEPT_MS = 2_000;
+const VOTE_TTL_MS = 2_000;
 const GROUPS_MAX = 4_096;
 const VOTES_MAX = 8; // per group; only the latest request of each candidate is kept
 
-interface Early {
+interface BufferedVote {
   readonly vote: VoteRequest;
-  readonly at: number;
+  readonly receivedAt: number;
 }
 
 /**
@@ -18,33 +18,33 @@ interface Early {
  */
 export class EarlyMessages {
   readonly #clock: Clock;
-  readonly #votes = new Map<number, Early[]>();
+  readonly #votes = new Map<number, BufferedVote[]>();
   readonly #leaders = new Map<number, number>();
 
   constructor(clock: Clock) {
     this.#clock = clock;
   }
 
-  putVote(group: number, vote: VoteRequest): void {
+  bufferVote(group: number, vote: VoteRequest): void {
     const now = this.#clock.now();
     if (this.#votes.size >= GROUPS_MAX) this.#votes.clear();
     const others = (this.#votes.get(group) ?? []).filter(
       ({ vote: { from, type } }) => from !== vote.from || type !== vote.type,
     );
-    this.#votes.set(group, [...others, { vote, at: now }].slice(-VOTES_MAX));
+    this.#votes.set(group, [...others, { vote, receivedAt: now }].slice(-VOTES_MAX));
   }
 
-  missed(group: number, { from }: Message): void {
+  recordDroppedLeaderMessage(group: number, { from }: Message): void {
     if (this.#leaders.size >= GROUPS_MAX) this.#leaders.clear();
     this.#leaders.set(group, nodeOf(from));
   }
 
   /** Removes and returns the unexpired vote requests for a group whose replica now exists. */
   takeVotes(group: number): readonly VoteRequest[] {
-    const early = this.#votes.get(group) ?? [];
+    const buffered = this.#votes.get(group) ?? [];
     this.#votes.delete(group);
     const now = this.#clock.now();
-    return early.filter(({ at }) => now - at <= KEPT_MS).map(({ vote }) => vote);
+    return buffered.filter(({ receivedAt }) => now - receivedAt <= VOTE_TTL_MS).map(({ vote }) => vote);
   }
 
   /** Removes and returns the id of the node whose leader messages were dropped, or zero if there is none. */

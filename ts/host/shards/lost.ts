@@ -1,15 +1,15 @@
 import type { Clock } from '../../base/clock.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Words } from '../peers/words.js';
+import type { ControlMessageSender } from '../peers/words.js';
 
-export interface LostOptions {
-  readonly words: Words;
+export interface LostReplicasOptions {
+  readonly controlMessages: ControlMessageSender;
   readonly clock: Clock;
   /** Returns the peers that may have a replica of the group. */
-  readonly holdersOf: (group: number) => Iterable<number>;
+  readonly nodesOf: (group: number) => Iterable<number>;
 }
 
-const TELL_MS = 1_000;
+const REPORT_INTERVAL_MS = 1_000;
 
 // SAFETY: a shard replica may have lost votes or acknowledged entries, because its node's log is corrupt or was rolled
 // back.
@@ -22,18 +22,18 @@ const TELL_MS = 1_000;
 //          too, it needs `eraft recover`.
 // Tested:  test/embed/old-folder.test.ts
 /** The local shard replicas that may have lost data. Reports each to its group until the group has removed it. */
-export class Lost {
-  readonly #o: LostOptions;
+export class LostReplicas {
+  readonly #options: LostReplicasOptions;
   readonly #replicas = new Map<number, ReplicaId>();
-  #toldAt = Number.NEGATIVE_INFINITY;
+  #lastReportAt = Number.NEGATIVE_INFINITY;
 
-  constructor(options: LostOptions) {
-    this.#o = options;
+  constructor(options: LostReplicasOptions) {
+    this.#options = options;
   }
 
-  put(group: number, replica: ReplicaId): void {
+  add(group: number, replica: ReplicaId): void {
     this.#replicas.set(group, replica);
-    this.#toldAt = Number.NEGATIVE_INFINITY;
+    this.#lastReportAt = Number.NEGATIVE_INFINITY;
   }
 
   has(group: number): boolean {
@@ -43,7 +43,7 @@ export class Lost {
   /**
    * Stops tracking the group's lost replica if its id is at most `upTo`. Returns that id, or zero if none was removed.
    */
-  take(group: number, upTo: ReplicaId): ReplicaId {
+  removeUpTo(group: number, upTo: ReplicaId): ReplicaId {
     const replica = this.#replicas.get(group) ?? 0;
     if (replica > upTo) return 0;
     this.#replicas.delete(group);
@@ -54,16 +54,16 @@ export class Lost {
   get problem(): string {
     const groups = [...this.#replicas.keys()];
     if (groups.length === 0) return '';
-    const which = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
-    return `this node's replicas of ${which} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
+    const shards = groups.length > 5 ? `${groups.length} shards` : `shard ${groups.join(', ')}`;
+    return `this node's replicas of ${shards} may have lost acknowledged writes; each is replaced once its shard has a quorum without it`;
   }
 
-  look(): void {
-    const now = this.#o.clock.now();
-    if (this.#replicas.size === 0 || now - this.#toldAt < TELL_MS) return;
-    this.#toldAt = now;
+  tick(): void {
+    const now = this.#options.clock.now();
+    if (this.#replicas.size === 0 || now - this.#lastReportAt < REPORT_INTERVAL_MS) return;
+    this.#lastReportAt = now;
     for (const [group, replica] of this.#replicas) {
-      for (const node of this.#o.holdersOf(group)) this.#o.words.tell(node, { what: 'lost', group, replica });
+      for (const node of this.#options.nodesOf(group)) this.#options.controlMessages.send(node, { what: 'lost', group, replica });
     }
   }
 }

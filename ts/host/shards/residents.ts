@@ -5,39 +5,39 @@ import type { GroupWord } from '../../proto/group-words.js';
 import { countOf, nodeOf, replicaOn } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { SplitChild, GroupRecovery } from '../../storage/index.js';
-import { Hosted, type Shared } from '../hosted.js';
-import { newGroup } from '../new-group.js';
-import type { Words } from '../peers/words.js';
-import { Beginnings } from './beginnings.js';
+import { Replica, type NodeContext } from '../hosted.js';
+import { emptyRecovery } from '../new-group.js';
+import type { ControlMessageSender } from '../peers/words.js';
+import { CreationGuard } from './beginnings.js';
 import { EarlyMessages } from './early-messages.js';
-import { Lost } from './lost.js';
-import { replicaAt, ShardMembers } from './shard-members.js';
+import { LostReplicas } from './lost.js';
+import { replicaOnNode, ShardMembers } from './shard-members.js';
 
-export interface ResidentsOptions<W> extends Shared<W> {
-  readonly words: Words;
+export interface ReplicaLifecycleOptions<Waiter> extends NodeContext<Waiter> {
+  readonly controlMessages: ControlMessageSender;
   /** Returns whether this node may vote, acknowledge entries and lead. */
-  readonly takesPart: () => boolean;
-  readonly find: (group: number) => Hosted<W> | undefined;
+  readonly isParticipating: () => boolean;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
   /** Returns whether the local replica of the meta group is under log repair. */
   readonly isRepairing: () => boolean;
   /** Returns the nodes that have a replica of the group, according to the shard map. */
-  readonly holdersOf: (group: number) => readonly number[];
-  readonly onCome: (hosted: Hosted<W>) => void;
-  readonly onGone: (hosted: Hosted<W>) => void;
+  readonly nodesOf: (group: number) => readonly number[];
+  readonly onReplicaAdded: (localReplica: Replica<Waiter>) => void;
+  readonly onReplicaRemoved: (localReplica: Replica<Waiter>) => void;
 }
 
 /** The local replica of a shard, with its bookkeeping. The meta group has none. */
-interface Resident<W> {
-  readonly hosted: Hosted<W>;
+interface LocalShard<Waiter> {
+  readonly localReplica: Replica<Waiter>;
   readonly members: ShardMembers;
   /** The shard's start key if the replica was created on a peer's request. Empty otherwise. */
   readonly start: Uint8Array;
   /** When the peers were last asked whether this replica is still a member. */
-  askedAt: number;
+  lastMembershipCheckAt: number;
 }
 
 /** How often a replica without a leader asks whether it is still a member. */
-const ASK_MS = 1_000;
+const MEMBERSHIP_CHECK_INTERVAL_MS = 1_000;
 const NO_KEY = new Uint8Array(0);
 
 /**
@@ -54,47 +54,47 @@ const NO_KEY = new Uint8Array(0);
  * Assumes: the transport has authenticated the sender.
  * Tested:  test/kv/placement.test.ts
  */
-export class Residents<W> {
-  readonly #o: ResidentsOptions<W>;
-  readonly #residents = new Map<number, Resident<W>>();
-  readonly #removed: Map<number, ReplicaId>;
-  readonly #leaving = new Set<number>();
-  readonly #early: EarlyMessages;
-  readonly #lost: Lost;
-  readonly #beginnings: Beginnings<W>;
+export class ReplicaLifecycle<Waiter> {
+  readonly #options: ReplicaLifecycleOptions<Waiter>;
+  readonly #shards = new Map<number, LocalShard<Waiter>>();
+  readonly #tombstones: Map<number, ReplicaId>;
+  readonly #deleting = new Set<number>();
+  readonly #earlyMessages: EarlyMessages;
+  readonly #lost: LostReplicas;
+  readonly #creationGuard: CreationGuard<Waiter>;
   /** Deletions that failed, and are retried on the next tick. */
-  #again: (readonly [group: number, replica: ReplicaId])[] = [];
+  #deletionsToRetry: (readonly [group: number, replica: ReplicaId])[] = [];
 
-  constructor(options: ResidentsOptions<W>) {
-    this.#o = options;
-    this.#removed = new Map(options.storage.tombstones().map(({ group, replica }) => [group, replica]));
-    this.#early = new EarlyMessages(options.clock);
-    const holdersOf = (group: number): readonly number[] =>
-      options.holdersOf(group).filter((node) => node !== options.id);
-    this.#lost = new Lost({ ...options, holdersOf });
-    this.#beginnings = new Beginnings(options);
+  constructor(options: ReplicaLifecycleOptions<Waiter>) {
+    this.#options = options;
+    this.#tombstones = new Map(options.storage.tombstones().map(({ group, replica }) => [group, replica]));
+    this.#earlyMessages = new EarlyMessages(options.clock);
+    const nodesOf = (group: number): readonly number[] =>
+      options.nodesOf(group).filter((node) => node !== options.id);
+    this.#lost = new LostReplicas({ ...options, nodesOf });
+    this.#creationGuard = new CreationGuard(options);
   }
 
   /** Starts the shard replicas that are stored in the data directory. */
   open(): void {
-    const { storage, id: node, group: first } = this.#o;
+    const { storage, id: node, metaGroupId } = this.#options;
     // A parent has a lower id than its children, and must be started first.
     const recovered = [...storage.recoveredGroups()].sort((a, b) => a.group - b.group);
-    const isDamaged = recovered.some(({ group, damaged }) => group === first && damaged !== undefined);
+    const isDamaged = recovered.some(({ group, damaged }) => group === metaGroupId && damaged !== undefined);
     for (const recovery of recovered) {
       const { group, conf: saved, confIndex, damaged } = recovery;
-      if (group === first || saved === undefined) continue;
+      if (group === metaGroupId || saved === undefined) continue;
       const conf = decodeGroupConf(saved);
-      const replica = replicaAt(conf, node);
-      if (isDamaged || damaged !== undefined) this.#lost.put(group, replica || replicaOn(node, 0));
-      else if (this.#beginnings.isFresh(recovery) && conf.parent !== 0 && !this.#beginnings.isOwn(conf.parent, replica))
-        this.#forget(group, replica);
-      else this.#begin(recovery, conf, confIndex);
+      const replica = replicaOnNode(conf, node);
+      if (isDamaged || damaged !== undefined) this.#lost.add(group, replica || replicaOn(node, 0));
+      else if (this.#creationGuard.isUntouchedSinceSplit(recovery) && conf.parent !== 0 && !this.#creationGuard.mayInheritId(conf.parent, replica))
+        this.#deleteReplica(group, replica);
+      else this.#createReplica(recovery, conf, confIndex);
     }
   }
 
-  find(group: number): Hosted<W> | undefined {
-    return this.#residents.get(group)?.hosted;
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#shards.get(group)?.localReplica;
   }
 
   /** A warning about replicas that may have lost data, or an empty string if there are none. */
@@ -103,10 +103,10 @@ export class Residents<W> {
   }
 
   /** Stops all shard replicas and marks them as lost. Called when this node suspects a data loss. */
-  doubt(): void {
-    for (const { hosted, members } of this.#residents.values()) {
-      this.#leave(hosted);
-      this.#lost.put(hosted.group.id, members.id);
+  markAllLost(): void {
+    for (const { localReplica, members } of this.#shards.values()) {
+      this.#stopReplica(localReplica);
+      this.#lost.add(localReplica.group.id, members.id);
     }
   }
 
@@ -114,28 +114,28 @@ export class Residents<W> {
    * Called before the meta group's log repair is marked complete. If this node may have lost a replica of the shard
    * that was split off the meta group, writes a tombstone for it. Returns true once the repair may complete.
    */
-  bury(): boolean {
-    const { forgotten } = this.#beginnings;
-    const isKnown = this.#residents.has(FIRST_SHARD) || this.#lost.has(FIRST_SHARD) || this.#removed.has(FIRST_SHARD);
-    if (forgotten === null || this.#leaving.has(FIRST_SHARD)) return false;
-    if (forgotten === 0 || isKnown) return true;
-    this.#forget(FIRST_SHARD, forgotten);
+  tombstoneLostReplicas(): boolean {
+    const { replicaToTombstone } = this.#creationGuard;
+    const isKnown = this.#shards.has(FIRST_SHARD) || this.#lost.has(FIRST_SHARD) || this.#tombstones.has(FIRST_SHARD);
+    if (replicaToTombstone === null || this.#deleting.has(FIRST_SHARD)) return false;
+    if (replicaToTombstone === 0 || isKnown) return true;
+    this.#deleteReplica(FIRST_SHARD, replicaToTombstone);
     return false;
   }
 
   /** Starts the replicas that local splits have created. */
-  onBirths(births: readonly SplitChild[]): void {
+  onSplitsApplied(children: readonly SplitChild[]): void {
     // A child may already have split again. Start it before its own children, which have higher ids.
-    const inOrder = [...births].sort((a, b) => a.group - b.group);
+    const inOrder = [...children].sort((a, b) => a.group - b.group);
     for (const { group, parent, index, term, time, revision, conf } of inOrder) {
       const members = decodeGroupConf(conf);
-      const replica = replicaAt(members, this.#o.id);
-      if (this.#residents.has(group) || this.#lost.has(group)) continue;
-      if (replica !== 0 && !this.#beginnings.isOwn(parent, replica)) {
-        this.#forget(group, replica);
+      const replica = replicaOnNode(members, this.#options.id);
+      if (this.#shards.has(group) || this.#lost.has(group)) continue;
+      if (replica !== 0 && !this.#creationGuard.mayInheritId(parent, replica)) {
+        this.#deleteReplica(group, replica);
         continue;
       }
-      const at = {
+      const position = {
         compactedIndex: index,
         compactedTerm: term,
         lastIndex: index,
@@ -143,12 +143,12 @@ export class Residents<W> {
         nextRevision: revision + 1,
       };
       const applied = { appliedIndex: index, appliedTerm: term, appliedRevision: revision, commit: index, term };
-      const hosted = this.#begin({ ...newGroup(group), ...at, ...applied }, members, index);
-      if (hosted === null) continue;
+      const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, members, index);
+      if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
-      if (this.#o.find(parent)?.group.node.role === 'leader') hosted.group.node.campaign();
-      for (const vote of this.#early.takeVotes(group)) hosted.group.node.step(vote);
-      this.#o.touch(hosted);
+      if (this.#options.find(parent)?.group.raft.role === 'leader') localReplica.group.raft.campaign();
+      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.group.raft.step(vote);
+      this.#options.schedule(localReplica);
     }
   }
 
@@ -156,58 +156,58 @@ export class Residents<W> {
    * Handles a Raft message for a replica that is not on this node.
    * @param from - The sender's node id.
    */
-  onUnknown(from: number, group: number, message: Message): void {
-    if (this.#leaving.has(group) || this.#lost.has(group)) return;
-    if (message.to <= (this.#removed.get(group) ?? 0)) {
-      this.#o.words.remind(from, { what: 'lost', group, replica: message.to });
+  onUnknownReplica(from: number, group: number, message: Message): void {
+    if (this.#deleting.has(group) || this.#lost.has(group)) return;
+    if (message.to <= (this.#tombstones.get(group) ?? 0)) {
+      this.#options.controlMessages.sendThrottled(from, { what: 'lost', group, replica: message.to });
       return;
     }
-    if (message.type === 'vote' || message.type === 'preVote') this.#early.putVote(group, message);
-    else if (message.type === 'append' || message.type === 'heartbeat') this.#early.missed(group, message);
+    if (message.type === 'vote' || message.type === 'preVote') this.#earlyMessages.bufferVote(group, message);
+    else if (message.type === 'append' || message.type === 'heartbeat') this.#earlyMessages.recordDroppedLeaderMessage(group, message);
     else return;
-    this.#o.words.remind(from, { what: 'absent', group });
+    this.#options.controlMessages.sendThrottled(from, { what: 'absent', group });
   }
 
   /**
    * Returns whether the group accepts messages from replica `from`. A removed replica is sent a removal notice instead,
    * unless it is still the leader and has yet to transfer leadership.
    */
-  admits(hosted: Hosted<W>, { from }: Pick<Message, 'from'>): boolean {
-    const { id: group, conf, node } = hosted.group;
-    if (group === this.#o.group || node.leader === from || !isRemoved(conf, from)) return true;
-    this.#o.words.remind(nodeOf(from), { what: 'gone', group, replica: from });
+  acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
+    const { id: group, conf, raft } = localReplica.group;
+    if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
+    this.#options.controlMessages.sendThrottled(nodeOf(from), { what: 'gone', group, replica: from });
     return false;
   }
 
-  onWord(from: number, word: GroupWord): void {
-    const resident = this.#residents.get(word.group);
-    if (word.what === 'absent' && resident !== undefined) this.#summon(from, resident);
-    else if (word.what === 'here' && resident !== undefined) this.#begins(from, resident);
-    else if ((word.what === 'whether' || word.what === 'lost') && resident !== undefined)
-      this.admits(resident.hosted, { from: word.replica });
-    else if (word.what === 'summons') this.#onSummons(from, word, resident);
-    else if (word.what === 'gone') this.#onGone(word.group, word.replica, resident);
+  onControlMessage(from: number, message: GroupWord): void {
+    const shard = this.#shards.get(message.group);
+    if (message.what === 'absent' && shard !== undefined) this.#requestCreation(from, shard);
+    else if (message.what === 'here' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
+    else if ((message.what === 'whether' || message.what === 'lost') && shard !== undefined)
+      this.acceptsSender(shard.localReplica, { from: message.replica });
+    else if (message.what === 'summons') this.#onCreateRequest(from, message, shard);
+    else if (message.what === 'gone') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
-  #onGone(group: number, replica: ReplicaId, resident: Resident<W> | undefined): void {
-    if (resident !== undefined && resident.members.id <= replica) this.#remove(resident);
-    const lost = this.#lost.take(group, replica);
-    if (lost !== 0) this.#forget(group, lost);
+  #onRemovalNotice(group: number, replica: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
+    if (shard !== undefined && shard.members.id <= replica) this.#remove(shard);
+    const lost = this.#lost.removeUpTo(group, replica);
+    if (lost !== 0) this.#deleteReplica(group, lost);
   }
 
   /**
    * Destroys the replicas that were removed from their groups. Quiescent replicas are skipped, because they have a
    * leader that counts them as members.
    */
-  sweep(awake: Iterable<Hosted<W>>): void {
-    this.#lost.look();
-    for (const [group, replica] of this.#again.splice(0)) this.#forget(group, replica);
-    for (const { group } of awake) {
-      const resident = this.#residents.get(group.id);
-      if (resident === undefined) continue;
-      const { role, successor } = group.node;
-      if (resident.members.isLeft && role !== 'leader' && successor === 0) this.#remove(resident);
-      else this.#ask(resident);
+  tick(activeReplicas: Iterable<Replica<Waiter>>): void {
+    this.#lost.tick();
+    for (const [group, replica] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replica);
+    for (const { group } of activeReplicas) {
+      const shard = this.#shards.get(group.id);
+      if (shard === undefined) continue;
+      const { role, successor } = group.raft;
+      if (shard.members.isRemoved && role !== 'leader' && successor === 0) this.#remove(shard);
+      else this.#checkMembership(shard);
     }
   }
 
@@ -215,131 +215,131 @@ export class Residents<W> {
    * Asks the peers whether a leaderless replica is still a member. A removed replica does not receive the entry that
    * removes it. The members that it knows may be gone too, so the nodes in the shard map are asked as well.
    */
-  #ask(resident: Resident<W>): void {
-    const { hosted, members } = resident;
-    const { node, id: group } = hosted.group;
-    const now = this.#o.clock.now();
-    if (node.leader !== 0 || now - resident.askedAt < ASK_MS) return;
-    resident.askedAt = now;
-    const others = new Set([...hosted.group.circle.members.map(nodeOf), ...this.#o.holdersOf(group)]);
-    others.delete(this.#o.id);
-    for (const other of others) this.#o.words.tell(other, { what: 'whether', group, replica: members.id });
+  #checkMembership(shard: LocalShard<Waiter>): void {
+    const { localReplica, members } = shard;
+    const { raft, id: group } = localReplica.group;
+    const now = this.#options.clock.now();
+    if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
+    shard.lastMembershipCheckAt = now;
+    const peers = new Set([...localReplica.group.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
+    peers.delete(this.#options.id);
+    for (const peer of peers) this.#options.controlMessages.send(peer, { what: 'whether', group, replica: members.id });
   }
 
   /**
    * Asks `node` to create its missing replica. The leader does this, as does any replica of a split child that has no
    * leader yet.
    */
-  #summon(node: number, { hosted, members }: Resident<W>): void {
+  #requestCreation(node: number, { localReplica, members }: LocalShard<Waiter>): void {
     const { conf, index } = members;
-    const { node: raft, id: group } = hosted.group;
-    const replica = replicaAt(conf, node);
-    const place = this.#o.storage.stateMachine.keyRange(group);
-    const isNewborn = conf.parent !== 0 && raft.leader === 0;
-    if ((raft.role !== 'leader' && !isNewborn) || replica === 0 || place === null) return;
-    const votes = raft.conf.decides(replica);
-    if (!votes) hosted.onForgot(node);
+    const { raft, id: group } = localReplica.group;
+    const replica = replicaOnNode(conf, node);
+    const range = this.#options.storage.stateMachine.keyRange(group);
+    const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
+    if ((raft.role !== 'leader' && !isLeaderlessChild) || replica === 0 || range === null) return;
+    const isVoter = raft.conf.decides(replica);
+    if (!isVoter) localReplica.onPeerLostLog(node);
     const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
-    const start = toLatin1(place.start);
-    this.#o.words.remind(node, { what: 'summons', group, replica, votes, index, conf: bytes, start });
+    const start = toLatin1(range.start);
+    this.#options.controlMessages.sendThrottled(node, { what: 'summons', group, replica, votes: isVoter, index, conf: bytes, start });
   }
 
   /**
    * Resends to a newly created replica at once, because earlier messages to it were dropped. Its log may contain
    * another split, whose child should not have to wait for a heartbeat.
    */
-  #begins(node: number, { hosted }: Resident<W>): void {
-    if (hosted.group.node.role !== 'leader') return;
-    hosted.onForgot(node);
-    this.#o.touch(hosted);
+  #onPeerReplicaCreated(node: number, { localReplica }: LocalShard<Waiter>): void {
+    if (localReplica.group.raft.role !== 'leader') return;
+    localReplica.onPeerLostLog(node);
+    this.#options.schedule(localReplica);
   }
 
-  #onSummons(from: number, word: GroupWord & { what: 'summons' }, before: Resident<W> | undefined): void {
-    const { group, replica, votes, index, conf, start } = word;
-    if (nodeOf(replica) !== this.#o.id || group === this.#o.group || this.#leaving.has(group)) return;
-    if (before !== undefined || this.#lost.has(group)) {
-      this.#onGone(group, replica - 1, before);
+  #onCreateRequest(from: number, message: GroupWord & { what: 'summons' }, existing: LocalShard<Waiter> | undefined): void {
+    const { group, replica, votes: isVoter, index, conf, start } = message;
+    if (nodeOf(replica) !== this.#options.id || group === this.#options.metaGroupId || this.#deleting.has(group)) return;
+    if (existing !== undefined || this.#lost.has(group)) {
+      this.#onRemovalNotice(group, replica - 1, existing);
       return;
     }
-    const { stateMachine, log } = this.#o.storage;
-    const first = Buffer.from(start, 'latin1');
-    if (this.#beginnings.isToCome(group, first, this.#starts())) return;
+    const { stateMachine, log } = this.#options.storage;
+    const startKey = Buffer.from(start, 'latin1');
+    if (this.#creationGuard.isSplitPending(group, startKey, this.#startKeys())) return;
     // Check this after the key ranges: the apply thread may split one of them concurrently, and this group may descend
     // from that child.
-    if (this.#o.storage.hasUnreportedSplitChild()) return;
+    if (this.#options.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and the next turn starts its replica.
     if (stateMachine.keyRange(group) !== null) return;
     const members = decodeGroupConf(Buffer.from(conf, 'base64'));
-    const isBuried = replica <= (this.#removed.get(group) ?? 0);
-    if (isBuried || (votes && !this.#beginnings.isOwn(members.parent, replica))) {
-      this.#o.words.remind(from, { what: 'lost', group, replica });
+    const isTombstoned = replica <= (this.#tombstones.get(group) ?? 0);
+    if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(members.parent, replica))) {
+      this.#options.controlMessages.sendThrottled(from, { what: 'lost', group, replica });
       return;
     }
     log.saveConf(group, index, encodeGroupConf(members));
-    this.#begin(newGroup(group), members, index, first);
+    this.#createReplica(emptyRecovery(group), members, index, startKey);
   }
 
   /**
    * Includes groups that are being deleted, because a split that they executed may still be on its way into the store.
    */
-  *#starts(): Iterable<readonly [group: number, start: Uint8Array]> {
-    yield [this.#o.group, NO_KEY];
-    for (const [group, { start }] of this.#residents) yield [group, start];
-    for (const group of this.#leaving) yield [group, NO_KEY];
+  *#startKeys(): Iterable<readonly [group: number, start: Uint8Array]> {
+    yield [this.#options.metaGroupId, NO_KEY];
+    for (const [group, { start }] of this.#shards) yield [group, start];
+    for (const group of this.#deleting) yield [group, NO_KEY];
   }
 
-  #begin(recovery: GroupRecovery, conf: GroupConf, index: number, start: Uint8Array = NO_KEY): Hosted<W> | null {
-    const { id: node, build, storage, logger } = this.#o;
+  #createReplica(recovery: GroupRecovery, conf: GroupConf, index: number, start: Uint8Array = NO_KEY): Replica<Waiter> | null {
+    const { id: node, build, storage, logger } = this.#options;
     const { group } = recovery;
-    const replica = replicaAt(conf, node);
+    const replica = replicaOnNode(conf, node);
     if (replica === 0) {
       // This node joined the parent after the split, or has left this group. The local data belongs to no current
       // member.
-      this.#forget(group, replicaOn(node, Math.max(0, countOf(conf.nextId) - 1)));
+      this.#deleteReplica(group, replicaOn(node, Math.max(0, countOf(conf.nextId) - 1)));
       return null;
     }
     const members = new ShardMembers(replica, build, conf, index);
-    const hosted = new Hosted<W>(this.#o, {
+    const localReplica = new Replica<Waiter>(this.#options, {
       id: group,
       recovery,
       membership: members,
-      onConf: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
-      noting: (saved) => saved,
-      onNoted: (at, saved) => members.note(saved, at),
+      onConfCommitted: () => storage.log.saveConf(group, members.index, encodeGroupConf(members.conf)),
+      confForSnapshot: (saved) => saved,
+      onSnapshotConfSaved: (snapshotIndex, saved) => members.adoptSnapshotConf(saved, snapshotIndex),
     });
-    hosted.group.node.mayCampaign(this.#o.takesPart());
-    this.#residents.set(group, { hosted, members, start, askedAt: this.#o.clock.now() });
+    localReplica.group.raft.mayCampaign(this.#options.isParticipating());
+    this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
-    this.#o.onCome(hosted);
-    const leader = this.#early.takeLeader(group);
-    if (leader !== 0) this.#o.words.tell(leader, { what: 'here', group });
-    return hosted;
+    this.#options.onReplicaAdded(localReplica);
+    const leader = this.#earlyMessages.takeLeader(group);
+    if (leader !== 0) this.#options.controlMessages.send(leader, { what: 'here', group });
+    return localReplica;
   }
 
-  #remove({ hosted, members }: Resident<W>): void {
-    const { id: group } = hosted.group;
-    this.#o.logger.info('removing a shard replica', { replica: this.#o.id, group });
-    this.#leave(hosted);
-    this.#forget(group, members.id);
+  #remove({ localReplica, members }: LocalShard<Waiter>): void {
+    const { id: group } = localReplica.group;
+    this.#options.logger.info('removing a shard replica', { replica: this.#options.id, group });
+    this.#stopReplica(localReplica);
+    this.#deleteReplica(group, members.id);
   }
 
-  #leave(hosted: Hosted<W>): void {
-    this.#residents.delete(hosted.group.id);
-    hosted.stop();
-    this.#o.onGone(hosted);
+  #stopReplica(localReplica: Replica<Waiter>): void {
+    this.#shards.delete(localReplica.group.id);
+    localReplica.stop();
+    this.#options.onReplicaRemoved(localReplica);
   }
 
-  #forget(group: number, replica: ReplicaId): void {
-    const { storage, tags } = this.#o;
-    this.#leaving.add(group);
-    const tag = tags.take((status) => {
+  #deleteReplica(group: number, replica: ReplicaId): void {
+    const { storage, tags } = this.#options;
+    this.#deleting.add(group);
+    const tag = tags.register((status) => {
       // Deletion fails while a snapshot of the group is being installed, or if the disk is full.
       if (status !== 0) {
-        this.#again.push([group, replica]);
+        this.#deletionsToRetry.push([group, replica]);
         return;
       }
-      this.#leaving.delete(group);
-      this.#removed.set(group, Math.max(replica, this.#removed.get(group) ?? 0));
+      this.#deleting.delete(group);
+      this.#tombstones.set(group, Math.max(replica, this.#tombstones.get(group) ?? 0));
     });
     storage.removeReplica(group, replica, tag);
   }

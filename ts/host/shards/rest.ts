@@ -2,37 +2,37 @@ import type { Clock } from '../../base/clock.js';
 import type { GroupWord } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message } from '../../raft/messages.js';
-import type { Hosted } from '../hosted.js';
-import type { Words } from '../peers/words.js';
+import type { Replica } from '../hosted.js';
+import type { ControlMessageSender } from '../peers/words.js';
 
 /** How long a group must be idle before it quiesces. */
-const CALM_MS = 1_000;
+const IDLE_MS = 1_000;
 /** How often the leader of a quiescent group asks its followers to confirm again. */
-const ASK_MS = 60_000;
+const RECONFIRM_INTERVAL_MS = 60_000;
 
-export interface RestOptions {
-  readonly words: Words;
+export interface QuiescenceOptions {
+  readonly controlMessages: ControlMessageSender;
   readonly clock: Clock;
   readonly electionTimeoutMs: number;
   readonly isConnected: (node: number) => boolean;
 }
 
-export type RestWord = GroupWord & { what: 'rest' | 'rests' | 'woken' };
+export type QuiesceMessage = GroupWord & { what: 'rest' | 'rests' | 'woken' };
 
 /** The message types that unquiesce a follower, because they need more than a reply. */
-const WAKING: ReadonlySet<Message['type']> = new Set(['append', 'snapshot', 'preVote', 'vote', 'timeoutNow']);
+const UNQUIESCING_MESSAGES: ReadonlySet<Message['type']> = new Set(['append', 'snapshot', 'preVote', 'vote', 'timeoutNow']);
 
-interface Calm {
+interface IdlePeriod {
   readonly since: number;
   /** The last log index when the idle period began. */
   readonly index: number;
 }
 
-interface Asked {
+interface QuiesceRequest {
   readonly index: number;
   readonly term: number;
   /** The nodes that have not agreed yet. */
-  readonly open: Set<number>;
+  readonly pendingNodes: Set<number>;
 }
 
 // SAFETY: quiescent groups do not tick.
@@ -48,153 +48,153 @@ interface Asked {
 //          to arrive.
 // Tested:  test/kv/quiet.test.ts
 /** Decides which replicas are active and tick, and which are quiescent. */
-export class Rest<W> {
-  readonly awake = new Set<Hosted<W>>();
-  readonly #o: RestOptions;
-  readonly #calm = new Map<Hosted<W>, Calm>();
-  readonly #asked = new Map<Hosted<W>, Asked>();
+export class Quiescence<Waiter> {
+  readonly activeReplicas = new Set<Replica<Waiter>>();
+  readonly #options: QuiescenceOptions;
+  readonly #idle = new Map<Replica<Waiter>, IdlePeriod>();
+  readonly #requests = new Map<Replica<Waiter>, QuiesceRequest>();
   /** The time at which each quiescent replica last confirmed that state, oldest first. */
-  readonly #resting = new Map<Hosted<W>, number>();
+  readonly #quiescentSince = new Map<Replica<Waiter>, number>();
   /** For each peer, the quiescent replicas whose leader is on that peer, or that lead a follower on it. */
-  readonly #ties = new Map<number, Set<Hosted<W>>>();
-  readonly #heardAt = new Map<number, number>();
-  #lookedAt = 0;
+  readonly #quiescentByPeer = new Map<number, Set<Replica<Waiter>>>();
+  readonly #lastSeenAt = new Map<number, number>();
+  #lastLivenessCheckAt = 0;
 
-  constructor(options: RestOptions) {
-    this.#o = options;
+  constructor(options: QuiescenceOptions) {
+    this.#options = options;
   }
 
-  get count(): number {
-    return this.#resting.size;
+  get quiescentCount(): number {
+    return this.#quiescentSince.size;
   }
 
   /**
    * Unquiesces a replica if the message needs work. Heartbeats and their replies do not, because they may have been in
    * flight when the group quiesced.
    */
-  onMessage(hosted: Hosted<W>, { type }: Message): void {
-    const { node, id: group } = hosted.group;
-    const isNews = node.role === 'leader' ? type !== 'heartbeatReply' : WAKING.has(type);
-    if (!isNews || !this.#resting.has(hosted)) return;
-    this.wake(hosted);
+  onMessage(replica: Replica<Waiter>, { type }: Message): void {
+    const { raft, id: group } = replica.group;
+    const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
+    if (!needsWork || !this.#quiescentSince.has(replica)) return;
+    this.unquiesce(replica);
     // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
-    if (type === 'preVote' && node.role === 'follower' && node.leader !== 0)
-      this.#o.words.tell(nodeOf(node.leader), { what: 'woken', group });
+    if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
+      this.#options.controlMessages.send(nodeOf(raft.leader), { what: 'woken', group });
   }
 
   /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
-  onWork(hosted: Hosted<W>): void {
-    if (this.#resting.has(hosted) && hosted.group.node.role === 'leader') this.wake(hosted);
+  onWork(replica: Replica<Waiter>): void {
+    if (this.#quiescentSince.has(replica) && replica.group.raft.role === 'leader') this.unquiesce(replica);
   }
 
   /**
    * Unquiesces a replica if its turn has left it leaderless, with an unhealthy disk, or as a leader that is no longer
    * idle.
    */
-  afterTurn(hosted: Hosted<W>): void {
-    const { role, leader } = hosted.group.node;
-    const isDisturbed = role === 'leader' && this.#resting.has(hosted) && !hosted.isCalm;
-    if (leader === 0 || hosted.isUnfit || isDisturbed) this.wake(hosted);
+  afterTurn(replica: Replica<Waiter>): void {
+    const { role, leader } = replica.group.raft;
+    const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
+    if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
   }
 
-  wake(hosted: Hosted<W>): void {
-    this.#calm.delete(hosted);
-    this.#asked.delete(hosted);
-    if (this.#resting.delete(hosted)) for (const tied of this.#ties.values()) tied.delete(hosted);
-    this.awake.add(hosted);
+  unquiesce(replica: Replica<Waiter>): void {
+    this.#idle.delete(replica);
+    this.#requests.delete(replica);
+    if (this.#quiescentSince.delete(replica)) for (const replicas of this.#quiescentByPeer.values()) replicas.delete(replica);
+    this.activeReplicas.add(replica);
   }
 
-  forget(hosted: Hosted<W>): void {
-    this.wake(hosted);
-    this.awake.delete(hosted);
+  remove(replica: Replica<Waiter>): void {
+    this.unquiesce(replica);
+    this.activeReplicas.delete(replica);
   }
 
   /** Records that a frame has arrived from `node`. */
-  heard(node: number): void {
-    this.#heardAt.set(node, this.#o.clock.now());
+  markAlive(node: number): void {
+    this.#lastSeenAt.set(node, this.#options.clock.now());
   }
 
   /** Unquiesces the replicas whose leader or follower is on a node that has connected or disconnected. */
-  onConnected(node: number): void {
-    this.heard(node);
-    for (const hosted of [...(this.#ties.get(node) ?? [])]) this.wake(hosted);
+  onConnectionChange(node: number): void {
+    this.markAlive(node);
+    for (const replica of [...(this.#quiescentByPeer.get(node) ?? [])]) this.unquiesce(replica);
   }
 
   /**
    * Quiesces idle groups, sends keep-alives and checks the liveness of leaders. Runs before the replicas tick.
    * @param mayQuiesce - Returns false for the meta group, which always stays active.
    */
-  look(now: number, mayRest: (hosted: Hosted<W>) => boolean): void {
-    for (const hosted of this.awake) {
-      const { lastIndex: index } = hosted.group.node;
-      const calm = this.#calm.get(hosted);
-      if (!mayRest(hosted) || !hosted.isCalm) this.#calm.delete(hosted);
-      else if (calm?.index !== index) this.#calm.set(hosted, { since: now, index });
-      else if (now - calm.since >= CALM_MS) this.#suggest(hosted, now);
+  tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
+    for (const replica of this.activeReplicas) {
+      const { lastIndex: index } = replica.group.raft;
+      const idle = this.#idle.get(replica);
+      if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idle.delete(replica);
+      else if (idle?.index !== index) this.#idle.set(replica, { since: now, index });
+      else if (now - idle.since >= IDLE_MS) this.#requestQuiesce(replica, now);
     }
-    if (now - this.#lookedAt < this.#o.electionTimeoutMs / 4) return;
-    this.#lookedAt = now;
-    for (const [node, tied] of this.#ties) {
-      if (tied.size > 0 && this.#o.isConnected(node)) this.#o.words.greet(node);
-      if (now - (this.#heardAt.get(node) ?? now) <= this.#o.electionTimeoutMs) continue;
-      for (const hosted of [...tied]) if (hosted.group.node.role !== 'leader') this.wake(hosted);
+    if (now - this.#lastLivenessCheckAt < this.#options.electionTimeoutMs / 4) return;
+    this.#lastLivenessCheckAt = now;
+    for (const [node, replicas] of this.#quiescentByPeer) {
+      if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
+      if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
+      for (const replica of [...replicas]) if (replica.group.raft.role !== 'leader') this.unquiesce(replica);
     }
-    for (const [hosted, since] of this.#resting) {
-      const lateMs = now - since - ASK_MS;
+    for (const [replica, since] of this.#quiescentSince) {
+      const lateMs = now - since - RECONFIRM_INTERVAL_MS;
       if (lateMs <= 0) break;
-      const isLeader = hosted.group.node.role === 'leader';
-      if (isLeader && !this.#asked.has(hosted)) this.#suggest(hosted, now);
-      else if (lateMs > (isLeader ? this.#o.electionTimeoutMs : ASK_MS)) this.wake(hosted);
+      const isLeader = replica.group.raft.role === 'leader';
+      if (isLeader && !this.#requests.has(replica)) this.#requestQuiesce(replica, now);
+      else if (lateMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS)) this.unquiesce(replica);
     }
   }
 
-  onWord(from: number, word: RestWord, hosted: Hosted<W>): void {
-    if (word.what === 'woken') {
-      this.onWork(hosted);
+  onControlMessage(from: number, message: QuiesceMessage, replica: Replica<Waiter>): void {
+    if (message.what === 'woken') {
+      this.onWork(replica);
       return;
     }
-    const { node, id: group } = hosted.group;
-    const { term, index } = word;
-    if (word.what === 'rest') {
-      if (nodeOf(node.leader) !== from || node.term !== term || node.commit !== index) return;
-      if (!hosted.holdsAll) {
-        hosted.group.demandApply(); // so that it can agree to the next request
+    const { raft, id: group } = replica.group;
+    const { term, index } = message;
+    if (message.what === 'rest') {
+      if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
+      if (!replica.isCaughtUp) {
+        replica.group.applyNow(); // so that it can agree to the next request
         return;
       }
-      this.#rest(hosted);
-      this.#o.words.tell(from, { what: 'rests', group, term, index });
+      this.#quiesce(replica);
+      this.#options.controlMessages.send(from, { what: 'rests', group, term, index });
       return;
     }
-    const asked = this.#asked.get(hosted);
-    if (asked === undefined || asked.term !== term || asked.index !== index) return;
-    asked.open.delete(from);
-    if (asked.open.size === 0) this.#rest(hosted);
+    const request = this.#requests.get(replica);
+    if (request === undefined || request.term !== term || request.index !== index) return;
+    request.pendingNodes.delete(from);
+    if (request.pendingNodes.size === 0) this.#quiesce(replica);
   }
 
-  #suggest(hosted: Hosted<W>, now: number): void {
-    const { node, id: group, conf } = hosted.group;
-    const { term, lastIndex: index } = node;
-    this.#calm.set(hosted, { since: now, index }); // repeats the request if a follower does not reply
-    const others = [...conf.members.keys()].filter((id) => id !== node.id).map(nodeOf);
-    const open = new Set(others.filter((other) => this.#o.isConnected(other)));
-    const isThere = (id: number): boolean => id === node.id || open.has(nodeOf(id));
+  #requestQuiesce(replica: Replica<Waiter>, now: number): void {
+    const { raft, id: group, conf } = replica.group;
+    const { term, lastIndex: index } = raft;
+    this.#idle.set(replica, { since: now, index }); // repeats the request if a follower does not reply
+    const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
+    const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
+    const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
-    if (node.conf.verdict(isThere) !== 'won') return;
-    this.#asked.set(hosted, { index, term, open });
-    for (const other of open) this.#o.words.tell(other, { what: 'rest', group, term, index });
-    if (open.size === 0) this.#rest(hosted);
+    if (raft.conf.verdict(isReachable) !== 'won') return;
+    this.#requests.set(replica, { index, term, pendingNodes });
+    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { what: 'rest', group, term, index });
+    if (pendingNodes.size === 0) this.#quiesce(replica);
   }
 
-  #rest(hosted: Hosted<W>): void {
-    this.wake(hosted);
-    this.awake.delete(hosted);
-    this.#resting.set(hosted, this.#o.clock.now());
-    const { node, conf } = hosted.group;
-    for (const id of node.role === 'leader' ? conf.members.keys() : [node.leader]) {
-      if (id === node.id) continue;
-      const tied = this.#ties.get(nodeOf(id));
-      if (tied === undefined) this.#ties.set(nodeOf(id), new Set([hosted]));
-      else tied.add(hosted);
+  #quiesce(replica: Replica<Waiter>): void {
+    this.unquiesce(replica);
+    this.activeReplicas.delete(replica);
+    this.#quiescentSince.set(replica, this.#options.clock.now());
+    const { raft, conf } = replica.group;
+    for (const id of raft.role === 'leader' ? conf.members.keys() : [raft.leader]) {
+      if (id === raft.id) continue;
+      const replicas = this.#quiescentByPeer.get(nodeOf(id));
+      if (replicas === undefined) this.#quiescentByPeer.set(nodeOf(id), new Set([replica]));
+      else replicas.add(replica);
     }
   }
 }

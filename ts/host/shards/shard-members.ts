@@ -2,19 +2,19 @@ import type { Build } from '../../base/feature-level.js';
 import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Members } from '../members/group-members.js';
-import type { Circle } from '../members/witnesses.js';
+import type { GroupMembers } from '../members/group-members.js';
+import type { KnownMembers } from '../members/witnesses.js';
 
-const NOTHING = new Uint8Array(0);
+const NO_BYTES = new Uint8Array(0);
 
 /**
  * The members of a shard. They are plain replica ids, because node identity, addresses and data loss are tracked by the
  * meta group's `Membership`.
  */
-export class ShardMembers implements Members {
+export class ShardMembers implements GroupMembers {
   readonly id: ReplicaId;
   readonly build: Build;
-  readonly drawn = NOTHING;
+  readonly noopPayload = NO_BYTES;
   #conf: GroupConf;
   #index: number;
 
@@ -34,12 +34,12 @@ export class ShardMembers implements Members {
     return this.#index;
   }
 
-  get circle(): Circle {
+  get knownMembers(): KnownMembers {
     return { members: [...this.#conf.members.keys()], nextId: this.#conf.nextId };
   }
 
   /** True if the committed configuration no longer includes this replica. */
-  get isLeft(): boolean {
+  get isRemoved(): boolean {
     return !this.#conf.members.has(this.id);
   }
 
@@ -51,20 +51,20 @@ export class ShardMembers implements Members {
     return [];
   }
 
-  note(conf: Uint8Array, index: number): void {
+  adoptSnapshotConf(conf: Uint8Array, index: number): void {
     this.adopt(decodeGroupConf(conf), index);
   }
 
-  newLeadership(): void {}
+  onBecomeLeader(): void {}
 
-  propose(): GroupConf | null {
+  pendingUpdate(): GroupConf | null {
     return null;
   }
 
-  proposed(): void {}
+  onConfProposed(): void {}
 }
 
 /** Returns the id of the member on `node`, or zero if there is none. If there are two, returns the newer one. */
-export function replicaAt({ members }: Pick<GroupConf, 'members'>, node: number): ReplicaId {
+export function replicaOnNode({ members }: Pick<GroupConf, 'members'>, node: number): ReplicaId {
   return Math.max(0, ...[...members.keys()].filter((id) => nodeOf(id) === node));
 }

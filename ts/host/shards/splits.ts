@@ -4,9 +4,9 @@ import { replicaOn } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
 /** The parent's view of a group that a split has created. */
-export interface Newborn {
+export interface SplitChild {
   /** True once the child has committed an entry of its own, which means that a quorum of its replicas exists. */
-  readonly isSettled: boolean;
+  readonly hasCommitted: boolean;
 }
 
 // SAFETY: the replicas of a split child are created at different times.
@@ -20,46 +20,46 @@ export interface Newborn {
 //          Pending children are known again after a restart, because a child's first configuration names its parent.
 // Tested:  test/kv/splits.test.ts, test/kv/split-races.test.ts
 /** Tracks the splits of one group that are in progress. */
-export class Splits {
-  #last = 0;
-  #newborns: readonly Newborn[] = [];
+export class SplitTracker {
+  #lastSplitIndex = 0;
+  #pendingChildren: readonly SplitChild[] = [];
   /** The number of splits applied since this process started. */
-  done = 0;
+  appliedCount = 0;
 
-  appended(index: number): void {
-    this.#last = index;
+  onSplitAppended(index: number): void {
+    this.#lastSplitIndex = index;
   }
 
   /** Called when the log was truncated or replaced, and now ends at `index`. */
-  endsAt(index: number): void {
-    this.#last = Math.min(this.#last, index);
+  onLogTruncated(index: number): void {
+    this.#lastSplitIndex = Math.min(this.#lastSplitIndex, index);
   }
 
-  born(newborn: Newborn): void {
-    this.done += 1;
-    this.#newborns = [...this.#newborns, newborn];
+  onChildCreated(child: SplitChild): void {
+    this.appliedCount += 1;
+    this.#pendingChildren = [...this.#pendingChildren, child];
   }
 
   /** Returns whether the last split entry is in `(applied, target]`. */
-  isAwaited(applied: number, target: number): boolean {
-    return applied < this.#last && this.#last <= target;
+  hasSplitToApply(applied: number, target: number): boolean {
+    return applied < this.#lastSplitIndex && this.#lastSplitIndex <= target;
   }
 
   /** Returns whether all splits are applied and their children have committed, so that the membership may change. */
-  isOver(applied: number): boolean {
-    return this.#last <= applied && this.#isSettled();
+  isComplete(applied: number): boolean {
+    return this.#lastSplitIndex <= applied && this.#allChildrenCommitted();
   }
 
-  #isSettled(): boolean {
-    if (this.#newborns.length > 0) this.#newborns = this.#newborns.filter(({ isSettled }) => !isSettled);
-    return this.#newborns.length === 0;
+  #allChildrenCommitted(): boolean {
+    if (this.#pendingChildren.length > 0) this.#pendingChildren = this.#pendingChildren.filter(({ hasCommitted }) => !hasCommitted);
+    return this.#pendingChildren.length === 0;
   }
 }
 
 /**
  * Returns the first configuration of a split child. It has the same replicas as the parent at the time of the split.
  */
-export function confOfNewborn(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
+export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin): GroupConf {
   const members = [...conf.members].map(([id, { role }]) => [id, { uid: null, role, address: '' }] as const);
   return {
     ...conf,
@@ -72,6 +72,6 @@ export function confOfNewborn(conf: GroupConf, parent: number, origin: ShardOrig
 }
 
 /** Returns whether the configuration is joint. */
-export function isPassing({ members }: GroupConf): boolean {
+export function isJoint({ members }: GroupConf): boolean {
   return [...members.values()].some(({ role }) => (role & ROLE.outgoing) !== 0);
 }

@@ -1,22 +1,22 @@
 /** A token bucket that limits the average number of bytes sent per second. */
-export class ByteRate {
-  readonly #perMs: number;
-  readonly #burst: number;
+export class ByteRateLimiter {
+  readonly #bytesPerMs: number;
+  readonly #burstBytes: number;
   #allowance: number;
-  #at: number;
+  #refilledAt: number;
 
   /** @param burstMs - The bucket's capacity, in milliseconds of the rate. */
   constructor(bytesPerSecond: number, burstMs: number, now: number) {
-    this.#perMs = bytesPerSecond / 1000;
-    this.#burst = this.#perMs * burstMs;
-    this.#allowance = this.#burst;
-    this.#at = now;
+    this.#bytesPerMs = bytesPerSecond / 1000;
+    this.#burstBytes = this.#bytesPerMs * burstMs;
+    this.#allowance = this.#burstBytes;
+    this.#refilledAt = now;
   }
 
   /** Returns whether a chunk may be sent now. A chunk may overdraw the allowance, which delays the following ones. */
   allows(now: number): boolean {
-    this.#allowance = Math.min(this.#burst, this.#allowance + this.#perMs * (now - this.#at));
-    this.#at = now;
+    this.#allowance = Math.min(this.#burstBytes, this.#allowance + this.#bytesPerMs * (now - this.#refilledAt));
+    this.#refilledAt = now;
     return this.#allowance > 0;
   }
 

@@ -2,7 +2,7 @@ import type { EraftError } from '../../base/errors.js';
 import type { SnapshotPoint } from '../../raft/ready.js';
 
 /** The description of a snapshot that the sender offers before the transfer. */
-export interface AnnouncedSnapshot extends SnapshotPoint {
+export interface OfferedSnapshot extends SnapshotPoint {
   /** 32 random hexadecimal digits that identify the snapshot. */
   readonly id: string;
   /** The number of chunks, including the header and the trailer. */
@@ -11,7 +11,7 @@ export interface AnnouncedSnapshot extends SnapshotPoint {
 }
 
 /** A snapshot that is complete, durable and verified. */
-export interface SnapshotInfo extends AnnouncedSnapshot {
+export interface SnapshotInfo extends OfferedSnapshot {
   /** The log time of its last entry, in milliseconds. */
   readonly time: number;
   /** The first revision that the next record may have. */
@@ -21,7 +21,7 @@ export interface SnapshotInfo extends AnnouncedSnapshot {
 }
 
 /** Receives either an error or a value. It is called exactly once, in a later turn. */
-export type Done<T> = (error: EraftError | null, value: T | null) => void;
+export type Callback<T> = (error: EraftError | null, value: T | null) => void;
 
 /**
  * The snapshot files of one replica. At most one is being created, one received and one installed at a time.
@@ -34,30 +34,30 @@ export interface SnapshotFiles {
    * is this one once the log is compacted past it. A pinned snapshot is never deleted.
    */
   latest(): SnapshotInfo | null;
-  hold(id: string): void;
-  release(id: string): void;
+  pin(id: string): void;
+  unpin(id: string): void;
   /** Creates a snapshot at the current applied index. Entries continue to be applied while it is written. */
-  make(done: Done<SnapshotInfo>): void;
+  create(done: Callback<SnapshotInfo>): void;
   /**
    * Opens a snapshot as a stream, without storing a file, and passes the stream id to `done`. It contains the current
    * applied state or, if `source` is given, that group's part of a cross-shard snapshot.
    */
-  openStream(done: Done<number>, of?: { readonly cut: number; readonly group: number }): void;
+  openStream(done: Callback<number>, source?: { readonly cut: number; readonly group: number }): void;
   /** Reads the next bytes of a stream. An empty result marks the end. */
-  readStream(stream: number, done: Done<Uint8Array>): void;
+  readStream(stream: number, done: Callback<Uint8Array>): void;
   /** Must be called for every opened stream. */
   closeStream(stream: number): void;
   /** Reads one chunk of a snapshot file and verifies its checksum. */
-  read(id: string, chunk: number, done: Done<Uint8Array>): void;
+  read(id: string, chunk: number, done: Callback<Uint8Array>): void;
   /** Starts or resumes receiving a snapshot, and passes the number of the first missing chunk to `done`. */
-  receive(announced: AnnouncedSnapshot, done: Done<number>): void;
+  receive(offered: OfferedSnapshot, done: Callback<number>): void;
   /**
    * Stores a chunk, which is copied before this returns. Passes the number of the next missing chunk to `done`, or the
    * chunk count if the snapshot is complete.
    */
-  receiveChunk(chunk: number, bytes: Uint8Array, done: Done<number>): void;
+  receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void;
   /**
    * Replaces the state machine and the log with a complete snapshot, and saves `conf` with it. Safe against crashes.
    */
-  install(point: SnapshotPoint, conf: Uint8Array, done: Done<true>): void;
+  install(point: SnapshotPoint, conf: Uint8Array, done: Callback<true>): void;
 }

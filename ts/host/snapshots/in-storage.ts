@@ -1,16 +1,16 @@
 import { EraftError, errorCodeOf } from '../../base/errors.js';
 import type { SnapshotPoint } from '../../raft/ready.js';
 import type { SnapshotStore } from '../../storage/index.js';
-import type { Tags } from '../tags.js';
-import type { AnnouncedSnapshot, Done, SnapshotFiles, SnapshotInfo } from './files.js';
+import type { RequestTags } from '../tags.js';
+import type { OfferedSnapshot, Callback, SnapshotFiles, SnapshotInfo } from './files.js';
 
 /** Implements `SnapshotFiles` on the storage engine, whose responses arrive by request tag. */
-export class StorageSnapshots implements SnapshotFiles {
+export class StorageSnapshotFiles implements SnapshotFiles {
   readonly #store: SnapshotStore;
   readonly #group: number;
-  readonly #tags: Tags;
+  readonly #tags: RequestTags;
 
-  constructor(store: SnapshotStore, group: number, tags: Tags) {
+  constructor(store: SnapshotStore, group: number, tags: RequestTags) {
     this.#store = store;
     this.#group = group;
     this.#tags = tags;
@@ -20,29 +20,29 @@ export class StorageSnapshots implements SnapshotFiles {
     return this.#store.latest(this.#group);
   }
 
-  hold(id: string): void {
+  pin(id: string): void {
     this.#store.retain(id);
   }
 
-  release(id: string): void {
+  unpin(id: string): void {
     this.#store.release(id);
   }
 
-  make(done: Done<SnapshotInfo>): void {
+  create(done: Callback<SnapshotInfo>): void {
     this.#store.create(
       this.#group,
-      this.#tag(done, () => this.#made()),
+      this.#register(done, () => this.#requireLatest()),
     );
   }
 
-  openStream(done: Done<number>, { cut, group } = { cut: 0, group: this.#group }): void {
-    this.#store.openStream(group, cut, this.#tag(done, numberIn));
+  openStream(done: Callback<number>, { cut, group } = { cut: 0, group: this.#group }): void {
+    this.#store.openStream(group, cut, this.#register(done, readU32));
   }
 
-  readStream(stream: number, done: Done<Uint8Array>): void {
+  readStream(stream: number, done: Callback<Uint8Array>): void {
     this.#store.readStream(
       stream,
-      this.#tag(done, (bytes) => bytes.slice()),
+      this.#register(done, (bytes) => bytes.slice()),
     );
   }
 
@@ -50,28 +50,28 @@ export class StorageSnapshots implements SnapshotFiles {
     this.#store.closeStream(stream);
   }
 
-  read(id: string, chunk: number, done: Done<Uint8Array>): void {
+  read(id: string, chunk: number, done: Callback<Uint8Array>): void {
     this.#store.readChunk(
       id,
       chunk,
-      this.#tag(done, (bytes) => bytes.slice()),
+      this.#register(done, (bytes) => bytes.slice()),
     );
   }
 
-  receive(announced: AnnouncedSnapshot, done: Done<number>): void {
-    this.#store.beginReceive(this.#group, announced, this.#tag(done, numberIn));
+  receive(offered: OfferedSnapshot, done: Callback<number>): void {
+    this.#store.beginReceive(this.#group, offered, this.#register(done, readU32));
   }
 
-  receiveChunk(chunk: number, bytes: Uint8Array, done: Done<number>): void {
-    this.#store.receiveChunk(this.#group, chunk, bytes, 0, bytes.length, this.#tag(done, numberIn));
+  receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
+    this.#store.receiveChunk(this.#group, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
   }
 
-  install({ index, term }: SnapshotPoint, conf: Uint8Array, done: Done<true>): void {
-    const tag = this.#tag(done, () => true as const);
+  install({ index, term }: SnapshotPoint, conf: Uint8Array, done: Callback<true>): void {
+    const tag = this.#register(done, () => true as const);
     this.#store.install(this.#group, index, term, tag, { index, bytes: conf });
   }
 
-  #made(): SnapshotInfo {
+  #requireLatest(): SnapshotInfo {
     const latest = this.latest();
     if (latest === null) throw new Error('the storage engine created a snapshot but does not list it');
     return latest;
@@ -81,15 +81,15 @@ export class StorageSnapshots implements SnapshotFiles {
    * Returns a request tag whose response calls `done`.
    * @param decode - Converts the response bytes, which are valid only during the call.
    */
-  #tag<T>(done: Done<T>, value: (bytes: Uint8Array) => T): number {
-    return this.#tags.take((status, slab, start, end) => {
-      const bytes = slab.subarray(start, end);
-      if (status === 0) done(null, value(bytes));
+  #register<T>(done: Callback<T>, decode: (bytes: Uint8Array) => T): number {
+    return this.#tags.register((status, buffer, start, end) => {
+      const bytes = buffer.subarray(start, end);
+      if (status === 0) done(null, decode(bytes));
       else done(new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
     });
   }
 }
 
-function numberIn(bytes: Uint8Array): number {
+function readU32(bytes: Uint8Array): number {
   return new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);
 }

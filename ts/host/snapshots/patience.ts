@@ -2,13 +2,13 @@ import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
 /** The log kept for a recovering follower is at most this many times `maxLogBytes`. */
-const LOG_TIMES_MAX = 8;
+const LOG_LIMIT_FACTOR_MAX = 8;
 
-interface Recovering {
+interface RecoveringFollower {
   /** The number of snapshots tried for this follower, including one that is still being created. */
   readonly attempts: number;
   /** True while the latest of them is being created. */
-  readonly isMade: boolean;
+  readonly awaitsCreation: boolean;
   /** The index of the latest snapshot, and later the follower's match index. */
   index: number;
 }
@@ -24,18 +24,18 @@ interface Recovering {
  * Assumes: the disk has space. On a full disk, the log limits are not extended.
  * Tested:  test/host/patience.test.ts
  */
-export class Patience {
-  readonly #followers = new Map<ReplicaId, Recovering>();
+export class SnapshotLogRetention {
+  readonly #followers = new Map<ReplicaId, RecoveringFollower>();
 
   /**
    * Called when the snapshot at `index` starts being sent to `id`. Resending the same one is not a new attempt, because
    * compaction did not cause the failure.
    */
-  begin(id: ReplicaId, index: number): void {
-    const before = this.#followers.get(id);
-    if (before !== undefined && index <= before.index && !before.isMade) return;
-    const attempts = before === undefined ? 1 : before.attempts + (before.isMade ? 0 : 1);
-    this.#followers.set(id, { attempts, isMade: false, index });
+  onTransferStarted(id: ReplicaId, index: number): void {
+    const previous = this.#followers.get(id);
+    if (previous !== undefined && index <= previous.index && !previous.awaitsCreation) return;
+    const attempts = previous === undefined ? 1 : previous.attempts + (previous.awaitsCreation ? 0 : 1);
+    this.#followers.set(id, { attempts, awaitsCreation: false, index });
   }
 
   /**
@@ -45,41 +45,41 @@ export class Patience {
    * @param latestIndex - The index of the latest snapshot, or zero if there is none.
    * @param nextIndexMin - A lower bound for the index of the next snapshot.
    */
-  wait(id: ReplicaId, latest: number, newest: number): void {
-    const before = this.#followers.get(id);
-    if (before !== undefined && latest < before.index) return;
-    const index = Math.max(newest, latest + 1); // Makes repeated calls return early until the next snapshot exists.
-    this.#followers.set(id, { attempts: (before?.attempts ?? 0) + 1, isMade: true, index });
+  onAwaitingSnapshot(id: ReplicaId, latestIndex: number, nextIndexMin: number): void {
+    const previous = this.#followers.get(id);
+    if (previous !== undefined && latestIndex < previous.index) return;
+    const index = Math.max(nextIndexMin, latestIndex + 1); // Makes repeated calls return early until the next snapshot exists.
+    this.#followers.set(id, { attempts: (previous?.attempts ?? 0) + 1, awaitsCreation: true, index });
   }
 
   /** Stops tracking followers that have left the group, or that are within `trailingLogBytes` of the end of the log. */
-  look(node: Pick<RaftNode, 'role' | 'progress' | 'startOfLast'>, trailingLogBytes: number): void {
+  update(raft: Pick<RaftNode, 'role' | 'progress' | 'startOfLast'>, trailingLogBytes: number): void {
     if (this.#followers.size === 0) return;
-    if (node.role !== 'leader') this.#followers.clear();
-    const newest = node.startOfLast(trailingLogBytes);
-    const progress = node.progress();
-    for (const id of this.#followers.keys()) if (!progress.some((each) => each.id === id)) this.#followers.delete(id);
+    if (raft.role !== 'leader') this.#followers.clear();
+    const caughtUpIndex = raft.startOfLast(trailingLogBytes);
+    const progress = raft.progress();
+    for (const id of this.#followers.keys()) if (!progress.some((member) => member.id === id)) this.#followers.delete(id);
     for (const { id, match } of progress) {
       const follower = this.#followers.get(id);
       if (follower === undefined) continue;
       follower.index = Math.max(follower.index, match);
-      if (match >= newest) this.#followers.delete(id);
+      if (match >= caughtUpIndex) this.#followers.delete(id);
     }
   }
 
   /** The entries after this index must be kept. Infinity if no follower is recovering. */
-  get keepsLogFrom(): number {
+  get retainAfterIndex(): number {
     return Math.min(...[...this.#followers.values()].map(({ index }) => index));
   }
 
   /** The factor by which the log may exceed its limits for these followers. */
-  get logTimes(): number {
+  get logLimitFactor(): number {
     const attempts = Math.max(1, ...[...this.#followers.values()].map((follower) => follower.attempts));
-    return Math.min(2 ** attempts, LOG_TIMES_MAX);
+    return Math.min(2 ** attempts, LOG_LIMIT_FACTOR_MAX);
   }
 
   /** Returns the factor by which the snapshot rate limit is raised for this follower. */
-  rateTimes(id: ReplicaId): number {
+  rateLimitFactor(id: ReplicaId): number {
     return 2 ** Math.max(0, (this.#followers.get(id)?.attempts ?? 1) - 1);
   }
 }

@@ -10,29 +10,29 @@ import type { Network } from '../../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import type { SnapshotTraffic } from './traffic.js';
 
-const CHUNKS_WAITING_MAX = 4; // chunks not yet written; larger than any sender's window
+const PENDING_CHUNKS_MAX = 4; // chunks not yet written; larger than any sender's window
 /** The delay before a failed installation is retried. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotReceiverOptions {
   readonly group: number;
-  readonly node: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
+  readonly raft: Pick<RaftNode, 'term' | 'leader' | 'commit' | 'installing' | 'termAt'>;
   readonly files: SnapshotFiles;
-  readonly traffic: SnapshotTraffic;
+  readonly snapshotTraffic: SnapshotTraffic;
   readonly network: Network;
   readonly clock: Clock;
   readonly logger: Logger;
   /** Must be called after a frame was queued. */
-  readonly sent: () => void;
+  readonly requestNetworkFlush: () => void;
 }
 
-interface Incoming {
+interface IncomingTransfer {
   /** The sender's node id. */
   from: number;
   offer: SnapshotOffer;
   /** The next chunk to accept, or -1 while that is unknown. Earlier chunks are written or being written. */
-  expected: number;
-  waiting: number;
+  nextChunk: number;
+  pendingChunks: number;
 }
 
 /**
@@ -48,41 +48,41 @@ interface Incoming {
  * Tested:  test/host/snapshot-transfer.test.ts
  */
 export class SnapshotReceiver {
-  readonly #o: SnapshotReceiverOptions;
-  #incoming: Incoming | null = null;
-  #complete: SnapshotInfo | null = null; // a completely received snapshot, pinned until it is installed or obsolete
-  #notBefore = Number.NEGATIVE_INFINITY;
+  readonly #options: SnapshotReceiverOptions;
+  #incoming: IncomingTransfer | null = null;
+  #pinned: SnapshotInfo | null = null; // a completely received snapshot, pinned until it is installed or obsolete
+  #retryAt = Number.NEGATIVE_INFINITY;
 
   constructor(options: SnapshotReceiverOptions) {
-    this.#o = options;
+    this.#options = options;
   }
 
   onOffer(from: number, offer: SnapshotOffer): void {
     const { index, logTerm: term, id, chunks, bytes, transfer } = offer;
-    const refused = this.#refusal(from, offer);
+    const refused = this.#checkOffer(from, offer);
     if (refused !== '') {
-      this.#answer(from, transfer, 0, refused);
+      this.#reply(from, transfer, 0, refused);
       return;
     }
-    const known = this.#incoming;
-    if (known !== null && known.offer.id === id && known.offer.bytes === bytes) {
+    const current = this.#incoming;
+    if (current !== null && current.offer.id === id && current.offer.bytes === bytes) {
       // The same snapshot is offered again, after a reconnection or a lost frame.
-      known.from = from;
-      known.offer = offer;
-      if (known.expected >= 0) this.#answer(from, transfer, known.expected, '');
+      current.from = from;
+      current.offer = offer;
+      if (current.nextChunk >= 0) this.#reply(from, transfer, current.nextChunk, '');
       return;
     }
-    const incoming: Incoming = { from, offer, expected: -1, waiting: 0 };
+    const incoming: IncomingTransfer = { from, offer, nextChunk: -1, pendingChunks: 0 };
     this.#incoming = incoming;
-    this.#o.files.receive({ index, term, id, chunks, bytes }, (error, next) => {
+    this.#options.files.receive({ index, term, id, chunks, bytes }, (error, next) => {
       if (next === null || this.#incoming !== incoming) {
         this.#abandon(incoming, error);
         return;
       }
-      incoming.expected = next;
-      const { group, logger } = this.#o;
+      incoming.nextChunk = next;
+      const { group, logger } = this.#options;
       logger.info('receiving a snapshot', { peer: incoming.from, group, index, chunks, next });
-      this.#onNext(incoming, next);
+      this.#acknowledge(incoming, next);
     });
   }
 
@@ -90,20 +90,20 @@ export class SnapshotReceiver {
     const incoming = this.#incoming;
     if (incoming === null || incoming.from !== from || incoming.offer.transfer !== transfer) return;
     // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
-    if (number !== incoming.expected || incoming.waiting >= CHUNKS_WAITING_MAX) return;
-    incoming.expected += 1;
-    incoming.waiting += 1;
-    this.#o.traffic.receivedBytes += chunk.length;
-    this.#o.files.receiveChunk(number, chunk, (error, next) => {
-      incoming.waiting -= 1;
+    if (number !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
+    incoming.nextChunk += 1;
+    incoming.pendingChunks += 1;
+    this.#options.snapshotTraffic.receivedBytes += chunk.length;
+    this.#options.files.receiveChunk(number, chunk, (error, next) => {
+      incoming.pendingChunks -= 1;
       if (next === null || this.#incoming !== incoming) this.#abandon(incoming, error);
-      else this.#onNext(incoming, next);
+      else this.#acknowledge(incoming, next);
     });
   }
 
   /** Returns the complete local snapshot at the given index and term, or null if there is none. */
-  held({ index, term }: SnapshotPoint): SnapshotInfo | null {
-    for (const info of [this.#complete, this.#o.files.latest()]) {
+  findComplete({ index, term }: SnapshotPoint): SnapshotInfo | null {
+    for (const info of [this.#pinned, this.#options.files.latest()]) {
       if (info !== null && info.index === index && info.term === term) return info;
     }
     return null;
@@ -113,83 +113,83 @@ export class SnapshotReceiver {
    * Returns whether a snapshot message may be passed to the Raft core: if the snapshot is complete, or the core will
    * ignore it.
    */
-  mayStep(m: SnapshotMessage): boolean {
-    const { node, clock } = this.#o;
-    const needless = m.term < node.term || m.index <= node.commit || node.termAt(m.index) === m.logTerm;
-    if (needless || node.installing) return true;
-    if (clock.now() < this.#notBefore) return false;
-    if (this.held({ index: m.index, term: m.logTerm }) !== null) return true;
-    this.#answer(nodeOf(m.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot');
+  mayStep(message: SnapshotMessage): boolean {
+    const { raft, clock } = this.#options;
+    const isRedundant = message.term < raft.term || message.index <= raft.commit || raft.termAt(message.index) === message.logTerm;
+    if (isRedundant || raft.installing) return true;
+    if (clock.now() < this.#retryAt) return false;
+    if (this.findComplete({ index: message.index, term: message.logTerm }) !== null) return true;
+    this.#reply(nodeOf(message.from), 0, 0, 'ERAFT_SNAPSHOT_LOST: the follower does not have this snapshot');
     return false;
   }
 
   /** Discards received snapshots that log replication has made obsolete. */
   advance(): void {
-    const { commit, installing } = this.#o.node;
+    const { commit, installing } = this.#options.raft;
     if (installing) return;
-    if (this.#complete !== null && this.#complete.index <= commit) this.#letGo();
+    if (this.#pinned !== null && this.#pinned.index <= commit) this.#unpin();
     if (this.#incoming !== null && this.#incoming.offer.index <= commit) this.#incoming = null;
   }
 
   /** The progress of the incoming snapshot, for the node's status. Empty if there is none. */
-  get remark(): string {
+  get statusNote(): string {
     const incoming = this.#incoming;
-    if (incoming === null || incoming.expected < 0) return '';
+    if (incoming === null || incoming.nextChunk < 0) return '';
     const { index, bytes, chunks } = incoming.offer;
-    const percent = Math.floor((100 * incoming.expected) / chunks);
+    const percent = Math.floor((100 * incoming.nextChunk) / chunks);
     return `this replica is far behind and is receiving a snapshot at index ${index}: ${percent}% of ${bytes} bytes received`;
   }
 
-  onInstalled(done: boolean): void {
-    if (!done) this.#notBefore = this.#o.clock.now() + RETRY_MS;
+  onInstallFinished(succeeded: boolean): void {
+    if (!succeeded) this.#retryAt = this.#options.clock.now() + RETRY_MS;
     this.#incoming = null;
-    this.#letGo();
+    this.#unpin();
   }
 
-  #refusal(from: number, { term, index }: SnapshotOffer): string {
-    const { node } = this.#o;
-    if (term !== node.term || nodeOf(node.leader) !== from) return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
-    if (index <= node.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${node.commit}`;
-    return node.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
+  #checkOffer(from: number, { term, index }: SnapshotOffer): string {
+    const { raft } = this.#options;
+    if (term !== raft.term || nodeOf(raft.leader) !== from) return 'ERAFT_NOT_LEADER: the follower has a different term or leader';
+    if (index <= raft.commit) return `ERAFT_BAD_REQUEST: the follower has already committed index ${raft.commit}`;
+    return raft.installing ? 'ERAFT_OVERLOADED: another snapshot is being installed' : '';
   }
 
-  #onNext(incoming: Incoming, next: number): void {
+  #acknowledge(incoming: IncomingTransfer, next: number): void {
     const { from, offer } = incoming;
-    if (next === offer.chunks) this.#keep(offer.id);
-    this.#answer(from, offer.transfer, next, '');
+    if (next === offer.chunks) this.#pin(offer.id);
+    this.#reply(from, offer.transfer, next, '');
   }
 
   /** Pins a completely received snapshot, so that it is not deleted if a newer one is created locally. */
-  #keep(id: string): void {
-    const { files } = this.#o;
+  #pin(id: string): void {
+    const { files } = this.#options;
     const latest = files.latest();
-    if (latest?.id !== id || this.#complete?.id === id) return;
-    this.#letGo();
-    files.hold(id);
-    this.#complete = latest;
+    if (latest?.id !== id || this.#pinned?.id === id) return;
+    this.#unpin();
+    files.pin(id);
+    this.#pinned = latest;
   }
 
-  #letGo(): void {
-    if (this.#complete !== null) this.#o.files.release(this.#complete.id);
-    this.#complete = null;
+  #unpin(): void {
+    if (this.#pinned !== null) this.#options.files.unpin(this.#pinned.id);
+    this.#pinned = null;
   }
 
   /**
    * Ends a transfer after a disk error or an invalid chunk, unless it was superseded. The stored chunks are reused if
    * the snapshot is offered again.
    */
-  #abandon(incoming: Incoming, error: EraftError | null): void {
+  #abandon(incoming: IncomingTransfer, error: EraftError | null): void {
     if (this.#incoming !== incoming) return;
     this.#incoming = null;
     const { from, offer } = incoming;
-    const why = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
-    this.#answer(from, offer.transfer, 0, why);
-    const { group, logger } = this.#o;
+    const reason = error === null ? 'ERAFT_FAILED: the snapshot was not accepted' : `${error.code}: ${error.message}`;
+    this.#reply(from, offer.transfer, 0, reason);
+    const { group, logger } = this.#options;
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
-  #answer(to: number, transfer: number, next: number, refused: string): void {
-    if (this.#o.network.send(to, encodeSnapshotWant({ group: this.#o.group, transfer, next, refused }), []))
-      this.#o.sent();
+  #reply(to: number, transfer: number, next: number, refused: string): void {
+    if (this.#options.network.send(to, encodeSnapshotWant({ group: this.#options.group, transfer, next, refused }), []))
+      this.#options.requestNetworkFlush();
   }
 }

@@ -7,23 +7,23 @@ import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotWant } from '../
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { Network } from '../../transport/network.js';
-import type { ReplicaLimits } from '../options.js';
+import type { NodeLimits } from '../options.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
-import { Patience } from './patience.js';
+import { SnapshotLogRetention } from './patience.js';
 import type { SnapshotTraffic } from './traffic.js';
 
 /** The maximum number of unacknowledged chunks per follower. A chunk is no larger than an append. */
 const WINDOW_CHUNKS = 2;
 /** No chunk is sent while more than this is queued for the peer, so that appends and heartbeats go first. */
 const QUEUE_BYTES_MAX = 256 * KiB;
-const PATIENCE_MS = 3_000;
+const RESPONSE_TIMEOUT_MS = 3_000;
 const OFFERS_MAX = 10; // consecutive offers without a response
 /** The delay before a failed transfer is retried. */
 const RETRY_MS = 1_000;
 
 export interface SnapshotSenderOptions {
   readonly group: number;
-  readonly node: Pick<
+  readonly raft: Pick<
     RaftNode,
     'term' | 'role' | 'firstIndex' | 'progress' | 'startOfLast' | 'wantsSnapshot' | 'offerSnapshot' | 'snapshotFailed'
   >;
@@ -32,15 +32,15 @@ export interface SnapshotSenderOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  readonly limits: ReplicaLimits;
+  readonly limits: NodeLimits;
   /** Shared by all replicas of the node. */
-  readonly traffic: SnapshotTraffic;
+  readonly snapshotTraffic: SnapshotTraffic;
   /** Requests a new snapshot from which the log continues. Called repeatedly until one exists. */
-  readonly want: () => void;
+  readonly requestSnapshot: () => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /** Must be called after a frame was queued. */
-  readonly sent: () => void;
+  readonly requestNetworkFlush: () => void;
 }
 
 type Phase = 'queued' | 'offered' | 'sending' | 'held';
@@ -51,15 +51,15 @@ interface Transfer {
    * A `queued` transfer waits for a snapshot, a free stream or a connection. A `delivered` one has been fully received.
    */
   phase: Phase;
-  number: number;
+  id: number;
   snapshot: SnapshotInfo | null;
   /** The next chunk to send. The follower has acknowledged all chunks before `ackedChunks`. */
-  next: number;
-  taken: number;
+  nextChunk: number;
+  ackedChunks: number;
   reading: boolean;
   /** The time of the last response or offer. */
-  since: number;
-  offers: number;
+  lastActivityAt: number;
+  unansweredOffers: number;
 }
 
 /**
@@ -75,15 +75,15 @@ interface Transfer {
  * Tested:  test/host/snapshot-transfer.test.ts
  */
 export class SnapshotSender {
-  readonly patience = new Patience();
-  readonly #o: SnapshotSenderOptions;
+  readonly logRetention = new SnapshotLogRetention();
+  readonly #options: SnapshotSenderOptions;
   readonly #transfers = new Map<ReplicaId, Transfer>();
-  readonly #notBefore = new Map<ReplicaId, number>();
-  #numbers: number;
+  readonly #retryAt = new Map<ReplicaId, number>();
+  #lastTransferId: number;
 
   constructor(options: SnapshotSenderOptions) {
-    this.#o = options;
-    this.#numbers = firstNumber(options.random);
+    this.#options = options;
+    this.#lastTransferId = firstNumber(options.random);
   }
 
   /** True while any follower needs a snapshot. */
@@ -92,21 +92,21 @@ export class SnapshotSender {
   }
 
   /** Followers that are receiving a snapshot need the entries after this index. Infinity if there are none. */
-  get keepsLogFrom(): number {
-    let least = this.patience.keepsLogFrom;
+  get retainAfterIndex(): number {
+    let lowest = this.logRetention.retainAfterIndex;
     for (const { snapshot } of this.#transfers.values()) {
-      if (snapshot !== null) least = Math.min(least, snapshot.index);
+      if (snapshot !== null) lowest = Math.min(lowest, snapshot.index);
     }
-    return least;
+    return lowest;
   }
 
   /** Queues a transfer to a follower, replacing any earlier one. */
-  need(to: ReplicaId): void {
-    const before = this.#transfers.get(to);
-    if (before !== undefined) this.#end(before);
-    const fresh = { next: 0, taken: 0, reading: false, since: 0, offers: 0, snapshot: null };
-    this.#transfers.set(to, { to, phase: 'queued', number: 0, ...fresh });
-    this.#o.logger.info('sending a snapshot to a replica that is new or too far behind', this.#facts(to));
+  enqueue(to: ReplicaId): void {
+    const previous = this.#transfers.get(to);
+    if (previous !== undefined) this.#end(previous);
+    const initial = { nextChunk: 0, ackedChunks: 0, reading: false, lastActivityAt: 0, unansweredOffers: 0, snapshot: null };
+    this.#transfers.set(to, { to, phase: 'queued', id: 0, ...initial });
+    this.#options.logger.info('sending a snapshot to a replica that is new or too far behind', this.#logFields(to));
   }
 
   /**
@@ -119,9 +119,9 @@ export class SnapshotSender {
   }
 
   /** Requeues the unfinished transfers to a node whose connection has ended. */
-  onDisconnected(node: number): void {
+  onDisconnected(nodeId: number): void {
     for (const transfer of this.#transfers.values()) {
-      if (nodeOf(transfer.to) !== node || transfer.phase === 'held') continue;
+      if (nodeOf(transfer.to) !== nodeId || transfer.phase === 'held') continue;
       this.#setPhase(transfer, 'queued'); // the response to the next offer says where to resume
     }
   }
@@ -130,34 +130,34 @@ export class SnapshotSender {
    * Handles a follower's acknowledgement or refusal.
    * @param from - The follower's node id.
    */
-  onWant(from: number, { transfer: number, next, refused }: SnapshotWant): void {
+  onResponse(from: number, { transfer: number, next, refused }: SnapshotWant): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
     // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
-    const any = number === 0 && phase === 'held';
-    if (!any && number !== transfer.number) return;
+    const refersToAnyTransfer = number === 0 && phase === 'held';
+    if (!refersToAnyTransfer && number !== transfer.id) return;
     if (refused !== '') {
       this.#fail(transfer, refused);
       return;
     }
-    if (phase === 'held' || next > snapshot.chunks || (phase === 'sending' && next < transfer.taken)) return;
-    if (phase === 'offered') transfer.next = next;
+    if (phase === 'held' || next > snapshot.chunks || (phase === 'sending' && next < transfer.ackedChunks)) return;
+    if (phase === 'offered') transfer.nextChunk = next;
     this.#setPhase(transfer, 'sending');
-    transfer.offers = 0;
-    transfer.taken = next;
-    transfer.next = Math.max(transfer.next, next);
-    transfer.since = this.#o.clock.now();
+    transfer.unansweredOffers = 0;
+    transfer.ackedChunks = next;
+    transfer.nextChunk = Math.max(transfer.nextChunk, next);
+    transfer.lastActivityAt = this.#options.clock.now();
     if (next === snapshot.chunks) this.#complete(transfer, snapshot);
-    else this.#send(transfer, snapshot);
+    else this.#sendNextChunk(transfer, snapshot);
   }
 
   /** Starts, continues and times out transfers. Called in each turn of the replica, and thus on each tick. */
   advance(): void {
-    this.patience.look(this.#o.node, this.#o.limits.trailingLogBytes);
+    this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
-      if (!this.#o.node.wantsSnapshot(transfer.to)) this.#end(transfer);
+      if (!this.#options.raft.wantsSnapshot(transfer.to)) this.#end(transfer);
       else this.#advance(transfer);
     }
   }
@@ -170,122 +170,122 @@ export class SnapshotSender {
       return;
     }
     if (snapshot === null) return;
-    if (snapshot.index < this.#o.node.firstIndex - 1) {
+    if (snapshot.index < this.#options.raft.firstIndex - 1) {
       this.#fail(transfer, 'the log was compacted past the snapshot; a newer one will be sent at a higher rate');
       return;
     }
-    const late = this.#o.clock.now() - transfer.since > PATIENCE_MS;
-    if (late && transfer.offers >= OFFERS_MAX) this.#fail(transfer, 'the follower does not respond');
-    else if (late) this.#offer(transfer, snapshot);
-    else if (phase === 'sending') this.#send(transfer, snapshot);
+    const timedOut = this.#options.clock.now() - transfer.lastActivityAt > RESPONSE_TIMEOUT_MS;
+    if (timedOut && transfer.unansweredOffers >= OFFERS_MAX) this.#fail(transfer, 'the follower does not respond');
+    else if (timedOut) this.#offer(transfer, snapshot);
+    else if (phase === 'sending') this.#sendNextChunk(transfer, snapshot);
   }
 
   #start(transfer: Transfer): void {
-    const { node, files, network, limits, clock, want } = this.#o;
-    if (clock.now() < (this.#notBefore.get(transfer.to) ?? 0)) return;
-    if (!network.connected(nodeOf(transfer.to)) || this.#o.traffic.streams >= limits.snapshotStreamsMax) return;
+    const { raft, files, network, limits, clock, requestSnapshot } = this.#options;
+    if (clock.now() < (this.#retryAt.get(transfer.to) ?? 0)) return;
+    if (!network.connected(nodeOf(transfer.to)) || this.#options.snapshotTraffic.streams >= limits.snapshotStreamsMax) return;
     const latest = files.latest();
     // The snapshot must not predate the log or the current configuration. An older configuration may omit the receiver,
     // which would then conclude that it is not a member.
-    if (latest === null || latest.index < Math.max(node.firstIndex - 1, this.#o.confIndex())) {
-      this.#letGo(transfer);
-      this.patience.wait(transfer.to, latest?.index ?? 0, node.startOfLast(limits.trailingLogBytes));
-      want();
+    if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
+      this.#unpin(transfer);
+      this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.startOfLast(limits.trailingLogBytes));
+      requestSnapshot();
       return;
     }
     if (transfer.snapshot?.id !== latest.id) {
-      this.#letGo(transfer);
-      files.hold(latest.id);
-      this.patience.begin(transfer.to, latest.index);
+      this.#unpin(transfer);
+      files.pin(latest.id);
+      this.logRetention.onTransferStarted(transfer.to, latest.index);
     }
-    transfer.number = ++this.#numbers;
-    transfer.offers = 0;
+    transfer.id = ++this.#lastTransferId;
+    transfer.unansweredOffers = 0;
     this.#offer(transfer, latest);
   }
 
   #offer(transfer: Transfer, snapshot: SnapshotInfo): void {
-    const { node, group, clock } = this.#o;
+    const { raft, group, clock } = this.#options;
     const { index, term: logTerm, id, chunks, bytes } = snapshot;
     this.#setPhase(transfer, 'offered');
     transfer.snapshot = snapshot;
-    transfer.since = clock.now();
-    transfer.offers += 1;
-    const offer = { transfer: transfer.number, group, term: node.term, index, logTerm, id, chunks, bytes };
-    this.#give(transfer.to, encodeSnapshotOffer(offer), []);
+    transfer.lastActivityAt = clock.now();
+    transfer.unansweredOffers += 1;
+    const offer = { transfer: transfer.id, group, term: raft.term, index, logTerm, id, chunks, bytes };
+    this.#sendFrame(transfer.to, encodeSnapshotOffer(offer), []);
   }
 
-  #send(transfer: Transfer, snapshot: SnapshotInfo): void {
-    const { files, network, clock } = this.#o;
-    const { to, number } = transfer;
-    if (transfer.reading || transfer.next >= snapshot.chunks) return;
-    if (transfer.next - transfer.taken >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX) return;
-    if (!this.#o.traffic.rate.allows(clock.now())) return;
+  #sendNextChunk(transfer: Transfer, snapshot: SnapshotInfo): void {
+    const { files, network, clock } = this.#options;
+    const { to, id } = transfer;
+    if (transfer.reading || transfer.nextChunk >= snapshot.chunks) return;
+    if (transfer.nextChunk - transfer.ackedChunks >= WINDOW_CHUNKS || network.queuedBytes(nodeOf(to)) > QUEUE_BYTES_MAX) return;
+    if (!this.#options.snapshotTraffic.rateLimiter.allows(clock.now())) return;
     transfer.reading = true;
-    const chunk = transfer.next;
+    const chunk = transfer.nextChunk;
     files.read(snapshot.id, chunk, (error, bytes) => {
       transfer.reading = false;
-      const current = transfer.phase === 'sending' && transfer.number === number && transfer.next === chunk;
-      if (!current || this.#transfers.get(to) !== transfer) return;
+      const isCurrent = transfer.phase === 'sending' && transfer.id === id && transfer.nextChunk === chunk;
+      if (!isCurrent || this.#transfers.get(to) !== transfer) return;
       if (bytes === null) {
         this.#fail(transfer, error?.message ?? 'cannot read the snapshot');
         return;
       }
-      this.#o.traffic.rate.spend(bytes.length / this.patience.rateTimes(to));
-      transfer.next = chunk + 1;
+      this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
+      transfer.nextChunk = chunk + 1;
       if (
-        this.#give(to, encodeSnapshotChunk({ group: this.#o.group, transfer: number, number: chunk }, bytes.length), [
+        this.#sendFrame(to, encodeSnapshotChunk({ group: this.#options.group, transfer: id, number: chunk }, bytes.length), [
           bytes,
         ])
       ) {
-        this.#o.traffic.sentBytes += bytes.length;
+        this.#options.snapshotTraffic.sentBytes += bytes.length;
       }
-      this.#send(transfer, snapshot);
+      this.#sendNextChunk(transfer, snapshot);
     });
   }
 
   /** The follower has all chunks, so the Raft core can now send its snapshot message. */
   #complete(transfer: Transfer, { index, term }: SnapshotInfo): void {
     this.#setPhase(transfer, 'held');
-    this.#o.traffic.sent += 1;
-    this.#o.logger.info('a follower has received the whole snapshot', { ...this.#facts(transfer.to), index });
-    if (!this.#o.node.offerSnapshot(transfer.to, { index, term }))
+    this.#options.snapshotTraffic.sent += 1;
+    this.#options.logger.info('a follower has received the whole snapshot', { ...this.#logFields(transfer.to), index });
+    if (!this.#options.raft.offerSnapshot(transfer.to, { index, term }))
       this.#fail(transfer, 'the log was compacted past the snapshot during the transfer');
   }
 
-  #give(to: ReplicaId, sealed: Uint8Array, tail: Uint8Array[]): boolean {
-    const taken = this.#o.network.send(nodeOf(to), sealed, tail);
-    if (taken) this.#o.sent();
-    return taken; // a dropped frame is detected by the response timeout
+  #sendFrame(to: ReplicaId, sealed: Uint8Array, tail: Uint8Array[]): boolean {
+    const queued = this.#options.network.send(nodeOf(to), sealed, tail);
+    if (queued) this.#options.requestNetworkFlush();
+    return queued; // a dropped frame is detected by the response timeout
   }
 
-  #fail(transfer: Transfer, why: string): void {
+  #fail(transfer: Transfer, reason: string): void {
     this.#end(transfer);
-    this.#notBefore.set(transfer.to, this.#o.clock.now() + RETRY_MS);
-    this.#o.logger.warn('a snapshot transfer failed', { ...this.#facts(transfer.to), why });
-    this.#o.node.snapshotFailed(transfer.to);
+    this.#retryAt.set(transfer.to, this.#options.clock.now() + RETRY_MS);
+    this.#options.logger.warn('a snapshot transfer failed', { ...this.#logFields(transfer.to), reason });
+    this.#options.raft.snapshotFailed(transfer.to);
   }
 
-  #facts(to: ReplicaId): Readonly<Record<string, number>> {
-    return { peer: nodeOf(to), group: this.#o.group };
+  #logFields(to: ReplicaId): Readonly<Record<string, number>> {
+    return { peer: nodeOf(to), group: this.#options.group };
   }
 
   #setPhase(transfer: Transfer, phase: Phase): void {
-    this.#o.traffic.streams += (isStream(phase) ? 1 : 0) - (isStream(transfer.phase) ? 1 : 0);
+    this.#options.snapshotTraffic.streams += (occupiesStream(phase) ? 1 : 0) - (occupiesStream(transfer.phase) ? 1 : 0);
     transfer.phase = phase;
   }
 
   #end(transfer: Transfer): void {
     this.#setPhase(transfer, 'queued');
     this.#transfers.delete(transfer.to);
-    this.#letGo(transfer);
+    this.#unpin(transfer);
   }
 
-  #letGo(transfer: Transfer): void {
-    if (transfer.snapshot !== null) this.#o.files.release(transfer.snapshot.id);
+  #unpin(transfer: Transfer): void {
+    if (transfer.snapshot !== null) this.#options.files.unpin(transfer.snapshot.id);
     transfer.snapshot = null;
   }
 }
 
-function isStream(phase: Phase): boolean {
+function occupiesStream(phase: Phase): boolean {
   return phase === 'offered' || phase === 'sending';
 }

@@ -7,8 +7,8 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPoint } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
 import type { Applier } from '../log/applier.js';
-import type { ReplicaLimits } from '../options.js';
-import type { Done, SnapshotFiles, SnapshotInfo } from './files.js';
+import type { NodeLimits } from '../options.js';
+import type { Callback, SnapshotFiles, SnapshotInfo } from './files.js';
 import { SnapshotReceiver } from './receiver.js';
 import { SnapshotSender } from './sender.js';
 import type { SnapshotTraffic } from './traffic.js';
@@ -20,7 +20,7 @@ const RETRY_MS = 1_000;
  * An installation that fails with one of these errors has changed nothing. Any other error has failed the storage
  * engine.
  */
-const HARMLESS: ReadonlySet<ErrorCode> = new Set([
+const RECOVERABLE_ERRORS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_BAD_REQUEST',
   'ERAFT_DATA_DAMAGED',
   'ERAFT_DATA_MISMATCH',
@@ -31,23 +31,23 @@ const HARMLESS: ReadonlySet<ErrorCode> = new Set([
   'ERAFT_SNAPSHOT_LOST',
 ]);
 
-export interface SnapshotsOptions {
+export interface SnapshotManagerOptions {
   readonly group: number;
-  readonly node: RaftNode;
+  readonly raft: RaftNode;
   readonly applier: Applier;
   readonly files: SnapshotFiles;
   readonly network: Network;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;
-  readonly limits: ReplicaLimits;
-  readonly traffic: SnapshotTraffic;
-  readonly sent: () => void;
+  readonly limits: NodeLimits;
+  readonly snapshotTraffic: SnapshotTraffic;
+  readonly requestNetworkFlush: () => void;
   readonly fail: (error: EraftError) => void;
   /** Returns the log index of the current configuration. */
   readonly confIndex: () => number;
   /** Returns the encoded configuration to persist when a snapshot that contains `conf` is installed. */
-  readonly noting: (conf: Uint8Array) => Uint8Array;
+  readonly confForSnapshot: (conf: Uint8Array) => Uint8Array;
   /** Called after a snapshot has replaced the state machine and the log, and `conf` was saved with it. */
   readonly onInstalled: (info: SnapshotInfo, conf: Uint8Array) => void;
 }
@@ -66,28 +66,28 @@ export interface SnapshotCounts {
 }
 
 /** A pending request for a snapshot at `minIndex` or later. */
-interface Waiting {
-  readonly from: number;
-  readonly done: Done<SnapshotInfo>;
+interface CreateRequest {
+  readonly minIndex: number;
+  readonly done: Callback<SnapshotInfo>;
 }
 
 /** Creates, sends, receives and installs the snapshots of one replica. */
-export class Snapshots {
+export class SnapshotManager {
   readonly sender: SnapshotSender;
   readonly receiver: SnapshotReceiver;
   readonly files: SnapshotFiles;
-  readonly #o: SnapshotsOptions;
-  #making = false;
-  #makingFrom = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
-  #makeNotBefore = Number.NEGATIVE_INFINITY;
-  #waiting: Waiting[] = [];
-  #install: SnapshotPoint | null = null; // waits for the running apply batches to finish
+  readonly #options: SnapshotManagerOptions;
+  #isCreating = false;
+  #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
+  #createRetryAt = Number.NEGATIVE_INFINITY;
+  #createRequests: CreateRequest[] = [];
+  #pendingInstall: SnapshotPoint | null = null; // waits for the running apply batches to finish
   #stopped = false;
 
-  constructor(options: SnapshotsOptions) {
-    this.#o = options;
+  constructor(options: SnapshotManagerOptions) {
+    this.#options = options;
     this.files = options.files;
-    this.sender = new SnapshotSender({ ...options, want: () => this.#want() });
+    this.sender = new SnapshotSender({ ...options, requestSnapshot: () => this.#createForFollower() });
     this.receiver = new SnapshotReceiver(options);
   }
 
@@ -98,16 +98,16 @@ export class Snapshots {
 
   /** @param latest - The latest snapshot. Null if there is none, or if the storage engine is no longer available. */
   counts(latest: SnapshotInfo | null): Omit<SnapshotCounts, 'snapshotInstalling'> {
-    const { traffic } = this.#o;
+    const { snapshotTraffic } = this.#options;
     return {
       snapshotIndex: latest?.index ?? 0,
       snapshotBytes: latest?.bytes ?? 0,
-      snapshotStreams: traffic.streams,
-      snapshotsMade: traffic.made,
-      snapshotsSent: traffic.sent,
-      snapshotsInstalled: traffic.installed,
-      snapshotSentBytes: traffic.sentBytes,
-      snapshotReceivedBytes: traffic.receivedBytes,
+      snapshotStreams: snapshotTraffic.streams,
+      snapshotsMade: snapshotTraffic.created,
+      snapshotsSent: snapshotTraffic.sent,
+      snapshotsInstalled: snapshotTraffic.installed,
+      snapshotSentBytes: snapshotTraffic.sentBytes,
+      snapshotReceivedBytes: snapshotTraffic.receivedBytes,
     };
   }
 
@@ -115,22 +115,22 @@ export class Snapshots {
    * The entries after this index are needed by followers that receive a snapshot, or that wait for the one being
    * created.
    */
-  get keepsLogFrom(): number {
-    return Math.min(this.#makingFrom, this.sender.keepsLogFrom);
+  get retainAfterIndex(): number {
+    return Math.min(this.#creatingFromIndex, this.sender.retainAfterIndex);
   }
 
   /** The factor by which the log may exceed its limits for those followers. */
-  get logTimes(): number {
-    return this.sender.patience.logTimes;
+  get logLimitFactor(): number {
+    return this.sender.logRetention.logLimitFactor;
   }
 
   /**
    * Creates a snapshot that includes everything applied so far. Requests that the snapshot in progress does not satisfy
    * share the next one.
    */
-  make(done: Done<SnapshotInfo>): void {
-    this.#waiting.push({ from: this.#o.applier.applied, done });
-    if (!this.#making) this.#make();
+  create(done: Callback<SnapshotInfo>): void {
+    this.#createRequests.push({ minIndex: this.#options.applier.applied, done });
+    if (!this.#isCreating) this.#startCreate();
   }
 
   /**
@@ -140,11 +140,11 @@ export class Snapshots {
   onFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
     if ('offer' in frame) this.receiver.onOffer(from, frame.offer);
     else if ('chunk' in frame) this.receiver.onChunk(from, frame.chunk, tail);
-    else this.sender.onWant(from, frame.want);
+    else this.sender.onResponse(from, frame.want);
   }
 
-  mayStep(m: SnapshotMessage): boolean {
-    return this.receiver.mayStep(m);
+  mayStep(message: SnapshotMessage): boolean {
+    return this.receiver.mayStep(message);
   }
 
   /**
@@ -158,16 +158,16 @@ export class Snapshots {
    * Tested:  test/host/snapshots.test.ts
    */
   install(point: SnapshotPoint): void {
-    this.#o.applier.hold();
-    this.#install = point;
+    this.#options.applier.pause();
+    this.#pendingInstall = point;
   }
 
   /** Advances the pending installation and all transfers. Called once per turn. */
   advance(): void {
-    const point = this.#install;
-    if (point !== null && this.#o.applier.runs === 0) {
-      this.#install = null;
-      this.#begin(point);
+    const point = this.#pendingInstall;
+    if (point !== null && this.#options.applier.pendingBatches === 0) {
+      this.#pendingInstall = null;
+      this.#startInstall(point);
     }
     this.sender.advance();
     this.receiver.advance();
@@ -179,66 +179,66 @@ export class Snapshots {
     this.sender.stop();
   }
 
-  #begin(point: SnapshotPoint): void {
-    const info = this.receiver.held(point);
+  #startInstall(point: SnapshotPoint): void {
+    const info = this.receiver.findComplete(point);
     if (info === null) {
-      this.#notInstalled(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
+      this.#onInstallFailed(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
       return;
     }
-    this.#o.logger.info('installing a snapshot', {
-      group: this.#o.group,
+    this.#options.logger.info('installing a snapshot', {
+      group: this.#options.group,
       index: point.index,
       bytes: info.bytes,
     });
-    const conf = this.#o.noting(info.conf);
-    this.#o.files.install(point, conf, (error) => {
+    const conf = this.#options.confForSnapshot(info.conf);
+    this.#options.files.install(point, conf, (error) => {
       if (this.#stopped) return;
       if (error !== null) {
-        this.#notInstalled(point, error);
+        this.#onInstallFailed(point, error);
         return;
       }
-      this.#o.traffic.installed += 1;
-      this.receiver.onInstalled(true);
-      this.#o.logger.info('installed a snapshot', { group: this.#o.group, index: point.index });
-      this.#o.onInstalled(info, conf);
+      this.#options.snapshotTraffic.installed += 1;
+      this.receiver.onInstallFinished(true);
+      this.#options.logger.info('installed a snapshot', { group: this.#options.group, index: point.index });
+      this.#options.onInstalled(info, conf);
     });
   }
 
-  #notInstalled(point: SnapshotPoint, error: EraftError): void {
-    if (!HARMLESS.has(error.code)) {
-      this.#o.fail(error);
+  #onInstallFailed(point: SnapshotPoint, error: EraftError): void {
+    if (!RECOVERABLE_ERRORS.has(error.code)) {
+      this.#options.fail(error);
       return;
     }
-    this.#o.logger.warn('cannot install a snapshot; the data is unchanged', { index: point.index, error });
-    this.receiver.onInstalled(false);
-    this.#o.applier.release();
-    this.#o.node.onInstallFailed(point.index);
+    this.#options.logger.warn('cannot install a snapshot; the data is unchanged', { index: point.index, error });
+    this.receiver.onInstallFinished(false);
+    this.#options.applier.resume();
+    this.#options.raft.onInstallFailed(point.index);
   }
 
-  #want(): void {
-    if (!this.#making && this.#o.clock.now() >= this.#makeNotBefore) this.#make();
+  #createForFollower(): void {
+    if (!this.#isCreating && this.#options.clock.now() >= this.#createRetryAt) this.#startCreate();
   }
 
-  #make(): void {
-    const from = this.#o.applier.applied;
-    this.#making = true;
-    this.#makingFrom = from;
-    this.#o.files.make((error, info) => {
-      this.#making = false;
-      this.#makingFrom = Number.POSITIVE_INFINITY;
-      const { clock, logger } = this.#o;
+  #startCreate(): void {
+    const appliedIndex = this.#options.applier.applied;
+    this.#isCreating = true;
+    this.#creatingFromIndex = appliedIndex;
+    this.#options.files.create((error, info) => {
+      this.#isCreating = false;
+      this.#creatingFromIndex = Number.POSITIVE_INFINITY;
+      const { clock, logger } = this.#options;
       if (info === null) {
-        this.#makeNotBefore = clock.now() + RETRY_MS;
+        this.#createRetryAt = clock.now() + RETRY_MS;
         logger.warn('cannot create a snapshot', { error });
       } else {
-        this.#o.traffic.made += 1;
+        this.#options.snapshotTraffic.created += 1;
         logger.info('created a snapshot', { index: info.index, bytes: info.bytes });
       }
-      const answered = this.#waiting.filter((waiting) => waiting.from <= from);
-      this.#waiting = this.#waiting.filter((waiting) => waiting.from > from);
-      for (const { done } of answered) done(error, info);
+      const satisfied = this.#createRequests.filter((request) => request.minIndex <= appliedIndex);
+      this.#createRequests = this.#createRequests.filter((request) => request.minIndex > appliedIndex);
+      for (const { done } of satisfied) done(error, info);
       if (this.#stopped) return;
-      if (this.#waiting.length > 0 && !this.#making) this.#make();
+      if (this.#createRequests.length > 0 && !this.#isCreating) this.#startCreate();
       this.sender.advance();
     });
   }

@@ -1,4 +1,4 @@
-import { ByteRate } from './byte-rate.js';
+import { ByteRateLimiter } from './byte-rate.js';
 
 const BURST_MS = 100;
 
@@ -7,14 +7,14 @@ export class SnapshotTraffic {
   /** The number of snapshots that are being sent now. */
   streams = 0;
   /** This counter and the following ones are totals since the process started. */
-  made = 0;
+  created = 0;
   sent = 0;
   installed = 0;
   sentBytes = 0;
   receivedBytes = 0;
-  readonly rate: ByteRate;
+  readonly rateLimiter: ByteRateLimiter;
 
   constructor(bytesPerSecondMax: number, now: number) {
-    this.rate = new ByteRate(bytesPerSecondMax, BURST_MS, now);
+    this.rateLimiter = new ByteRateLimiter(bytesPerSecondMax, BURST_MS, now);
   }
 }

@@ -51,10 +51,10 @@ export class UserNews {
   }
 
   async #look(): Promise<void> {
-    const { applier, node } = this.#context.host.group;
+    const { applier, raft } = this.#context.host.group;
     const { applied } = applier;
     // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
-    if (applied === this.#applied || (this.#revision < 0 && applied < node.commit)) return;
+    if (applied === this.#applied || (this.#revision < 0 && applied < raft.commit)) return;
     this.#isLooking = true;
     try {
       if ((await this.#row.revisionHere()) > this.#revision) this.adopt(await this.#row.here());

@@ -51,14 +51,14 @@ export class UserRow {
   #scanHere(keysOnly: boolean): Promise<Uint8Array> {
     const { host, machine } = this.#context;
     return new Promise((resolve, reject) => {
-      const tag = host.tags.take((status, bytes, start, end) => {
+      const tag = host.tags.register((status, bytes, start, end) => {
         if (status === 0) resolve(copyOf(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
         machine.scan(host.group.id, tag, body, 0, body.length);
-        host.wake();
+        host.requestTurn();
       } catch (error) {
         host.tags.release(tag);
         throw error;

@@ -69,19 +69,19 @@ export class MemberDesk {
     };
     const change = (): void => {
       const isUsed = (node: number): boolean => this.#placement.isUsed(node);
-      const wanted = request.what === 'join' ? { ...request, isUsed } : request;
+      const wanted = request.what === 'join' ? { ...request, hostsShards: isUsed } : request;
       // The change may be queued for a long time behind a joining node. During that time the first split can place
       // shards on the drained node, so the last argument checks again that the node is empty.
-      host.changes.ask(wanted, isWanted, done, () => !this.#takesAway(request) || !isUsed(request.id));
-      host.group.wake();
+      host.changes.request(wanted, isWanted, done, () => !this.#takesAway(request) || !isUsed(request.id));
+      host.group.schedule();
     };
     if (this.#takesAway(request)) {
       // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
-      host.changes.judge(request, isWanted, (outcome) => {
+      host.changes.dryRun(request, isWanted, (outcome) => {
         if (EraftError.is(outcome)) done(outcome);
         else this.#context.clock.endOfTurn(() => this.#empty(request.id, isWanted, pending, change));
       });
-      host.group.wake();
+      host.group.schedule();
     } else change();
     return true;
   }
@@ -110,7 +110,7 @@ export class MemberDesk {
   }
 
   #whatStays(node: number): string {
-    const { shards } = this.#context.host.atlas;
+    const { shards } = this.#context.host.shardMap;
     const stuck = shards.filter(({ nodes, leader }) => leader === 0 && nodes.includes(node)).map(({ group }) => group);
     if (stuck.length === 0) return `${LATE}: shards are still moving off node ${node}. Retry`;
     const why = `shard ${stuck.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
@@ -132,16 +132,16 @@ export class MemberDesk {
     const { host } = this.#context;
     if (host.membership.conf.members.get(id)?.role !== ROLE.voter)
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot transfer leadership to node ${id}: it is not a voter in this cluster`);
-    if (!host.group.handOverTo(id))
+    if (!host.group.transferLeadership(id))
       throw new EraftError('ERAFT_UNAVAILABLE', `cannot transfer leadership to node ${id}: it is unreachable or lagging`);
-    host.group.wake();
+    host.group.schedule();
   }
 
   #reply(pending: Pending, conf: GroupConf): void {
-    const { cluster, index } = this.#context.host.membership;
+    const { clusterId, index } = this.#context.host.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#node(conf, id));
     const { nextId, voters, level, splitLimits } = conf;
-    const reply: MembersReply = { cluster, founders: this.#founders, index, nextId, voters, level, splitLimits, nodes };
+    const reply: MembersReply = { cluster: clusterId, founders: this.#founders, index, nextId, voters, level, splitLimits, nodes };
     pending.reply(encodeMembersReply(reply, pending.group, pending.request));
   }
 
@@ -156,7 +156,7 @@ export class MemberDesk {
       address: host.clientAddressOf(id),
       peerAddress: host.membership.addressOf(id),
       connected: isOwn || network.connected(id),
-      leader: id === host.group.node.leader,
+      leader: id === host.group.raft.leader,
     };
   }
 }

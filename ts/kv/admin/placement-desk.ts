@@ -35,16 +35,16 @@ export class PlacementDesk {
     const { host, logger, machine, ask } = context;
     this.#context = context;
     this.#controller = new Controller({
-      atlas: host.atlas,
+      atlas: host.shardMap,
       rows: new SystemRows(ask),
       first: host.group.id,
       conf: () => host.membership.conf,
       shardsOfNodeMax: Math.min(SHARDS_OF_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       isSharded: () => machine.keyRange(host.group.id)?.system === true,
-      leads: () => host.group.isCurrent,
+      leads: () => host.group.isEstablishedLeader,
       nodes: () => this.#nodes(),
-      order: (word) => host.order(word),
-      wake: () => host.wake(),
+      order: (word) => host.sendPlacementCommand(word),
+      wake: () => host.requestTurn(),
       logger,
     });
   }
@@ -67,7 +67,7 @@ export class PlacementDesk {
   #whyLate(request: PlacementRequest): string {
     if (request.what !== 'move' && request.what !== 'lead') return `${LATE}. Retry`;
     const { shard } = request;
-    if (this.#context.host.atlas.find(shard)?.leader === 0)
+    if (this.#context.host.shardMap.find(shard)?.leader === 0)
       return `${LATE}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
     if (request.what === 'lead' && this.#context.host.hasBrokenLink(request.node))
       return `${LATE}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
@@ -81,9 +81,9 @@ export class PlacementDesk {
     const { host } = this.#context;
     if (!this.#isThere(id)) return `node ${id} is unreachable. Start it`;
     if (this.#isLeaving(id)) return `node ${id} is being removed. Cancel the removal`;
-    if (host.peers.get(id)?.damaged === true) return `node ${id} is repairing its log. Wait for the repair to finish`;
+    if (host.peers.get(id)?.isRepairing === true) return `node ${id} is repairing its log. Wait for the repair to finish`;
     const own = host.progress.diskFull ? 'full' : 'well';
-    const health = id === host.membership.id ? own : host.group.node.healthOf(id);
+    const health = id === host.membership.id ? own : host.group.raft.healthOf(id);
     return health === 'well' ? '' : `the disk of node ${id} ${DISK[health]}`;
   }
 
@@ -126,7 +126,7 @@ export class PlacementDesk {
     // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
     const canReplace = fit.size >= this.#controller.replicas;
     return ids.map((id) => {
-      const isReplaced = canReplace && !this.#isThere(id) && host.awayFor(id).ms >= limits.replaceAfterMs;
+      const isReplaced = canReplace && !this.#isThere(id) && host.disconnectedFor(id).ms >= limits.replaceAfterMs;
       const { machine = '', zone = '' } = host.labelsOf(id);
       const stays = !isReplaced && !this.#isLeaving(id);
       return { id, machine, zone, stays, isFit: fit.has(id), hasBrokenLink: host.hasBrokenLink(id) };

@@ -84,7 +84,7 @@ export class BackupBytes {
   async *#ofFirstGroup(): Bytes {
     const { host, machine } = this.#context;
     const group = host.group.id;
-    const isSplit = machine.keyRange(group)?.system === true || host.atlas.shards.some((shard) => shard.group !== group);
+    const isSplit = machine.keyRange(group)?.system === true || host.shardMap.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
       const minRevision = await this.#look(lookFrame(group, ALL_KEYS, NEWEST, LOOK_MS));
       await this.#look(lookFrame(group, ALL_KEYS, { linearizable: false, minRevision }, LOOK_MS));
@@ -119,7 +119,7 @@ export class BackupBytes {
   async #hasUsers(): Promise<boolean> {
     const { host, machine } = this.#context;
     const row = new UserRow(this.#context);
-    const revision = host.group.node.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
+    const revision = host.group.raft.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
     if (revision === 0) return false;
     if (machine.keyRange(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import type { Done, SnapshotFiles, SnapshotInfo } from '../../host/snapshots/files.js';
+import type { Callback, SnapshotFiles, SnapshotInfo } from '../../host/snapshots/files.js';
 import { DEFAULT_GROUP } from '../../proto/frame.js';
 
 /** The part of `MultiRaft` that the handler uses. */
@@ -48,7 +48,7 @@ export class SnapshotDesk {
   }
 }
 
-function settled<T>(ask: (done: Done<T>) => void): Promise<T> {
+function settled<T>(ask: (done: Callback<T>) => void): Promise<T> {
   return new Promise((resolve, reject) => {
     ask((error, value) => (value === null ? reject(error) : resolve(value)));
   });

@@ -83,8 +83,8 @@ export class Holds {
   async look(group: number): Promise<CutShard> {
     const { clock, host } = this.#context;
     const led = this.#led(group);
-    const { node, applier } = led.shard.group;
-    const { lastIndex } = node;
+    const { raft, applier } = led.shard.group;
+    const { lastIndex } = raft;
     await this.#round(led);
     const until = clock.now() + HOLD_MS;
     await this.#wait(led, until, () => applier.applied >= lastIndex);
@@ -131,7 +131,7 @@ export class Holds {
       let isDrained = false;
       const pause = part.shard.loans.pause(() => {
         isDrained = true;
-        this.#context.host.wake();
+        this.#context.host.requestTurn();
       });
       hold.ends.push(() => pause.end());
       return this.#wait(part, hold.until, () => isDrained);
@@ -147,8 +147,8 @@ export class Holds {
     const { parts, ends, until } = this.#holdOf(id);
     const pin = async (part: Part): Promise<void> => {
       const { group } = part.shard;
-      ends.push(group.hold());
-      await this.#wait(part, until, () => group.applier.applied >= group.node.lastIndex);
+      ends.push(group.pauseProposing());
+      await this.#wait(part, until, () => group.applier.applied >= group.raft.lastIndex);
       this.#holdOf(id);
       if (this.#rangeOf(group.id).end !== part.end) throw spoilt(group.id, 'has split');
       this.#keep(id);
@@ -160,7 +160,7 @@ export class Holds {
 
   async #confirm(id: number): Promise<void> {
     const { parts } = this.#holdOf(id);
-    const changed = parts.find(({ shard, pinned }) => shard.group.node.lastIndex !== pinned);
+    const changed = parts.find(({ shard, pinned }) => shard.group.raft.lastIndex !== pinned);
     this.#letGo(id);
     if (changed !== undefined) throw spoilt(changed.shard.group.id, 'was written to while the cross-shard snapshot was being taken');
     await Promise.all(parts.map((part) => this.#round(part)));
@@ -195,7 +195,7 @@ export class Holds {
       else if (now > wait.until) wait.reject(spoilt(group.id, 'did not finish its pending writes in time'));
       else {
         if (group.applier.isIdle) continue;
-        group.demandApply();
+        group.applyNow();
         isAsked = true;
         continue;
       }
@@ -207,7 +207,7 @@ export class Holds {
   tick(now: number): void {
     for (const [id, until] of this.#kept) if (now > until) this.#drop(id);
     for (const [node, at] of this.#makers) if (now - at > MAKER_MS) this.#makers.delete(node);
-    if (this.#waits.size > 0) this.#context.host.wake();
+    if (this.#waits.size > 0) this.#context.host.requestTurn();
   }
 
   close(error: EraftError): void {
@@ -218,7 +218,7 @@ export class Holds {
 
   async #wait(led: Led, until: number, isOver: () => boolean): Promise<void> {
     if (isOver()) return;
-    this.#context.host.wake();
+    this.#context.host.requestTurn();
     await new Promise<void>((resolve, reject) => this.#waits.add({ led, until, isOver, resolve, reject }));
   }
 
@@ -243,8 +243,8 @@ export class Holds {
 
   #led(group: number): Led {
     const shard = this.#shards.get(group);
-    if (shard?.group.node.role !== 'leader') throw deposed(group);
-    return { shard, term: shard.group.node.term };
+    if (shard?.group.raft.role !== 'leader') throw deposed(group);
+    return { shard, term: shard.group.raft.term };
   }
 
   #rangeOf(group: number): { readonly first: string; readonly end: string } {
@@ -261,7 +261,7 @@ export class Holds {
 }
 
 function leads({ shard: { group }, term }: Led): boolean {
-  return !group.isStopped && group.node.role === 'leader' && group.node.term === term;
+  return !group.isStopped && group.raft.role === 'leader' && group.raft.term === term;
 }
 
 const spoilt = (group: number, why: string): EraftError => new EraftError('ERAFT_UNAVAILABLE', `shard ${group} ${why}`);

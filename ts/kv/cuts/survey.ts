@@ -29,7 +29,7 @@ export async function survey(
   ranges: readonly CutRange[],
   onShard: (group: number) => void,
 ): Promise<CutShard[]> {
-  const groups = groupsOf(context.host.atlas.map, ranges);
+  const groups = groupsOf(context.host.shardMap.map, ranges);
   const shards: CutShard[] = [];
   let isOver = false;
   const tell = (): void => {

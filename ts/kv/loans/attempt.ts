@@ -60,9 +60,9 @@ export class Attempt {
     this.#parts = parts;
     this.#keys = keys;
     this.#listener = listener;
-    this.#term = parts.group.node.term;
+    this.#term = parts.group.raft.term;
     for (const key of [...keys.keys()].sort()) {
-      const group = parts.context.host.atlas.shardOf(key)?.group ?? 0;
+      const group = parts.context.host.shardMap.shardOf(key)?.group ?? 0;
       const last = this.#shares.at(-1);
       if (last?.group === group) last.keys.push(key);
       else this.#shares.push({ group, keys: [key], held: [], isComplete: false });

@@ -59,7 +59,7 @@ export class HeldUp {
 
   #wait(frame: Uint8Array, pending: Pending, refusal: Uint8Array): boolean {
     const { context, claims, gauge, group } = this.#parts;
-    if (!group.isCurrent || !pending.moveTo(gauge)) return false;
+    if (!group.isEstablishedLeader || !pending.moveTo(gauge)) return false;
     const [claim, session] = [claimOf(frame), sessionOf(frame)];
     this.#waiting.set(pending, {
       claim,

@@ -177,7 +177,7 @@ export class Home {
     this.forget();
     for (const loan of loans) {
       group.raiseRevision(loan.revision);
-      this.#propose({ kind: COMMAND.borrow, value: loan.bytes, number: group.node.term }, (answer) => {
+      this.#propose({ kind: COMMAND.borrow, value: loan.bytes, number: group.raft.term }, (answer) => {
         // for example on a full disk, where the decide step would fail too
         if (answer === 'refused') giveBack(context, loan);
       });
@@ -201,7 +201,7 @@ export class Home {
   #putBack(company: readonly Wide[], obstacle: number, needAll = false): void {
     const { context, group } = this.#parts;
     const now = context.clock.now();
-    const isOfObstacle = (key: string): boolean => (context.host.atlas.shardOf(key)?.group ?? 0) === obstacle;
+    const isOfObstacle = (key: string): boolean => (context.host.shardMap.shardOf(key)?.group ?? 0) === obstacle;
     const chance = context.random();
     const back = company.filter((wide) => {
       if (!needAll && ![...(wide.keys?.keys() ?? [])].some(isOfObstacle)) return true;

@@ -115,11 +115,11 @@ export class Loans {
 
   /** Called in each turn of the replica. */
   onApplied(): void {
-    const { isCurrent, node } = this.#parts.group;
-    if (!isCurrent) return;
+    const { isEstablishedLeader, raft } = this.#parts.group;
+    if (!isEstablishedLeader) return;
     this.#owner.onApplied();
-    if (this.#term === node.term) return;
-    this.#term = node.term;
+    if (this.#term === raft.term) return;
+    this.#term = raft.term;
     this.#sweep(0);
   }
 
@@ -147,7 +147,7 @@ export class Loans {
    */
   #sweep(graceMs: number): void {
     const { context, group } = this.#parts;
-    if (!group.isCurrent || group.isStopped) return;
+    if (!group.isEstablishedLeader || group.isStopped) return;
     const now = context.clock.now();
     const open = context.machine.transactionLocks(group.id).map(({ name, home, first, last }) => ({
       name: toLatin1(name),
@@ -172,7 +172,7 @@ export class Loans {
     const { context, group } = this.#parts;
     const isHome = loan.home === group.id;
     // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
-    if (isHome && !context.isLed(context.host.atlas.shardOf(loan.first)?.group ?? 0)) return;
+    if (isHome && !context.isLed(context.host.shardMap.shardOf(loan.first)?.group ?? 0)) return;
     seen.dueAt = Number.POSITIVE_INFINITY;
     settle(context, loan, (isBack) => {
       seen.dueAt = context.clock.now() + (isBack ? OLD_MS : 0);

@@ -113,15 +113,15 @@ export class Owner {
   onApplied(): void {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
     const { context, group } = this.#parts;
-    if (!group.isCurrent || group.isStopped) return;
+    if (!group.isEstablishedLeader || group.isStopped) return;
     if (this.#isApplied && context.machine.transactionLocks(group.id).every(({ home }) => home === group.id)) {
       for (const [pause, onDrained] of this.#pauses) {
         this.#pauses.set(pause, null);
         onDrained?.();
       }
     } else if (!group.applier.isIdle) {
-      group.demandApply();
-      group.wake();
+      group.applyNow();
+      group.schedule();
     }
   }
 }

@@ -1,4 +1,4 @@
-import type { Group } from '../../host/group.js';
+import type { RaftDriver } from '../../host/group.js';
 import type { KvContext } from '../context.js';
 import type { Gauge, Pending } from '../pending.js';
 import type { Writes } from '../writes.js';
@@ -7,7 +7,7 @@ import type { Claims } from './claims.js';
 /** The dependencies that a shard's coordinator and participant share. */
 export interface LoanParts {
   readonly context: KvContext;
-  readonly group: Group<Pending>;
+  readonly group: RaftDriver<Pending>;
   readonly writes: Writes;
   readonly claims: Claims;
   /** The node-wide budget for requests that wait for locks. */
@@ -15,6 +15,6 @@ export interface LoanParts {
 }
 
 /** Returns whether the replica leads in `term` and may append to its log. */
-export function proposesIn({ node, isStopped }: Group<Pending>, term = node.term): boolean {
-  return node.role === 'leader' && node.term === term && node.successor === 0 && !isStopped;
+export function proposesIn({ raft, isStopped }: RaftDriver<Pending>, term = raft.term): boolean {
+  return raft.role === 'leader' && raft.term === term && raft.successor === 0 && !isStopped;
 }

@@ -50,7 +50,7 @@ export function giveBack(context: KvContext, loan: Loan): void {
 }
 
 function deliver(context: KvContext, { first, last }: Pick<Loan, 'first' | 'last'>, parcel: Done, then: Then): void {
-  const owner = context.host.atlas.shardOf(first);
+  const owner = context.host.shardMap.shardOf(first);
   const step = { kind: COMMAND.return, key: first, value: parcel.bytes, number: parcel.revision };
   if (owner === undefined) then(false);
   else

@@ -76,9 +76,9 @@ export class Peeks {
 
   /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
   #shardOf(key: Uint8Array): Shard | undefined {
-    const { atlas, group } = this.#context.host;
-    const { shards } = atlas;
-    const facts = shards.length > 1 ? atlas.shardOf(this.#key.toString('latin1', 0, key.length)) : shards[0];
+    const { shardMap, group } = this.#context.host;
+    const { shards } = shardMap;
+    const facts = shards.length > 1 ? shardMap.shardOf(this.#key.toString('latin1', 0, key.length)) : shards[0];
     return this.#shards.get(facts?.group ?? group.id);
   }
 }
@@ -92,9 +92,9 @@ export class Peeks {
 // Tested:  test/embed/direct-reads.test.ts
 function isPresent({ group, expiry }: Shard): boolean {
   return (
-    group.isCurrent &&
-    group.node.conf.electors.length === 1 &&
-    group.node.conf.decides(group.node.id) &&
+    group.isEstablishedLeader &&
+    group.raft.conf.electors.length === 1 &&
+    group.raft.conf.decides(group.raft.id) &&
     !expiry.holdsReads()
   );
 }

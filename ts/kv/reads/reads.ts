@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { Group } from '../../host/group.js';
+import type { RaftDriver } from '../../host/group.js';
 import type { ReadHead } from '../../proto/read-batch.js';
 import { copyOf } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
@@ -46,7 +46,7 @@ export interface ReadsShared {
 export class Reads {
   readonly #shared: ReadsShared;
   readonly #context: KvContext;
-  readonly #group: Group<Pending>;
+  readonly #group: RaftDriver<Pending>;
   readonly #asked = new NumberMap<Round>(); // keyed by read id
   #gathering: Round | null = null; // the linearizable reads of this turn
   #stale: Round | null = null; // the stale reads of this turn
@@ -56,7 +56,7 @@ export class Reads {
   readonly #meter: Meter;
   #nextContext = 1;
 
-  constructor(context: KvContext, group: Group<Pending>, shared: ReadsShared, expiry: Expiry, meter: Meter) {
+  constructor(context: KvContext, group: RaftDriver<Pending>, shared: ReadsShared, expiry: Expiry, meter: Meter) {
     this.#meter = meter;
     this.#expiry = expiry;
     this.#context = context;
@@ -122,10 +122,10 @@ export class Reads {
     const round = this.#gathering;
     if (round === null || this.#asked.size >= ROUNDS_MAX || this.#expiry.holdsReads()) return;
     this.#gathering = null;
-    const { node } = this.#group;
+    const { raft } = this.#group;
     const context = this.#nextContext++;
-    round.term = node.term;
-    if (!node.readIndex(context)) {
+    round.term = raft.term;
+    if (!raft.readIndex(context)) {
       this.#shared.serving.lose(round);
       return;
     }
@@ -136,7 +136,7 @@ export class Reads {
   onRead(context: number, index: number): void {
     const round = this.#asked.remove(context);
     if (round === undefined) return;
-    if (this.#gathering !== null) this.#group.wake(); // the open round may have been waiting for a free slot
+    if (this.#gathering !== null) this.#group.schedule(); // the open round may have been waiting for a free slot
     round.index = index;
     this.#confirmed.push(round);
   }
@@ -144,7 +144,7 @@ export class Reads {
   onReadLost(context: number): void {
     const round = this.#asked.remove(context);
     if (round !== undefined) this.#shared.serving.lose(round);
-    if (this.#gathering !== null) this.#group.wake();
+    if (this.#gathering !== null) this.#group.schedule();
   }
 
   /** Called once per tick. */
@@ -170,7 +170,7 @@ export class Reads {
     // A wait for a revision that is not in the log yet must not force frequent small apply batches.
     if (this.#confirmed.length === 0 && this.#waits.least > group.lastRevision) return false;
     if (applier.isIdle) return false;
-    group.demandApply();
+    group.applyNow();
     return true;
   }
 
@@ -231,11 +231,11 @@ export class Reads {
   }
 
   #newRound(): Round {
-    return new Round(this.#group, this.#context.host.buffers, 0);
+    return new Round(this.#group, this.#context.host.bufferPool, 0);
   }
 
   #expect(): void {
     this.#shared.expect(this);
-    this.#group.wake();
+    this.#group.schedule();
   }
 }

@@ -1,6 +1,6 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { Group } from '../../host/group.js';
+import type { RaftDriver } from '../../host/group.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
@@ -24,7 +24,7 @@ interface Waiting {
 /** The stale reads of one group that wait for a revision. */
 export class RevisionWaits {
   readonly #context: KvContext;
-  readonly #group: Group<Pending>;
+  readonly #group: RaftDriver<Pending>;
   readonly #gauge: Gauge;
   #waiting: Waiting[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
@@ -33,7 +33,7 @@ export class RevisionWaits {
   #least = Number.POSITIVE_INFINITY;
   #place: GroupRange | null = null; // as of the last `#checkWaits`
 
-  constructor(context: KvContext, group: Group<Pending>, gauge: Gauge) {
+  constructor(context: KvContext, group: RaftDriver<Pending>, gauge: Gauge) {
     this.#context = context;
     this.#group = group;
     this.#gauge = gauge;
@@ -145,7 +145,7 @@ export class RevisionWaits {
     if (this.isEmpty) return;
     for (const waiting of asked) waiting.minRevision = Math.min(waiting.minRevision, newest);
     this.#least = Math.min(this.#least, newest);
-    this.#group.wake();
+    this.#group.schedule();
     this.#askLeader();
   }
 }

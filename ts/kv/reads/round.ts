@@ -1,5 +1,5 @@
-import type { Group } from '../../host/group.js';
-import { type Buffers, Slab } from '../../host/log/stage.js';
+import type { RaftDriver } from '../../host/group.js';
+import { type BufferPool, Slab } from '../../host/log/stage.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { Pending } from '../pending.js';
 
@@ -19,7 +19,7 @@ export interface Scan {
  * which do not depend on leadership.
  */
 export class Round {
-  readonly group: Group<Pending>;
+  readonly group: RaftDriver<Pending>;
   /** The reads in the storage engine's format: a sequence of { length u32, tag u32, ReadBatch, padding to 8 bytes }. */
   readonly slab: Slab;
   readonly reads: Pending[] = [];
@@ -31,7 +31,7 @@ export class Round {
   at = 0;
   next = 0;
 
-  constructor(group: Group<Pending>, buffers: Buffers, term: number) {
+  constructor(group: RaftDriver<Pending>, buffers: BufferPool, term: number) {
     this.group = group;
     this.slab = new Slab(buffers);
     this.term = term;
@@ -39,12 +39,12 @@ export class Round {
 
   /** True if the replica has stopped, or has lost the leadership on which the round relies. */
   get isLost(): boolean {
-    const { node, isStopped } = this.group;
-    return isStopped || (this.term !== 0 && (node.role !== 'leader' || node.term !== this.term));
+    const { raft, isStopped } = this.group;
+    return isStopped || (this.term !== 0 && (raft.role !== 'leader' || raft.term !== this.term));
   }
 
   put(body: Uint8Array, tag: number, pending: Pending): void {
-    const at = this.slab.take(readBytes(body.length));
+    const at = this.slab.allocate(readBytes(body.length));
     const { bytes } = this.slab;
     putU32(bytes, at, body.length);
     putU32(bytes, at + 4, tag);

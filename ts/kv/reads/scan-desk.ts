@@ -68,16 +68,16 @@ export class ScanDesk {
   }
 
   /** Handles a read snapshot that is not on this node. The leader opened it if the first page was forwarded. */
-  #scanElsewhere(frame: Uint8Array, pending: Pending, { group: { node } }: Shard): boolean {
-    if (node.role === 'leader' || node.leader === 0) return false;
-    return this.#parts.forwards.take(frame, pending, nodeOf(node.leader));
+  #scanElsewhere(frame: Uint8Array, pending: Pending, { group: { raft } }: Shard): boolean {
+    if (raft.role === 'leader' || raft.leader === 0) return false;
+    return this.#parts.forwards.take(frame, pending, nodeOf(raft.leader));
   }
 
   /** Closes a read snapshot locally, and also on the leader, which opened it if the first page was forwarded. */
   #close(view: number, group: number): void {
     const { context, shards } = this.#parts;
     context.machine.closeReadSnapshot(view);
-    const { role = 'leader', leader = 0 } = shards.get(group)?.group.node ?? {};
+    const { role = 'leader', leader = 0 } = shards.get(group)?.group.raft ?? {};
     if (role !== 'leader' && leader !== 0) this.#tell(encodeCloseView(view, group, 0), nodeOf(leader));
   }
 }

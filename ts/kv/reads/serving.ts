@@ -32,7 +32,7 @@ const SCANS_MAX = LATER_MAX / 2;
  * such as a wiped data directory, where lost keys would appear never to have existed.
  */
 export function stateRefusal(host: KvContext['host']): EraftError | null {
-  return host.membership.standing === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', host.problem) : null;
+  return host.membership.state === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', host.problem) : null;
 }
 
 /** A scan whose round has been confirmed and applied. */
@@ -88,7 +88,7 @@ export class ReadServing {
 
   /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
   resume(): void {
-    if (!this.#parked.isEmpty) this.#context.host.wake();
+    if (!this.#parked.isEmpty) this.#context.host.requestTurn();
   }
 
   serve(): void {
@@ -98,7 +98,7 @@ export class ReadServing {
     if (unparked) this.#unparked = this.#serveAll(this.#unparked, true);
     if (this.#scans.size > 0) this.#serveScans();
     // at the limit, the next completion schedules a turn instead
-    if ((unparked || this.#due.length > 0) && this.#later.length < LATER_MAX) this.#context.host.wake();
+    if ((unparked || this.#due.length > 0) && this.#later.length < LATER_MAX) this.#context.host.requestTurn();
   }
 
   /**
@@ -113,7 +113,7 @@ export class ReadServing {
 
   /** Registers the callback that receives the result of a read, and returns its tag. */
   tagFor(pending: Pending, round: Round): number {
-    return this.#context.host.tags.take((status, bytes, start, end) => {
+    return this.#context.host.tags.register((status, bytes, start, end) => {
       const body = this.#doubtful.size === 0 ? undefined : this.#doubtful.get(pending);
       if (body !== undefined) this.#doubtful.delete(pending);
       const large = end - start > SMALL_ANSWER_BYTES;
@@ -308,7 +308,7 @@ export class ReadServing {
     const { machine, host } = this.#context;
     this.#later.push(pending);
     this.#scanning += 1;
-    const tag = host.tags.take((status, bytes, start, end) => {
+    const tag = host.tags.register((status, bytes, start, end) => {
       this.#onBack(pending);
       this.#scanning -= 1;
       const lost = errorCodeOf(status) === 'ERAFT_SNAPSHOT_LOST';
@@ -337,7 +337,7 @@ export class ReadServing {
       const { group, term } = before;
       let round = rounds.find((other) => other.group === group && other.term === term);
       if (round === undefined) {
-        round = new Round(group, this.#context.host.buffers, term);
+        round = new Round(group, this.#context.host.bufferPool, term);
         rounds.push(round);
       }
       if (scan !== null) round.scans.push(scan);

@@ -75,7 +75,7 @@ export class Elsewhere {
    */
   #holderOf(group: number): number {
     const { host, network } = this.#context;
-    const { leader = 0, nodes = [] } = host.atlas.find(group) ?? {};
+    const { leader = 0, nodes = [] } = host.shardMap.find(group) ?? {};
     return [leader, ...nodes].find((node) => network.connected(node)) ?? 0;
   }
 }

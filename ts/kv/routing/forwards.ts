@@ -64,7 +64,7 @@ export class Forwards {
     pending.fate = 'in-doubt';
     pending.discharge();
     if (pending.kind !== FRAME.status) counters.forwarded++;
-    host.sent();
+    host.requestNetworkFlush();
     return true;
   }
 

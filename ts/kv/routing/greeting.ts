@@ -54,7 +54,7 @@ export class Greetings {
   take(body: Uint8Array, pending: Pending): void {
     const { clock, host } = this.#context;
     const hello = decodeHello(body);
-    if (host.membership.cluster === '') this.#early.push({ hello, pending, until: clock.now() + PATIENCE_MS });
+    if (host.membership.clusterId === '') this.#early.push({ hello, pending, until: clock.now() + PATIENCE_MS });
     else this.#answer(hello, pending);
   }
 
@@ -64,8 +64,8 @@ export class Greetings {
    */
   demandCluster(): boolean {
     const { membership, group } = this.#context.host;
-    if (membership.cluster !== '' || group.applier.isIdle) return false;
-    group.demandApply();
+    if (membership.clusterId !== '' || group.applier.isIdle) return false;
+    group.applyNow();
     return true;
   }
 
@@ -78,7 +78,7 @@ export class Greetings {
   sweep(): void {
     if (this.#early.length + this.#waiting.length === 0) return;
     const { clock, host } = this.#context;
-    const known = host.membership.cluster !== '';
+    const known = host.membership.clusterId !== '';
     if (known) for (const run of this.#waiting.splice(0)) run();
     const now = clock.now();
     const early = this.#early;
@@ -97,9 +97,9 @@ export class Greetings {
   }
 
   #answer(hello: Hello, pending: Pending): void {
-    const { cluster } = this.#context.host.membership;
-    checkHello(hello, cluster);
-    pending.reply(welcomeFrame(this.#options, cluster, hello));
+    const { clusterId } = this.#context.host.membership;
+    checkHello(hello, clusterId);
+    pending.reply(welcomeFrame(this.#options, clusterId, hello));
     this.#onWelcome(pending, hello);
   }
 

@@ -32,11 +32,11 @@ export class Leaders {
 
   /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
   get isAnyReached(): boolean {
-    const { atlas, group: first } = this.#o.host;
+    const { shardMap, group: first } = this.#o.host;
     const { id } = this.ofCluster.leader;
     // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
     if (id === this.#o.replica || this.#o.network.connected(id)) return true;
-    return atlas.shards.some(({ group, leader }) => leader !== 0 && group !== first.id);
+    return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== first.id);
   }
 
   /** Explains why the meta group has no leader. */
@@ -46,8 +46,8 @@ export class Leaders {
 
   /** Returns whether the store is split and the shard of `key` has no known leader. */
   isLeaderless(key: Bytes): boolean {
-    const { atlas } = this.#o.host;
-    return atlas.shards.length > 1 && atlas.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
+    const { shardMap } = this.#o.host;
+    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
   }
 
   /** Calls `listener` whenever `canReachAnyLeader` may have changed. Returns a function that unsubscribes. */
@@ -63,7 +63,7 @@ export class Leaders {
   tick(): void {
     for (const listener of this.#atTick) listener();
     this.followAddresses();
-    if (this.#o.host.standing === 'removed') this.lookUp(this.#shards.first);
+    if (this.#o.host.membershipState === 'removed') this.lookUp(this.#shards.first);
   }
 
   /**
@@ -73,17 +73,17 @@ export class Leaders {
   notLeader(group: number): EraftError {
     const shard = this.#shards.all.get(group);
     if (shard !== undefined) return shard.hints.notLeader();
-    const { leader: id = 0 } = this.#o.host.atlas.find(group) ?? {};
+    const { leader: id = 0 } = this.#o.host.shardMap.find(group) ?? {};
     return notLeader({ id, address: this.addressOf(id) }, this.#o.replica, group);
   }
 
   /** Recomputes the shard's leader hint and endpoints. */
   lookUp({ group, hints }: Shard): void {
-    const { membership, standing } = this.#o.host;
-    const heir = nodeOf(group.node.heir);
-    const leader = nodeOf(group.node.leader);
+    const { membership, membershipState } = this.#o.host;
+    const heir = nodeOf(group.raft.heir);
+    const leader = nodeOf(group.raft.leader);
     const reachable = membership.ids.filter((member) => this.addressOf(member) !== '');
-    const isOut = leader === 0 && standing === 'removed';
+    const isOut = leader === 0 && membershipState === 'removed';
     const others = reachable.filter((member) => member !== this.#o.replica);
     const id = isOut ? this.#farewell.next(this.#o.clock.now(), others, heir) : leader;
     const endpoints = reachable.map((member) => this.addressOf(member)).join(',');

@@ -1,12 +1,12 @@
-import type { Group } from '../../host/group.js';
-import type { Host } from '../../host/host.js';
+import type { RaftDriver } from '../../host/group.js';
+import type { MultiRaft } from '../../host/host.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
 import type { Pending } from '../pending.js';
 
 interface Around {
-  readonly host: Host<Pending>;
+  readonly host: MultiRaft<Pending>;
   readonly network: Network;
   readonly replica: ReplicaId;
 }
@@ -17,10 +17,10 @@ interface Around {
  */
 export function whyNoLeader(
   around: Around,
-  { id: group, node }: Pick<Group<Pending>, 'id' | 'node'>,
+  { id: group, raft }: Pick<RaftDriver<Pending>, 'id' | 'raft'>,
 ): string | undefined {
   const { host, network, replica } = around;
-  const { leader, conf } = node;
+  const { leader, conf } = raft;
   if (leader !== 0) return undefined;
   if (host.problem !== '') return `this node has no leader: ${host.problem}`;
   const isThere = (id: ReplicaId): boolean => nodeOf(id) === replica || network.connected(nodeOf(id));
@@ -32,7 +32,7 @@ export function whyNoLeader(
     const isFirst = group === host.group.id;
     const what = isFirst ? 'there is no leader' : `shard ${group} has no leader`;
     const rescue =
-      host.atlas.find(group)?.system === true
+      host.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'
         : 'run eraft recover';
     const advice = isFirst
@@ -40,7 +40,7 @@ export function whyNoLeader(
       : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
     return `${what}: a quorum needs ${majority} of ${length} nodes, but this node cannot reach ${missing}. ${advice}`;
   }
-  if (host.membership.standing === 'blank' && away.length > 0) {
+  if (host.membership.state === 'blank' && away.length > 0) {
     return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${missing}`;
   }
   if (away.length === 0) return 'there is no leader yet: an election is in progress';
@@ -49,7 +49,7 @@ export function whyNoLeader(
 
 /** Like `explainNoLeader`, for a shard that has no local replica. Uses the shard map. */
 export function whyNoneElsewhere(around: Around, group: number): string | undefined {
-  const { leader = 0, nodes = [] } = around.host.atlas.find(group) ?? {};
+  const { leader = 0, nodes = [] } = around.host.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
   const away = nodes.filter((id) => id !== around.replica && !around.network.connected(id));
   if (away.length === 0) return `this node does not know the leader of shard ${group}`;
@@ -58,7 +58,7 @@ export function whyNoneElsewhere(around: Around, group: number): string | undefi
 }
 
 function named(id: ReplicaId, { host }: Around): string {
-  const { ms, ever } = host.awayFor(id);
-  const since = ever ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
-  return `node ${id} (${host.peers.get(id)?.trouble?.why ?? host.membership.addressOf(id)}; ${since})`;
+  const { ms, wasConnected } = host.disconnectedFor(id);
+  const since = wasConnected ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
+  return `node ${id} (${host.peers.get(id)?.error?.why ?? host.membership.addressOf(id)}; ${since})`;
 }

@@ -55,7 +55,7 @@ class PeerReader implements Reader {
     const copy = copyOf(frame, 0, frame.length);
     const head = encodeForward(PEER_FRAME.forwarded, { request, deadlineMs: 0 }, copy);
     network.send(this.node, head, [copy], frame.length > SMALL_ANSWER_BYTES ? this.#onRoom : undefined);
-    host.sent();
+    host.requestNetworkFlush();
   }
 }
 

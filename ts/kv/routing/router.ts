@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { Host } from '../../host/host.js';
+import type { MultiRaft } from '../../host/host.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../../proto/backup-frames.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { encodeError, encodeStatusReply } from '../../proto/control-frames.js';
@@ -32,7 +32,7 @@ import { ToLeader } from './to-leader.js';
 
 /** The handlers to which the router dispatches frames. */
 export interface RouterParts extends ScanDeskParts {
-  readonly host: Host<Pending>;
+  readonly host: MultiRaft<Pending>;
   readonly greetings: Greetings;
   readonly elsewhere: Elsewhere;
   readonly deadlines: Deadlines;
@@ -131,7 +131,7 @@ export class Router {
 
   /** Called when a replica's role or leader has changed. */
   onRole(shard: Shard): void {
-    if (shard.group.node.role !== 'leader') this.#scans.views.leaveToOthers(shard.group.id);
+    if (shard.group.raft.role !== 'leader') this.#scans.views.leaveToOthers(shard.group.id);
     this.releaseWaiting(shard);
   }
 
@@ -147,7 +147,7 @@ export class Router {
 
   /** Routes the requests that were waiting for a leader, if the shard now has one. */
   releaseWaiting({ group, waiting }: Shard): void {
-    const { leader, successor } = group.node;
+    const { leader, successor } = group.raft;
     if (waiting.isEmpty || leader === 0 || successor !== 0) return;
     waiting.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
@@ -221,7 +221,7 @@ export class Router {
         });
         break;
       case FRAME.shards:
-        pending.reply(encodeShardMap(this.#parts.host.atlas.map, pending.group, pending.request));
+        pending.reply(encodeShardMap(this.#parts.host.shardMap.map, pending.group, pending.request));
         break;
       case FRAME.placement:
         pending.isChange = decodePlacementRequest(frameBody(frame)).what !== 'shards';
@@ -265,9 +265,9 @@ export class Router {
    */
   #onWatch(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
     const request = decodeChangeRequest(frameBody(frame), pending.group);
-    const { cluster } = this.#parts.host.membership;
-    if (cluster === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
-    if (request.cluster !== '' && request.cluster !== cluster)
+    const { clusterId } = this.#parts.host.membership;
+    if (clusterId === '') throw new EraftError('ERAFT_UNAVAILABLE', 'the cluster has not formed yet');
+    if (request.cluster !== '' && request.cluster !== clusterId)
       throw new EraftError(
         'ERAFT_HISTORY_LOST',
         'the cursor belongs to another cluster, or predates a restore. Start a new watch',

@@ -1,5 +1,5 @@
-import type { Group } from '../../host/group.js';
-import { replicaAt } from '../../host/shards/shard-members.js';
+import type { RaftDriver } from '../../host/group.js';
+import { replicaOnNode } from '../../host/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
@@ -28,13 +28,13 @@ export class ToLeader {
    * during a leadership transfer, the request is queued.
    */
   pass(frame: Uint8Array, pending: Pending, { group, waiting, hints }: Shard, here: () => void): void {
-    const { node } = group;
+    const { raft } = group;
     const foreign = pending.isForeign;
     const waits = !foreign && !waiting.isEmpty; // never overtake queued requests
-    if (waits || node.successor !== 0) waiting.take(frame, pending);
-    else if (node.role === 'leader') here();
+    if (waits || raft.successor !== 0) waiting.take(frame, pending);
+    else if (raft.role === 'leader') here();
     else if (foreign && !this.#reachesHeir(group) && !isOfStranger(group, pending)) this.#context.notLeader(pending);
-    else if (node.leader !== 0 && this.#forwards.take(frame, pending, nodeOf(node.leader))) {
+    else if (raft.leader !== 0 && this.#forwards.take(frame, pending, nodeOf(raft.leader))) {
       if (!foreign) hints.tell(pending.from);
     } else waiting.take(frame, pending);
   }
@@ -43,14 +43,14 @@ export class ToLeader {
    * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
    * node instead of waiting here.
    */
-  #reachesHeir({ node }: Group<Pending>): boolean {
-    return node.hasHandedOver && this.#context.network.connected(nodeOf(node.leader || node.heir));
+  #reachesHeir({ raft }: RaftDriver<Pending>): boolean {
+    return raft.hasHandedOver && this.#context.network.connected(nodeOf(raft.leader || raft.heir));
   }
 }
 
 /**
  * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
  */
-function isOfStranger({ conf }: Group<Pending>, { from }: Pending): boolean {
-  return from instanceof PeerRequester && replicaAt(conf, from.reader.node) === 0;
+function isOfStranger({ conf }: RaftDriver<Pending>, { from }: Pending): boolean {
+  return from instanceof PeerRequester && replicaOnNode(conf, from.reader.node) === 0;
 }

@@ -96,7 +96,7 @@ export class BySize {
     const { host, machine, clock } = this.#context;
     const began = clock.now();
     return new Promise((resolve, reject) => {
-      const tag = host.tags.take((status, slab, start, end) => {
+      const tag = host.tags.register((status, slab, start, end) => {
         if (status !== 0) return reject(new EraftError('ERAFT_UNAVAILABLE', 'cannot read the keys of the shard at the moment'));
         const answer = Buffer.from(slab.subarray(start, end));
         const stretch = end === start ? null : { weight: answer.readUInt32LE(0), key: toLatin1(answer.subarray(4)) };
@@ -104,7 +104,7 @@ export class BySize {
       });
       try {
         machine.measureSize(this.#group, tag, Buffer.from(first, 'latin1'), Math.min(bytes, UINT32_MAX));
-        host.wake();
+        host.requestTurn();
       } catch (error) {
         host.tags.release(tag);
         throw error;

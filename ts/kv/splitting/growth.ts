@@ -40,7 +40,7 @@ export class Growth {
     this.#shard = shard;
     this.#start = toLatin1(start);
     this.#end = toLatin1(end);
-    this.#term = group.node.term;
+    this.#term = group.raft.term;
     this.#limits = splitLimitsOf(context.host.membership.conf.splitLimits);
     const has = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
     this.#load = new ByLoad(meter, has, context.clock.now());
@@ -49,12 +49,12 @@ export class Growth {
 
   get holds(): boolean {
     const { host } = this.#context;
-    const { isCurrent, isStopped, node, id } = this.#shard.group;
+    const { isEstablishedLeader, isStopped, raft, id } = this.#shard.group;
     const { size, load } = splitLimitsOf(host.membership.conf.splitLimits);
-    const facts = host.atlas.find(id);
+    const facts = host.shardMap.find(id);
     const isSame =
       facts?.end === this.#end && !facts.system && size === this.#limits.size && load === this.#limits.load;
-    return isSame && isCurrent && !isStopped && node.term === this.#term;
+    return isSame && isEstablishedLeader && !isStopped && raft.term === this.#term;
   }
 
   get unsplit(): Iterable<Unsplit> {

@@ -44,7 +44,7 @@ export class Splitter {
     if (this.#round.length === 0) {
       if (now - this.#roundAt < this.#context.limits.splitAfterMs / LOOKS) return;
       this.#roundAt = now;
-      this.#round = [...this.#shards.values()].filter(({ group }) => group.isCurrent);
+      this.#round = [...this.#shards.values()].filter(({ group }) => group.isEstablishedLeader);
     }
     for (const shard of this.#round.splice(-OF_TICK_MAX)) this.#look(shard, now);
   }

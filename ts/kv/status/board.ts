@@ -47,36 +47,36 @@ export class StatusBoard {
   get role(): ReplicaRole {
     const { host } = this.#o;
     if (this.#failed) return 'failed';
-    const { standing } = host;
-    if (standing !== 'member') return standing === 'stranger' ? 'unknown' : standing;
-    return host.group.node.role;
+    const { membershipState } = host;
+    if (membershipState !== 'member') return membershipState === 'stranger' ? 'unknown' : membershipState;
+    return host.group.raft.role;
   }
 
   own(): ReplicaStatus {
     const { host, machine, replica, version } = this.#o;
-    const { node, applier } = host.group;
+    const { raft, applier } = host.group;
     const { logBytes, storeBytes, diskFull } = host.progress;
     const snapshot = this.#down ? null : host.snapshots.latest;
-    const { remark } = host;
-    const problem = remark === '' ? {} : { problem: remark };
+    const { statusNote } = host;
+    const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
       id: replica,
       address: host.clientAddressOf(replica),
       reachable: true,
       role: this.role,
       peerAddress: host.membership.addressOf(replica),
-      term: node.term,
-      leader: node.leader,
-      commitIndex: node.commit,
+      term: raft.term,
+      leader: raft.leader,
+      commitIndex: raft.commit,
       appliedIndex: applier.applied,
-      lastIndex: node.lastIndex,
-      firstIndex: node.firstIndex,
+      lastIndex: raft.lastIndex,
+      firstIndex: raft.firstIndex,
       revision: this.#down ? 0 : machine.revision(host.group.id),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: host.groups.some((group) => group.node.installing),
+      installing: host.groups.some((group) => group.raft.installing),
       diskFull,
       ...(this.#down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(host, machine)),
       uid: host.membership.uid,
@@ -129,10 +129,10 @@ export class StatusBoard {
   async #askAll(timeoutMs: number): Promise<ClusterStatus> {
     const { host, replica } = this.#o;
     const replicas = await this.replicas(timeoutMs);
-    const { leader } = host.group.node;
-    const { cluster: clusterId, conf } = host.membership;
-    const isSplit = host.atlas.find(host.group.id)?.system === true;
-    const shards = isSplit ? shardList(host.atlas) : {};
+    const { leader } = host.group.raft;
+    const { clusterId, conf } = host.membership;
+    const isSplit = host.shardMap.find(host.group.id)?.system === true;
+    const shards = isSplit ? shardList(host.shardMap) : {};
     const { learners } = confStateOf(conf);
     return {
       clusterId,
@@ -148,11 +148,11 @@ export class StatusBoard {
 
   #peers(): PeerStatus[] {
     const { host, replica, network } = this.#o;
-    const progress = new Map(host.group.node.progress().map((p) => [p.id, p]));
+    const progress = new Map(host.group.raft.progress().map((p) => [p.id, p]));
     return host.membership.ids
       .filter((id) => id !== replica)
       .map((id) => {
-        const trouble = host.peers.get(id)?.trouble ?? null;
+        const trouble = host.peers.get(id)?.error ?? null;
         const seen = progress.get(id);
         return {
           id,

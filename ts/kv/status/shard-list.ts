@@ -1,7 +1,7 @@
 import { jsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { Atlas } from '../../cluster/atlas.js';
-import type { Host } from '../../host/host.js';
+import type { MultiRaft } from '../../host/host.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Pending } from '../pending.js';
@@ -47,22 +47,22 @@ const LAG = 100;
  * Counts the shards that this node holds, leads, and lags behind in. After the first split, the meta group no longer
  * counts as a shard that it holds.
  */
-export function shardsHere(host: Host<Pending>, machine: StateMachine): ShardsHere {
+export function shardsHere(host: MultiRaft<Pending>, machine: StateMachine): ShardsHere {
   const first = host.group.id;
   const held = host.groups.filter(
     ({ id, applier }) => applier.applied > 0 && (id !== first || machine.keyRange(id)?.system === false),
   );
-  const late = host.groups.filter(({ id, node, applier }) => {
+  const late = host.groups.filter(({ id, raft, applier }) => {
     return (
-      node.leader === 0 ||
-      node.installing ||
-      node.commit - applier.applied > LAG ||
+      raft.leader === 0 ||
+      raft.installing ||
+      raft.commit - applier.applied > LAG ||
       (id !== first && applier.applied === 0)
     );
   });
   return {
     shardsHeld: held.length,
-    shardsLed: held.filter(({ node }) => node.role === 'leader').length,
+    shardsLed: held.filter(({ raft }) => raft.role === 'leader').length,
     shardsBehind: late.length,
   };
 }

@@ -46,7 +46,7 @@ export class VitalSigns {
   read(): Vitals {
     const { host, clock, counters, storage } = this.#o;
     const { syncCount, syncMicros } = storage.stats();
-    const now = { at: clock.now(), term: host.group.node.term, syncCount, syncMicros };
+    const now = { at: clock.now(), term: host.group.raft.term, syncCount, syncMicros };
     const before = this.#mark(now);
     const since = syncCount - before.syncCount >= RECENT_SYNCS_MIN ? before : { syncCount: 0, syncMicros: 0 };
     const syncs = syncCount - since.syncCount;
@@ -62,7 +62,7 @@ export class VitalSigns {
       syncs,
       syncPendingMs: Math.round(host.progress.syncPendingMicros / 1000),
       elections: now.term - before.term,
-      receiving: host.problem === '' && host.remark !== '',
+      receiving: host.problem === '' && host.statusNote !== '',
       lags: this.#lags(),
       ...this.machine(),
     };
@@ -83,12 +83,12 @@ export class VitalSigns {
 
   #lags(): Lag[] {
     const lags: Lag[] = [];
-    for (const { id: shard, node } of this.#o.host.groups) {
-      for (const { id, match, state } of node.progress()) {
+    for (const { id: shard, raft } of this.#o.host.groups) {
+      for (const { id, match, state } of raft.progress()) {
         const snapshot = state === 'snapshot';
         // A match index of zero means that the follower has not responded yet, so its lag is unknown.
-        if (snapshot || (match > 0 && match < node.commit))
-          lags.push({ shard, node: nodeOf(id), entries: node.commit - match, snapshot });
+        if (snapshot || (match > 0 && match < raft.commit))
+          lags.push({ shard, node: nodeOf(id), entries: raft.commit - match, snapshot });
       }
     }
     return lags.sort((a, b) => Number(b.snapshot) - Number(a.snapshot) || b.entries - a.entries).slice(0, LAGS_MAX);

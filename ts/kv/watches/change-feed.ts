@@ -1,8 +1,8 @@
 import type { Timer } from '../../base/clock.js';
 import { EraftError, errorCodeOf } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
-import { isUnfit } from '../../host/disk-health.js';
-import type { Group } from '../../host/group.js';
+import { isUnhealthy } from '../../host/disk-health.js';
+import type { RaftDriver } from '../../host/group.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
 import { COMMAND, FIRST_KEY, loneCommandFrame } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
@@ -43,7 +43,7 @@ const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, unsent: OPEN, kinds: 0xf
  */
 export class ChangeFeed {
   readonly #context: KvContext;
-  readonly #group: Group<Pending>;
+  readonly #group: RaftDriver<Pending>;
   readonly #serving: ReadServing;
   readonly #gauge: Gauge;
   readonly #watchers = new Watchers();
@@ -60,7 +60,7 @@ export class ChangeFeed {
   #pausedAt = 0;
 
   /** @param budget - The node-wide budget for watchers. */
-  constructor(context: KvContext, group: Group<Pending>, serving: ReadServing, gauge: Gauge) {
+  constructor(context: KvContext, group: RaftDriver<Pending>, serving: ReadServing, gauge: Gauge) {
     this.#context = context;
     this.#group = group;
     this.#serving = serving;
@@ -69,8 +69,8 @@ export class ChangeFeed {
 
   /** True if this follower cannot apply entries because its disk is full or stalled, while its leader continues. */
   get isStuck(): boolean {
-    const { health, role, leader } = this.#group.node;
-    return isUnfit(health) && role !== 'leader' && leader !== 0;
+    const { health, role, leader } = this.#group.raft;
+    return isUnhealthy(health) && role !== 'leader' && leader !== 0;
   }
 
   /**
@@ -111,10 +111,10 @@ export class ChangeFeed {
 
   #serve(request: ChangeRequest, pending: Pending): void {
     const { host } = this.#context;
-    const round = new Round(this.#group, host.buffers, 0);
+    const round = new Round(this.#group, host.bufferPool, 0);
     round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onViewLost: null });
     this.#serving.add(round);
-    host.wake();
+    host.requestTurn();
   }
 
   #keep(): void {
@@ -137,8 +137,8 @@ export class ChangeFeed {
       this.#pause = null;
       if (!this.#watchers.isEmpty) this.#hurry();
     });
-    this.#group.demandApply();
-    this.#group.wake();
+    this.#group.applyNow();
+    this.#group.schedule();
   }
 
   /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
@@ -151,7 +151,7 @@ export class ChangeFeed {
     const { machine, host } = this.#context;
     this.#isLooking = true;
     this.#looks += 1;
-    const tag = host.tags.take((status, bytes, start, end) => {
+    const tag = host.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onPage(body, applied);
       else this.#fail(this.#watchers.at(position), new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', `${body}`));
@@ -199,7 +199,7 @@ export class ChangeFeed {
    * stalled. Otherwise they would wrongly conclude that nothing has changed.
    */
   #sendAway(): void {
-    const { role, leader } = this.#group.node;
+    const { role, leader } = this.#group.raft;
     // A follower that receives from its leader but cannot respond gets no new entries either.
     const isLed = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
     const isSilent = this.isStuck || !(isLed || this.#wasLed);
