@@ -15,7 +15,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
   const worst = state === 'ok' ? undefined : findings[0];
   const facts = {
     Leader: metaGroup.leader === null ? 'none' : `Node ${metaGroup.leader}`,
-    'Nodes up': `${status.replicas.filter(isParticipating).length} of ${status.replicas.length}`,
+    'Nodes up': `${status.nodes.filter(isParticipating).length} of ${status.nodes.length}`,
     'Shards available': `${shards.filter(({ leader }) => leader !== null).length} of ${shards.length}`,
     'Reported by': `Node ${status.answeredBy}`,
     Cluster: status.clusterId.slice(0, 8) || 'not formed',
@@ -44,7 +44,7 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
             ))}
           </dl>
         </div>
-        {status.replicas.length <= RING_NODES_MAX && <NodeRing status={status} leader={metaGroup.leader} />}
+        {status.nodes.length <= RING_NODES_MAX && <NodeRing status={status} leader={metaGroup.leader} />}
       </div>
       <ul class="findings">
         {findings.slice(worst ? 1 : 0).map(({ severity, summary, explanation, remedy }) => (
@@ -66,10 +66,10 @@ export function Health({ status, diagnosis: { state, findings } }: { status: Clu
 }
 
 /** Draws the nodes in a circle, with a line for each connection between them. */
-function NodeRing({ status: { replicas }, leader }: { status: ClusterStatus; leader: number | null }) {
-  const radius = replicas.length === 1 ? 0 : 56;
-  const positions = replicas.map((node, i) => {
-    const angle = (2 * Math.PI * i) / replicas.length;
+function NodeRing({ status: { nodes }, leader }: { status: ClusterStatus; leader: number | null }) {
+  const radius = nodes.length === 1 ? 0 : 56;
+  const positions = nodes.map((node, i) => {
+    const angle = (2 * Math.PI * i) / nodes.length;
     return { node, x: radius * Math.sin(angle), y: -radius * Math.cos(angle) };
   });
   const links = positions.flatMap((a, i) =>
@@ -83,12 +83,12 @@ function NodeRing({ status: { replicas }, leader }: { status: ClusterStatus; lea
       class="ring"
       viewBox="-76 -76 152 152"
       role="img"
-      aria-label={`${counted(replicas.length, 'node')} and their links`}
+      aria-label={`${counted(nodes.length, 'node')} and their links`}
     >
       {links}
       {positions.map(({ node, x, y }) => (
         <g key={node.id} class={isParticipating(node) ? '' : 'unavailable'} data-leads={node.id === leader}>
-          <circle cx={x} cy={y} r={replicas.length > 8 ? 12 : 16} />
+          <circle cx={x} cy={y} r={nodes.length > 8 ? 12 : 16} />
           <text x={x} y={y}>
             {node.id}
           </text>
@@ -124,7 +124,7 @@ export function Checks({ diagnosis }: { diagnosis: Diagnosis }) {
 
 export function ConnectionLost({ error, snapshot }: { error: string; snapshot: ClusterSnapshot | undefined }) {
   const otherNodes =
-    snapshot?.status.replicas.filter(({ id, address }) => id !== snapshot.status.answeredBy && address !== '') ?? [];
+    snapshot?.status.nodes.filter(({ id, address }) => id !== snapshot.status.answeredBy && address !== '') ?? [];
   return (
     <section class="card health critical" role="alert">
       <div class="verdict">

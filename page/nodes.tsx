@@ -2,12 +2,12 @@
 import { amount, counted, duration } from '../ts/base/words.js';
 import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
 import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
-import type { ClusterStatus, ReplicaStatus } from '../ts/proto/status.js';
-import type { Lag } from '../ts/proto/vitals.js';
+import type { ClusterStatus, NodeStatus } from '../ts/proto/status.js';
+import type { FollowerLag } from '../ts/proto/vitals.js';
 import { type StartAction, ActionButton, transferLeadershipAction, removeNodeAction } from './actions.js';
 import { TableHead } from './parts.js';
 
-const STAT_COLUMNS: Readonly<Record<string, (node: ReplicaStatus) => string | undefined>> = {
+const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undefined>> = {
   Shards: ({ shardsHeld, shardsLed }) => `${shardsHeld}, leads ${shardsLed}`,
   Log: ({ logBytes }) => amount(logBytes),
   Store: ({ storeBytes }) => amount(storeBytes),
@@ -17,11 +17,11 @@ const STAT_COLUMNS: Readonly<Record<string, (node: ReplicaStatus) => string | un
 };
 
 export function NodeTable({ status, startAction }: { status: ClusterStatus; startAction: StartAction }) {
-  const { replicas, learners = [] } = status;
+  const { nodes, learners = [] } = status;
   const { metaGroup } = assessGroups(status);
-  const lags = replicas.flatMap(({ vitals }) => vitals?.lags ?? []);
-  const showActions = startAction !== undefined && replicas.length > 1;
-  const renderRow = (node: ReplicaStatus) => {
+  const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []);
+  const showActions = startAction !== undefined && nodes.length > 1;
+  const renderRow = (node: NodeStatus) => {
     const { id, address, reachable, role } = node;
     const isVoter = !learners.includes(id);
     const [name, tone] = roleBadge(node, isVoter);
@@ -58,14 +58,14 @@ export function NodeTable({ status, startAction }: { status: ClusterStatus; star
       <div class="card">
         <table>
           <TableHead names={['Node', 'Role', 'Lag', ...Object.keys(STAT_COLUMNS), ...(showActions ? ['Actions'] : [])]} />
-          <tbody>{replicas.map(renderRow)}</tbody>
+          <tbody>{nodes.map(renderRow)}</tbody>
         </table>
       </div>
     </section>
   );
 }
 
-function roleBadge(node: ReplicaStatus, isVoter: boolean): readonly [name: string, tone: string] {
+function roleBadge(node: NodeStatus, isVoter: boolean): readonly [name: string, tone: string] {
   if (!isParticipating(node)) return [node.role, 'critical'];
   if (node.role === 'leader') return ['leader', 'note'];
   if (node.role === 'follower') return [isVoter ? 'follower' : 'learner', 'unknown'];
@@ -73,7 +73,7 @@ function roleBadge(node: ReplicaStatus, isVoter: boolean): readonly [name: strin
 }
 
 /** Shows the largest of the given replication lags. */
-export function LagBadge({ lags }: { lags: readonly Lag[] }) {
+export function LagBadge({ lags }: { lags: readonly FollowerLag[] }) {
   if (lags.some(({ snapshot }) => snapshot)) return <span class="badge warning">receiving snapshot</span>;
   const entries = Math.max(0, ...lags.map((lag) => lag.entries));
   return (

@@ -48,7 +48,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
           Showing the first {shards.length}. <code>eraft shard list</code> shows all.
         </p>
       )}
-      {status.replicas.map(
+      {status.nodes.map(
         ({ id, vitals, problem }) =>
           vitals?.receiving && (
             <p key={id} class="notice note">
@@ -88,7 +88,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
 
 function ShardRow({ shard, status, startAction }: { shard: GroupHealth; status: ClusterStatus; startAction: StartAction }) {
   const { id, start, state, learners, leader, lags, bytes, origin } = shard;
-  const nodeIds = idsOf(status.replicas);
+  const nodeIds = idsOf(status.nodes);
   const [name, tone] = STATE_BADGES[state];
   const renderReplica = (node: number) => {
     const role = replicaRole(node, shard);

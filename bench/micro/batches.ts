@@ -1,11 +1,11 @@
 // Input data for the microbenchmarks: puts of 256 bytes, encoded as a client would encode them.
 import {
   COMMAND,
-  CommandScratch,
-  emptyWriteFrame,
+  CommandBuffer,
+  allocateWriteFrame,
   stampRequest,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../ts/proto/command-batch.js';
 import { FRAME, FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 
@@ -21,23 +21,23 @@ export function someKeys(count: number, from = 0): string[] {
 }
 
 /** Encodes puts into a write frame. `scratch` is reused between calls, as in the client. */
-export function encodePuts(scratch: CommandScratch, keys: readonly string[], value: Uint8Array): Buffer {
+export function encodePuts(scratch: CommandBuffer, keys: readonly string[], value: Uint8Array): Buffer {
   scratch.clear();
   for (const key of keys) scratch.add(COMMAND.put, 0, 0, key, value);
   return finishFrame(scratch);
 }
 
 export function encodeIncrements(keys: readonly string[]): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   for (const key of keys) scratch.add(COMMAND.increment, 0, 0, key, undefined, 1);
   return finishFrame(scratch);
 }
 
-function finishFrame(scratch: CommandScratch): Buffer {
-  const { headers, dataBytes } = scratch;
-  const frame = emptyWriteFrame(headers, dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headers);
-  scratch.copyData(frame, writeFrameDataAt(headers), 0, dataBytes);
+function finishFrame(scratch: CommandBuffer): Buffer {
+  const { headerCount, dataBytes } = scratch;
+  const frame = allocateWriteFrame(headerCount, dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
+  scratch.copyData(frame, writeFrameDataOffset(headerCount), 0, dataBytes);
   stampRequest(frame, FRAME.write, 1, 5_000);
   return frame;
 }
@@ -51,7 +51,7 @@ const COMMANDS_MAX = 4_096;
 
 /** Encodes `count` puts as CommandBatches that respect the batch size limit. `offset` is passed to `sampleKeys`. */
 export function putBatches(count: number, from = 0): Uint8Array[] {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   const batches: Uint8Array[] = [];
   const keys = someKeys(count, from);
   for (let at = 0; at < count; at += COMMANDS_MAX) {

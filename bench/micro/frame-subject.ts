@@ -1,9 +1,9 @@
 // Microbenchmarks of frame decoding: peer messages and client requests on a node, and responses on a client.
 
-import { CommandScratch, decodeBatchHead, stampRequest } from '../../ts/proto/command-batch.js';
+import { CommandBuffer, decodeBatchSummary, stampRequest } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeRaftFrame, encodeRaftFrame, numberPeerFrame, type OutgoingMessage } from '../../ts/proto/peer-frames.js';
-import { CONSISTENCY, decodeReadHead, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
+import { decodeRaftFrame, encodeRaftFrame, stampPeerFrameSequence, type OutgoingMessage } from '../../ts/proto/peer-frames.js';
+import { CONSISTENCY, decodeReadSummary, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import type { Message } from '../../ts/raft/index.js';
 import { BATCH_HEADER_BYTES, RESULT_RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
@@ -57,7 +57,7 @@ function peerWork(name: string, outgoing: OutgoingMessage): Work {
   let messages = 0;
   let number = 0;
   const call = (): number => {
-    numberPeerFrame(bytes, number++); // The sender's work, but only a small part of the measured time.
+    stampPeerFrameSequence(bytes, number++); // The sender's work, but only a small part of the measured time.
     reader.push(bytes, (_, headBytes, tail) => {
       messages += decodeRaftFrame(headBytes, tail.length).length;
     });
@@ -67,13 +67,13 @@ function peerWork(name: string, outgoing: OutgoingMessage): Work {
 }
 
 function requestWorks(): Work[] {
-  const write = encodePuts(new CommandScratch(), someKeys(COUNT), VALUE);
-  const keys = new ReadScratch();
+  const write = encodePuts(new CommandBuffer(), someKeys(COUNT), VALUE);
+  const keys = new ReadKeyBuffer();
   for (const key of someKeys(COUNT)) keys.add(key);
   const read = keys.frame(CONSISTENCY.linearizable, 0, 0);
   stampRequest(read, FRAME.read, 1, 5_000);
-  const callWrite = (): number => readFrameHeader(write).request + decodeBatchHead(frameBody(write)).headers;
-  const callRead = (): number => readFrameHeader(read).request + decodeReadHead(frameBody(read)).keys;
+  const callWrite = (): number => readFrameHeader(write).request + decodeBatchSummary(frameBody(write)).headerCount;
+  const callRead = (): number => readFrameHeader(read).request + decodeReadSummary(frameBody(read)).keyCount;
   return [
     { name: `node: write request of ${COUNT} puts`, unit: 'frame', perCall: 1, call: callWrite },
     { name: `node: read request of ${COUNT} keys`, unit: 'frame', perCall: 1, call: callRead },
@@ -102,7 +102,7 @@ function onlyBatch(results: Uint8Array): Uint8Array {
 }
 
 function readAll(feeder: Feeder): Uint8Array {
-  const keys = new ReadScratch();
+  const keys = new ReadKeyBuffer();
   for (const key of someKeys(COUNT)) keys.add(key);
   const body = frameBody(keys.frame(CONSISTENCY.stale, 0, 0));
   const slab = new Uint8Array(BATCH_HEADER_BYTES + Math.ceil(body.length / 8) * 8);

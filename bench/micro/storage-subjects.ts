@@ -1,7 +1,7 @@
 // Microbenchmarks of the storage path: command encoding, calls across the native boundary, batch verification, record
 // checks and apply.
 
-import { CommandScratch } from '../../ts/proto/command-batch.js';
+import { CommandBuffer } from '../../ts/proto/command-batch.js';
 import { RECORD_INFO_LENGTH, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { batchOf, encodePuts, putBatches, someKeys, VALUE } from './batches.js';
 import { Feeder, GROUP } from './feeder.js';
@@ -18,7 +18,7 @@ const AHEAD_RECORDS = 256;
 
 export const encoding = pureSubject('encode', () =>
   BATCH_SIZES.map((count): Work => {
-    const scratch = new CommandScratch();
+    const scratch = new CommandBuffer();
     const keys = someKeys(count);
     return {
       name: `write frame of ${count} puts`,
@@ -47,7 +47,7 @@ export const verification: Subject = {
   async open(folder) {
     const feeder = await fedOnce(folder);
     const { log } = feeder.storage;
-    const scratch = new CommandScratch();
+    const scratch = new CommandBuffer();
     const works = BATCH_SIZES.map((count): Work => {
       const batch = batchOf(encodePuts(scratch, someKeys(count), VALUE));
       const call = (): number => log.verifyBatch(batch, 0, batch.length);

@@ -71,7 +71,7 @@ export async function startRedisDoor(
 ): Promise<RedisBenchSystem> {
   const cluster = await EraftCluster.start(place, { replicas, name, flags: ['--redis-listen', '127.0.0.1:0'] });
   const status = (await (await fetch(`http://${await cluster.leader()}/v1/status`)).json()) as ClusterStatus;
-  const address = status.replicas.find(({ id }) => id === status.leader)?.redisAddress ?? '';
+  const address = status.nodes.find(({ id }) => id === status.leader)?.redisAddress ?? '';
   return systemOf(name, { place, programs, port: address.split(':')[1] ?? '', pids: cluster.pids }, note);
 }
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { hashOfToken } from '../../ts/proto/users.js';
+import { hashToken } from '../../ts/proto/users.js';
 import { ROOT_TOKEN } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
@@ -42,13 +42,13 @@ test(
         const files = readdirSync(data, { recursive: true }).map((name) => join(data, String(name)));
         const isStored = (text: string): boolean =>
           files.some((path) => statSync(path).isFile() && readFileSync(path).includes(text));
-        assert.deepEqual([token, ROOT_TOKEN, hashOfToken(token)].map(isStored), [false, false, true]);
+        assert.deepEqual([token, ROOT_TOKEN, hashToken(token)].map(isStored), [false, false, true]);
         writeFileSync(file, `another-${ROOT_TOKEN}`);
         server = await start();
         const { stdout } = await as('', `user list --token-file ${file}`);
         const row = cellsOf(stdout, /^app /).join(' | ');
         assertMentions(row, '"a/"', '"b/"', 'watches=5');
-        const tokenId = hashOfToken(token).slice(0, 12);
+        const tokenId = hashToken(token).slice(0, 12);
         assertGolden('row of a user', row.replace(tokenId, '<token id>').replace(/[\d-]{10}T[\d:]{8}Z/, '<time>'));
         assert.match((await as(ROOT_TOKEN, 'status')).stderr, /ERAFT_UNAUTHENTICATED/);
         assert.equal((await as(token, 'put a/1 x')).code, 0);

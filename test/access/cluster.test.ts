@@ -7,7 +7,7 @@ import { Store } from '../../ts/index.js';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { encodeJson } from '../../ts/proto/json-frames.js';
-import { hashOfToken } from '../../ts/proto/users.js';
+import { hashToken } from '../../ts/proto/users.js';
 import { bearer, guardedTest, ROOT_TOKEN, SMALL, tokenOf } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
@@ -49,7 +49,7 @@ storesTest('access control can be enabled by a rolling restart under load, and i
     stores[i] = await start(i, true);
     assert.equal(await statusAt(endpoints[i]), 401);
     await stores[i].get('n');
-    assert.equal((await stores[i].status()).replicas[i]?.auth, true);
+    assert.equal((await stores[i].status()).nodes[i]?.auth, true);
   }
   isWriting = false;
   await writer;
@@ -74,7 +74,7 @@ guardedTest('a replayed issue request does not restore a revoked token', async (
   const socket = await Messages.open(port, '/v1/ws', bearer(ROOT_TOKEN));
   socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
   await socket.next();
-  const hash = hashOfToken('token');
+  const hash = hashToken('token');
   const issue = async (): Promise<number> => {
     socket.send(encodeJson({ what: 'issue', name: 'ada', hash, change: '1'.repeat(16) }, FRAME.users, 1, 1));
     while ((await socket.next())[0] !== FRAME.usersReply);

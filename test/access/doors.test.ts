@@ -10,7 +10,7 @@ import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../ts/proto/system-frames.js';
-import { hashOfToken } from '../../ts/proto/users.js';
+import { hashToken } from '../../ts/proto/users.js';
 import {
   bearer,
   FORBIDDEN,
@@ -66,7 +66,7 @@ async function keysOf({ store, passTime }: Guarded) {
   const revoked = await store.users.issue('admin');
   await store.users.revoke('admin', revoked.id);
   passTime(HOUR_MS);
-  return { good, bad: [undefined, `${good.admin}x`, hashOfToken(good.admin), expired.token, revoked.token] };
+  return { good, bad: [undefined, `${good.admin}x`, hashToken(good.admin), expired.token, revoked.token] };
 }
 
 for (const server of FRONTS) {
@@ -224,12 +224,12 @@ guardedTest("range deletes, read snapshots, the change log and system keys are n
   };
   const own = { first: Buffer.from('a/'), end: Buffer.from('a0'), keysOnly: false, pageBytes: 1_000 };
   const scan = { ...own, linearizable: true, minRevision: 0, reverse: false, limit: 1, snapshot: SNAPSHOT.open };
-  const watch = { ...own, cluster: '', group: 1, position: 0, unsent: Buffer.alloc(0), waits: false };
+  const watch = { ...own, cluster: '', group: 1, position: 0, nextUnsentKey: Buffer.alloc(0), longPoll: false };
   const { snapshot } = decodeScanPage(await answerTo(encodeScanRequest(scan)));
   const forged = [
     encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
     encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
-    encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.turn }),
+    encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.lockAvailable }),
     encodeUsersScan(false),
     encodeUsersWrite(0, '{}'),
   ];

@@ -129,11 +129,11 @@ describe('a local cluster', () => {
     const status = JSON.parse((await run('status', '--json')).stdout) as ClusterStatus;
     assert.match(status.clusterId, /^[0-9a-f]{32}$/);
     assert.deepEqual(
-      status.replicas.map(({ id }) => id),
+      status.nodes.map(({ id }) => id),
       [1, 2, 3],
     );
     assert.deepEqual(
-      status.replicas.filter(({ role }) => role === 'leader').map(({ id }) => id),
+      status.nodes.filter(({ role }) => role === 'leader').map(({ id }) => id),
       [status.leader],
     );
     for (const {
@@ -145,7 +145,7 @@ describe('a local cluster', () => {
       logBytes,
       storeBytes,
       snapshotBytes,
-    } of status.replicas) {
+    } of status.nodes) {
       assert.ok(reachable);
       assert.ok(supervisor.endpoints.split(',').includes(address), address);
       for (const value of [term, commitIndex, appliedIndex, logBytes, storeBytes, snapshotBytes])

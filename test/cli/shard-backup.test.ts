@@ -103,9 +103,9 @@ test('recovery names the shards that the node has no replica of, and drops them 
       for (;;) {
         const { shards } = await client.cluster.shards();
         const lacking = shards.filter(({ nodes }) => !nodes.includes(1));
-        const { replicas } = await client.status();
+        const { nodes } = await client.status();
         // Node 1 learns of the removal of its replica slightly later.
-        const held = replicas.find(({ id }) => id === 1)?.shardsHeld;
+        const held = nodes.find(({ id }) => id === 1)?.shardsHeld;
         const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
         const isSettled = areSettled && held === 4 - lacking.length;
         if (isSettled && lacking.length === 1) lacks = Buffer.from(lacking[0]?.start ?? '').toString();

@@ -56,7 +56,7 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   });
 
   test('status shows the shard count, and the start key and nodes of each shard', async () => {
-    const { replicas, shards = [], shardCount } = await json<ClusterStatus>('status');
+    const { nodes: replicas, shards = [], shardCount } = await json<ClusterStatus>('status');
     assert.deepEqual(
       shards.map(({ start }) => start),
       ['', '9', 'i', 'r'],

@@ -25,7 +25,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
     clusterId: 'c',
     leader: 1,
     featureLevel: 1,
-    replicas: [
+    nodes: [
       {
         id: 1,
         address: 'h1:2',
@@ -35,7 +35,7 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
         featureLevelMax: 2,
         term: 7,
         logBytes: 3 * 1024 ** 2,
-        peers: [peer(2, { sending: 'snapshot', outrun: true }), peer(3, { sending: 'probe', outrun: true })],
+        peers: [peer(2, { replicationState: 'snapshot', beyondRetention: true }), peer(3, { replicationState: 'probe', beyondRetention: true })],
       },
       {
         ...{ id: 2, address: 'h2:2', reachable: true, role: 'unknown', version: '1.2.9', featureLevelMax: 1 },
@@ -51,11 +51,11 @@ test('the node that still has the data is shown, even if most other nodes were w
   const away = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
   const emptied = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
-  const blank: ClusterStatus = { clusterId: '', leader: null, replicas: [emptied(1), emptied(2), away(3)] };
-  const whole: ClusterStatus = { clusterId: 'c', leader: null, replicas: [away(1), away(2), survivor] };
-  const best = { clusterId: 'c', leader: null, replicas: [emptied(1), emptied(2), survivor] };
+  const blank: ClusterStatus = { clusterId: '', leader: null, nodes: [emptied(1), emptied(2), away(3)] };
+  const whole: ClusterStatus = { clusterId: 'c', leader: null, nodes: [away(1), away(2), survivor] };
+  const best = { clusterId: 'c', leader: null, nodes: [emptied(1), emptied(2), survivor] };
   assert.deepEqual(mergeStatuses([blank, whole, blank]), best);
-  const other: ClusterStatus = { clusterId: 'd', leader: 1, replicas: [{ ...emptied(1), role: 'leader' }, away(3)] };
+  const other: ClusterStatus = { clusterId: 'd', leader: 1, nodes: [{ ...emptied(1), role: 'leader' }, away(3)] };
   assert.deepEqual(mergeStatuses([whole, other]), other);
 });
 

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
-import { FRAME, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import { Model } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, maskNumbers } from '../support/messages.js';
@@ -44,7 +44,7 @@ test('after a malformed response the client reconnects and the pending call comp
   const garbage = [
     Buffer.alloc(3),
     Buffer.alloc(40, 0xff),
-    Buffer.from(frameOf(FRAME.written, 1, 1, 0, Buffer.alloc(9, 7))),
+    Buffer.from(encodeFrame(FRAME.writeReply, 1, 1, 0, Buffer.alloc(9, 7))),
     'text',
   ];
   const server = await replica();

@@ -10,12 +10,12 @@ import { Model } from '../support/client/model.js';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 
-export function welcomeOf(replica: number, cluster = CLUSTER): Welcome {
+export function welcomeOf(node: number, cluster = CLUSTER): Welcome {
   return {
     version: 1,
     features: 0n,
     cluster,
-    replica,
+    node,
     server: 'fake',
     keyBytesMax: LIMITS.keyBytesMax,
     valueBytesMax: LIMITS.valueBytesMax,

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { getEventListeners } from 'node:events';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
+import { decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { assertMentions } from '../support/messages.js';
 import { watch } from './fake-link.js';
@@ -140,7 +140,7 @@ test('after a sequence gap, the missing batch is resent before the later ones', 
     model.applied.map((a) => a.key),
     ['a', 'b', 'c'],
   );
-  const sequences = link.sent.map((frame) => decodeBatchHead(frameBody(frame)).sequence);
+  const sequences = link.sent.map((frame) => decodeBatchSummary(frameBody(frame)).sequence);
   assert.deepEqual(sequences, [2, 3, 4, 2, 3, 4]);
 });
 
@@ -197,10 +197,10 @@ test('if stored results were discarded, a put returns its revision and other wri
   const increment = watch(kv.increment('n'));
   await clock.settle();
   const { resultBatch } = await import('../support/read-results.js');
-  const { FRAME, frameOf, readFrameHeader } = await import('../../ts/proto/frame.js');
+  const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
   link.deliver(
-    frameOf(FRAME.written, 1, request, 0, resultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 })),
+    encodeFrame(FRAME.writeReply, 1, request, 0, resultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 })),
   );
   await clock.settle();
   assert.deepEqual(put.value, { revision: 40 });
@@ -265,7 +265,7 @@ test('the abort listener is removed when the call settles', async () => {
 test('a failed transaction whose entries did not fit in the response is retried in its own batch', async () => {
   const { kv, link, clock } = await ready();
   const { resultBatch } = await import('../support/read-results.js');
-  const { FRAME, frameOf, readFrameHeader } = await import('../../ts/proto/frame.js');
+  const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   link.fate = (_f, index) => (index === 0 ? 'hold' : 'respond');
   const put = watch(kv.put('a', '1'));
   const swap = watch(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
@@ -273,7 +273,7 @@ test('a failed transaction whose entries did not fit in the response is retried 
   const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
   const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
   link.deliver(
-    frameOf(FRAME.written, 1, request, 0, resultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results })),
+    encodeFrame(FRAME.writeReply, 1, request, 0, resultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results })),
   );
   await clock.settle();
   assert.deepEqual(put.value, { revision: 9 });

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
-import { decodeReadHead } from '../../ts/proto/read-batch.js';
+import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
+import { decodeReadSummary } from '../../ts/proto/read-batch.js';
 import { readResult } from '../support/read-results.js';
 import { type Bench, bench, watch } from './fake-link.js';
 
@@ -38,12 +38,12 @@ test('reads of one turn are sent as one batch per combination of read options', 
   const b = { key: 'b', value: 'two', revision: 3 };
   assert.deepEqual(await all, ['one', undefined, b, [b, undefined, a], true, false, 'one', 'one', []]);
   assert.deepEqual(
-    link.sent.map((frame) => decodeReadHead(frameBody(frame))),
+    link.sent.map((frame) => decodeReadSummary(frameBody(frame))),
     [
-      { linearizable: true, ofCut: false, noValues: false, minRevision: 0, keys: 6 },
-      { linearizable: true, ofCut: false, noValues: true, minRevision: 0, keys: 2 },
-      { linearizable: false, ofCut: false, noValues: false, minRevision: 0, keys: 1 },
-      { linearizable: true, ofCut: false, noValues: false, minRevision: 3, keys: 1 },
+      { linearizable: true, isFromCrossShardSnapshot: false, noValues: false, minRevision: 0, keyCount: 6 },
+      { linearizable: true, isFromCrossShardSnapshot: false, noValues: true, minRevision: 0, keyCount: 2 },
+      { linearizable: false, isFromCrossShardSnapshot: false, noValues: false, minRevision: 0, keyCount: 1 },
+      { linearizable: true, isFromCrossShardSnapshot: false, noValues: false, minRevision: 3, keyCount: 1 },
     ],
   );
 });
@@ -164,7 +164,7 @@ test('a response that does not match its request fails the connection, and the r
   const get = watch(kv.as('utf8', 'utf8').get('a'));
   await clock.settle();
   const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
-  link.deliver(frameOf(FRAME.values, 1, request, 0, readResult(9, [{ present: false }, { present: false }])));
+  link.deliver(encodeFrame(FRAME.readReply, 1, request, 0, readResult(9, [{ present: false }, { present: false }])));
   assert.equal(link.failures[0]?.code, 'ERAFT_BAD_REQUEST');
   assert.equal(get.state, 'pending');
   link.fate = () => 'respond';
@@ -194,7 +194,7 @@ test('status() returns the leader and the role of each node', async () => {
   const status = watch(kv.status());
   await clock.settle();
   assert.equal(status.value?.leader, 1);
-  assert.equal(status.value?.replicas[0]?.role, 'leader');
+  assert.equal(status.value?.nodes[0]?.role, 'leader');
 });
 
 test('consecutive calls share a timer, and an idle client has none', async () => {

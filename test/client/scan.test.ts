@@ -139,7 +139,7 @@ test('the read snapshot is released when a scan is abandoned early', async () =>
   await b.clock.pass(5);
   await work;
   await b.clock.settle();
-  assert.equal(b.link.sent.at(-1)?.[0], FRAME.closeView);
+  assert.equal(b.link.sent.at(-1)?.[0], FRAME.closeReadSnapshot);
   assert.equal(b.model.views.size, 0);
 });
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ScanOptions } from '../../ts/client/key-value.js';
-import { decodeBatchHead } from '../../ts/proto/command-batch.js';
+import { decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
@@ -140,7 +140,7 @@ test('a deleteRange that fails after deleting from some shards has an unknown ou
   await settled(b, b.kv.put('z', '')); // Loads the shard map and opens a session.
   const last = b.model.groupOf('m');
   b.link.fate = (frame) => {
-    const isBatch = frame.readUInt32LE(4) === last && decodeBatchHead(frameBody(frame)).session > 0;
+    const isBatch = frame.readUInt32LE(4) === last && decodeBatchSummary(frameBody(frame)).session > 0;
     return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
   const refused = await settled(b, b.kv.deleteRange({ gte: 'b' }));

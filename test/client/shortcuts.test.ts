@@ -7,8 +7,8 @@ import { NetworkTransport } from '../../ts/client/network/cluster-link.js';
 import type { Dial } from '../../ts/client/network/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/control-frames.js';
-import { FRAME, frameBody, frameOf } from '../../ts/proto/frame.js';
-import { ReadScratch } from '../../ts/proto/read-batch.js';
+import { FRAME, frameBody, encodeFrame } from '../../ts/proto/frame.js';
+import { ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 import { welcomeOf } from './fake-replica.js';
 
@@ -52,14 +52,14 @@ async function connected() {
   link.open({ onUp: NOTHING, onDown: NOTHING, onEnded: NOTHING, onFrame, onRequestsLost: (requests) => void lost.push(...requests) });
   await clock.pass(1);
   const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
-    link.send(frameOf(kind, group, request, 0, frameBody(new ReadScratch().frame(0, 0, 0))));
+    link.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().frame(0, 0, 0))));
     return sent.splice(0);
   };
   const answer = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);
   return { clock, link, sockets, lost, frames, send, answer };
 }
 
-const written = (request: number): Uint8Array => frameOf(FRAME.written, SHARD, request, 0, NO_BYTES);
+const written = (request: number): Uint8Array => encodeFrame(FRAME.writeReply, SHARD, request, 0, NO_BYTES);
 
 test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
   const { clock, link, send } = await connected();

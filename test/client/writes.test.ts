@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
-import { COMMAND, decodeBatchHead, decodeCommands } from '../../ts/proto/command-batch.js';
+import { COMMAND, decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -22,8 +22,8 @@ test('the writes of one turn are sent as one batch, after the session is registe
   assert.equal(link.sent.length, 2);
   const [register, batch] = link.sent.map((frame) => frameBody(frame));
   assert.ok(register && batch);
-  assert.deepEqual(decodeBatchHead(register), { session: 0, sequence: 0, acknowledged: 0, headers: 1 });
-  assert.deepEqual(decodeBatchHead(batch), { session: 1, sequence: 1, acknowledged: 0, headers: 3 });
+  assert.deepEqual(decodeBatchSummary(register), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
+  assert.deepEqual(decodeBatchSummary(batch), { session: 1, sequence: 1, acknowledged: 0, headerCount: 3 });
 });
 
 test('each batch has the next sequence number and acknowledges the responses received so far', async () => {
@@ -34,7 +34,7 @@ test('each batch has the next sequence number and acknowledges the responses rec
   }
   const last = link.sent.at(-1);
   assert.ok(last);
-  assert.deepEqual(decodeBatchHead(frameBody(last)), { session: 1, sequence: 3, acknowledged: 2, headers: 1 });
+  assert.deepEqual(decodeBatchSummary(frameBody(last)), { session: 1, sequence: 3, acknowledged: 2, headerCount: 1 });
 });
 
 test('each write method returns its revision and its own result fields', async () => {
@@ -172,7 +172,7 @@ test('a batch never exceeds the command limit of the server', async () => {
   await clock.settle();
   await Promise.all(puts);
   assert.deepEqual(
-    link.sent.slice(1).map((frame) => decodeBatchHead(frameBody(frame)).headers),
+    link.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount),
     [3, 3, 1],
   );
   assert.equal((tooMany.error as { code: string }).code, 'ERAFT_BATCH_TOO_LARGE');
@@ -183,7 +183,7 @@ test('a batch holds at most 16 deleteRange commands', async () => {
   const all = Promise.all(Array.from({ length: 40 }, (_, i) => kv.deleteRange({ prefix: `p${i}-` })));
   await clock.settle();
   assert.equal((await all).length, 40);
-  const heads = link.sent.slice(1).map((frame) => decodeBatchHead(frameBody(frame)).headers);
+  const heads = link.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount);
   assert.deepEqual(heads, [16, 16, 8]);
 });
 

@@ -130,15 +130,15 @@ test('a node that was down until the log was compacted catches up from a snapsho
     const value = new Uint8Array(512 * 1024);
     for (;;) {
       for (let i = 0; i < 16; i++) await client.put(`k${i}`, value);
-      const { replicas } = await client.status();
-      const first = Number(replicas.find((replica) => replica.id === leader)?.firstIndex);
+      const { nodes } = await client.status();
+      const first = Number(nodes.find((replica) => replica.id === leader)?.firstIndex);
       if (first > 1) break; // the leader has compacted entries that the stopped node lacks
     }
     await cluster.start(away);
     await client.put('behind', 'it');
     for (;;) {
-      const { replicas } = await client.status();
-      const [its, leads] = [away, leader].map((id) => replicas.find((replica) => replica.id === id));
+      const { nodes } = await client.status();
+      const [its, leads] = [away, leader].map((id) => nodes.find((replica) => replica.id === id));
       if (Number(its?.firstIndex) > 1 && its?.appliedIndex === leads?.commitIndex) break;
     }
     await client.put('the others go on', 'yes');

@@ -36,10 +36,10 @@ test(
         const caughtUp = async (): Promise<number> => {
           let goal = Number.POSITIVE_INFINITY;
           for (;;) {
-            const { replicas, leader, featureLevel = 0 } = await observer.status();
-            const isDone = replicas.every(({ appliedIndex = 0 }) => appliedIndex >= goal);
+            const { nodes, leader, featureLevel = 0 } = await observer.status();
+            const isDone = nodes.every(({ appliedIndex = 0 }) => appliedIndex >= goal);
             if (isDone && leader !== null) return featureLevel;
-            goal = Math.min(goal, Math.max(...replicas.map(({ commitIndex = 0 }) => commitIndex)));
+            goal = Math.min(goal, Math.max(...nodes.map(({ commitIndex = 0 }) => commitIndex)));
           }
         };
         const restore = (backup: string) =>

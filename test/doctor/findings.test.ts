@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type Diagnosis, diagnose, EMPTY_STATUS } from '../../ts/doctor/diagnose.js';
 import { appendTrendPoints, type TrendPoint, computeTrendPoint } from '../../ts/doctor/trend.js';
-import type { ClusterStatus, ReplicaStatus, ShardStatus } from '../../ts/proto/status.js';
+import type { ClusterStatus, NodeStatus, ShardStatus } from '../../ts/proto/status.js';
 import type { Vitals } from '../../ts/proto/vitals.js';
 import { listFiles, readText } from '../support/sources.js';
 
@@ -12,8 +12,8 @@ const VITALS: Vitals = {
   ...{ syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
 };
 
-function cluster(...changes: Partial<ReplicaStatus>[]): ClusterStatus {
-  const replicas = [1, 2, 3].map((id): ReplicaStatus => {
+function cluster(...changes: Partial<NodeStatus>[]): ClusterStatus {
+  const nodes = [1, 2, 3].map((id): NodeStatus => {
     return {
       id,
       address: `127.0.0.${id}:1`,
@@ -24,10 +24,10 @@ function cluster(...changes: Partial<ReplicaStatus>[]): ClusterStatus {
       ...changes[id - 1],
     };
   });
-  return { clusterId: 'c', leader: 3, replicas };
+  return { clusterId: 'c', leader: 3, nodes };
 }
 
-const of = (...changes: Partial<ReplicaStatus>[]) => diagnose(cluster(...changes));
+const of = (...changes: Partial<NodeStatus>[]) => diagnose(cluster(...changes));
 const vitals = (more: Partial<Vitals>) => ({ vitals: { ...VITALS, ...more } });
 const peer = (more: object) => ({ peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...more }] });
 const tls = (days: number, more = {}) => ({
@@ -39,7 +39,7 @@ const tls = (days: number, more = {}) => ({
     ...more,
   },
 });
-const shard = (more: Partial<ShardStatus>, ...changes: Partial<ReplicaStatus>[]) =>
+const shard = (more: Partial<ShardStatus>, ...changes: Partial<NodeStatus>[]) =>
   diagnose({
     ...cluster(...changes),
     shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...more }],
@@ -112,8 +112,8 @@ test('a trend point sums the rates of all nodes, except a node that has restarte
   const busy = vitals({ uptimeMs: 2_000, writes: 100, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 100, 0] } });
   const point = computeTrendPoint(
     0,
-    cluster({}, {}, busy).replicas,
-    cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).replicas,
+    cluster({}, {}, busy).nodes,
+    cluster(busy, busy, vitals({ startedMs: 1, uptimeMs: 3_000 })).nodes,
   );
   assert.deepEqual(
     [point.writesPerSecond, point.readsPerSecond, point.writeMsP50, point.writeMsP99],
@@ -124,7 +124,7 @@ test('a trend point sums the rates of all nodes, except a node that has restarte
 test('the trend keeps one hour of points, and stays ordered when the clock is set back', () => {
   let points: readonly TrendPoint[] = [];
   const add = (seconds: number): void => {
-    points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], cluster().replicas)]);
+    points = appendTrendPoints(points, [computeTrendPoint(seconds * 1000, [], cluster().nodes)]);
   };
   for (let seconds = 0; seconds <= 7_200; seconds += 5) add(seconds);
   assert.equal(points.length, 721);

@@ -50,7 +50,7 @@ async function oldCopy(dir: string, shards: number): Promise<void> {
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');
   await whole;
   // Shards discard replicas that may have lost data, and create new ones on that node. Wait until they are done.
-  while ((await trio.store(3).status()).replicas.some(({ problem }) => problem !== undefined)) await setTimeout(5);
+  while ((await trio.store(3).status()).nodes.some(({ problem }) => problem !== undefined)) await setTimeout(5);
   while ((await trio.store(1).cluster.shards()).shards.some(({ nodes }) => nodes.length < 3)) await setTimeout(5);
   await trio.close(1);
   assert.equal(await text.get('b', { timeoutMs: 30_000 }), 'confirmed');

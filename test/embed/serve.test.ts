@@ -43,7 +43,7 @@ storesTest('serve() rejects unsafe or invalid options, and a later valid call su
   const taken = await other.serve(ANY);
   await assert.rejects(store.serve({ listen: taken.address }), { code: 'ERAFT_PORT_IN_USE' });
   await taken.close();
-  assert.equal((await other.status()).replicas[0]?.address, '');
+  assert.equal((await other.status()).nodes[0]?.address, '');
   await store.serve({ listen: taken.address });
   await assert.rejects(store.serve(ANY), goldenError('serve twice', 'ERAFT_CONFIG'));
   const listen = `127.0.0.1:${await freePort()}`;

@@ -25,7 +25,7 @@ test('a standalone store can be split, and reports the key range of each shard',
       ],
     );
     assert.deepEqual((await cluster.shards({ at: number })).number, number);
-    const { shards: told, shardCount, replicas } = await store.status();
+    const { shards: told, shardCount, nodes } = await store.status();
     assert.deepEqual(
       told?.map(({ start, end }) => [start, end]),
       [
@@ -33,7 +33,7 @@ test('a standalone store can be split, and reports the key range of each shard',
         ['m', null],
       ],
     );
-    assert.deepEqual([shardCount, replicas[0]?.shardsHeld], [2, 2]);
+    assert.deepEqual([shardCount, nodes[0]?.shardsHeld], [2, 2]);
   }),
 );
 

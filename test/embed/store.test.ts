@@ -239,8 +239,8 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
     withStore(async (store) => {
       await store.ready();
       const status = await store.status();
-      assert.deepEqual([status.clusterId, status.leader, status.replicas.length], [store.clusterId, 1, 1]);
-      assert.equal(status.replicas[0]?.role, 'leader');
+      assert.deepEqual([status.clusterId, status.leader, status.nodes.length], [store.clusterId, 1, 1]);
+      assert.equal(status.nodes[0]?.role, 'leader');
     }));
 
   test('open() rejects invalid options', async () => {

@@ -51,8 +51,8 @@ export class Trio {
   /** Resolves when node `id` reports a connection to node `to`. */
   async connected(id: number, to: number): Promise<void> {
     for (;;) {
-      const { replicas } = await this.store(id).status();
-      const own = replicas.find((replica) => replica.id === id);
+      const { nodes } = await this.store(id).status();
+      const own = nodes.find((replica) => replica.id === id);
       if (own?.peers?.some((peer) => peer.id === to && peer.connected)) return;
       await setTimeout(5);
     }

@@ -27,13 +27,13 @@ const LOOK_MS = 200;
  */
 export async function settled({ site, operator }: Scene): Promise<void> {
   for (; ; await delay(LOOK_MS)) {
-    const [{ replicas, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
-    const well = replicas.filter((node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0);
+    const [{ nodes, learners = [] }, { shards }] = await Promise.all([operator.status(), operator.cluster.shards()]);
+    const well = nodes.filter((node) => node.reachable && !learners.includes(node.id) && node.shardsBehind === 0);
     const ids = site.machines.map(({ id }) => id);
     const isWhole = shards.every(
       ({ nodes, learners }) => nodes.filter((id) => ids.includes(id)).length === 3 && learners.length === 0,
     );
-    if (well.length === MACHINES && isWhole && !replicas.some(({ diskFull }) => diskFull)) return;
+    if (well.length === MACHINES && isWhole && !nodes.some(({ diskFull }) => diskFull)) return;
   }
 }
 
@@ -68,7 +68,7 @@ export const MISHAPS = {
 
   async 'certificate renewed'({ site, operator }: Scene, machine: Machine): Promise<void> {
     const expiry = async (): Promise<unknown> =>
-      (await operator.status()).replicas.find(({ id }) => id === machine.id)?.tls?.expiresAt;
+      (await operator.status()).nodes.find(({ id }) => id === machine.id)?.tls?.expiresAt;
     const before = await expiry();
     await site.renew(machine);
     while ([before, undefined].includes(await expiry())) await delay(LOOK_MS);

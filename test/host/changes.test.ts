@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MembershipChanges, applyChange } from '../../ts/host/members/changes.js';
-import { foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
+import { initialConf, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
@@ -10,7 +10,7 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 /** Voters 1, 2 and 3, and the learner 4. */
 const conf: GroupConf = {
-  ...foundedBy([1, 2, 3]),
+  ...initialConf([1, 2, 3]),
   members: new Map(
     [1, 2, 3, 4].map((id) => [id, { uid: `${id}`, role: id < 4 ? ROLE.voter : ROLE.learner, address: '' }]),
   ),
@@ -19,7 +19,7 @@ const conf: GroupConf = {
 
 function replace(id: number, by: number, ...away: readonly number[]): readonly number[] | null {
   const view = { isConnected: (one: number) => !away.includes(one), isCaughtUp: (one: number) => !away.includes(one) };
-  const found = applyChange(conf, { what: 'replace', id, by }, view);
+  const found = applyChange(conf, { type: 'replace', id, by }, view);
   return found && [...found.members].filter(([, { role }]) => role === ROLE.voter).map(([one]) => one);
 }
 
@@ -39,7 +39,7 @@ test('removing the only voter promotes a learner once it has caught up, and fail
   const members = new Map([3, 4, 5].map((id) => [id, { uid: `${id}`, role: role(id), address: '' }]));
   const leave = (...ready: readonly number[]): unknown => {
     const view = { isConnected: () => true, isCaughtUp: (id: number) => ready.includes(id) };
-    const found = applyChange({ ...conf, members, nextId: 6 }, { what: 'remove', id: 3 }, view);
+    const found = applyChange({ ...conf, members, nextId: 6 }, { type: 'remove', id: 3 }, view);
     return found && [...found.members].map(([id, member]) => [id, member.role]);
   };
   assert.equal(leave(), null);
@@ -49,13 +49,13 @@ test('removing the only voter promotes a learner once it has caught up, and fail
   ]);
   const alone = { ...conf, members: new Map([...members].slice(0, 1)) };
   const view = { isConnected: () => true, isCaughtUp: () => true };
-  assert.throws(() => applyChange(alone, { what: 'remove', id: 3 }, view), { code: 'ERAFT_BAD_REQUEST' });
+  assert.throws(() => applyChange(alone, { type: 'remove', id: 3 }, view), { code: 'ERAFT_BAD_REQUEST' });
 });
 
 test('a shard does not move to a set of nodes without a reachable quorum, even if they are caught up', () => {
   const place = (nodes: readonly number[], ...away: readonly number[]): readonly number[] | null => {
     const view = { isConnected: (id: number) => !away.includes(id), isCaughtUp: () => true };
-    const found = applyChange(conf, { what: 'place', nodes }, view);
+    const found = applyChange(conf, { type: 'place', nodes }, view);
     return found && [...found.members.keys()];
   };
   assert.deepEqual(place([3]), [3]);
@@ -67,13 +67,13 @@ test('a shard does not move to a set of nodes without a reachable quorum, even i
 test('a removal fails with an error that names the nodes if another initial node has never started', () => {
   const view = { isConnected: (id: number) => id < 4, isCaughtUp: (id: number) => id < 4 };
   const founded = (...met: readonly number[]): GroupConf => {
-    const { members, ...rest } = foundedBy([1, 2, 3, 4, 5]);
+    const { members, ...rest } = initialConf([1, 2, 3, 4, 5]);
     return {
       ...rest,
       members: new Map([...members].map(([id, m]) => [id, met.includes(id) ? { ...m, uid: `${id}` } : m])),
     };
   };
-  const remove = (conf: GroupConf, id: number): GroupConf | null => applyChange(conf, { what: 'remove', id }, view);
+  const remove = (conf: GroupConf, id: number): GroupConf | null => applyChange(conf, { type: 'remove', id }, view);
   const circle = goldenError('two replicas have never run', 'ERAFT_UNAVAILABLE', { mentions: [4, 5] });
   assert.throws(() => remove(founded(1, 2, 3), 4), circle);
   assert.throws(() => remove(founded(1, 2, 3), 5), circle);
@@ -88,7 +88,7 @@ test('a removal fails with an error that names the nodes if another initial node
 test('a change that Raft cannot begin yet stays queued, and does not delay the next change', () => {
   const view = { isConnected: () => true, isCaughtUp: () => true };
   const changes = new MembershipChanges();
-  for (const id of [3, 4]) changes.request({ what: 'remove', id }, () => true, assert.ifError);
+  for (const id of [3, 4]) changes.request({ type: 'remove', id }, () => true, assert.ifError);
   const membersAfterNext = (mayBegin: (wanted: GroupConf) => boolean): number[] => [
     ...(changes.next(conf, view, mayBegin)?.members.keys() ?? []),
   ];

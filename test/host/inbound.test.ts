@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { InboundAppends } from '../../ts/host/log/inbound.js';
 import { BufferPool, StagingArea } from '../../ts/host/log/stage.js';
-import { encodeGroupConf, foundedBy } from '../../ts/proto/group-conf.js';
+import { encodeGroupConf, initialConf } from '../../ts/proto/group-conf.js';
 import type { Append } from '../../ts/raft/messages.js';
 import {
   RECORD_INFO,
@@ -52,7 +52,7 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   assert.deepEqual(entries, [{ index: 8, term: 3, bytes, ...conf }]);
 }
 
-const confIn = (number: number): Uint8Array => encodeGroupConf(foundedBy([1], { number, since: '1.4.0' }));
+const confIn = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
 
 test('a valid record that follows the end of the log is accepted', () => {
   take({});

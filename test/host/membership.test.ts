@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Build } from '../../ts/base/feature-level.js';
 import { Membership } from '../../ts/host/members/membership.js';
-import { decodeGroupConf, encodeGroupConf, foundedBy, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
+import { decodeGroupConf, encodeGroupConf, initialConf, type GroupConf, ROLE } from '../../ts/proto/group-conf.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { fc } from '../support/fast-check.js';
 
@@ -21,22 +21,22 @@ function hello(from: Membership, to: number): PeerHello {
   return {
     version: '1.2.3',
     levelMax: 1,
-    founders: '',
+    bootstrapId: '',
     cluster: '',
-    replica: from.id,
+    node: from.id,
     uid: from.uid,
     to,
     clientAddress: '',
     peerAddress: '',
-    blank: from.state !== 'member',
+    isUninitialized: from.state !== 'member',
     knownUid: from.durableUidOf(to),
-    boot: '1'.repeat(16),
-    knownBoots: [],
-    continues: null,
+    incarnation: '1'.repeat(16),
+    knownIncarnations: [],
+    confirmedIncarnation: null,
     members: [],
     nextId: 0,
     term: 0,
-    damaged: false,
+    isLogDamaged: false,
     frameBytesMax: 0,
     labels: {},
   };
@@ -44,7 +44,7 @@ function hello(from: Membership, to: number): PeerHello {
 
 /** Returns an initial configuration with the given node ids and directory ids. A null directory id is unknown. */
 function conf(uids: readonly (readonly [number, string | null])[]): GroupConf {
-  const founded = foundedBy(
+  const founded = initialConf(
     uids.map(([id]) => id),
     build.levels[0],
   );

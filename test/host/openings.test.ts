@@ -50,7 +50,7 @@ const uidOf = (id: number): string => `${id}`.repeat(16);
 /** Returns the hello that node `from` sends to node `to`. */
 function say(from: number, one: Incarnations, to: number, uid = uidOf(from)): PeerHello {
   const { current } = one;
-  const said = { replica: from, uid, boot: current, knownBoots: one.incarnationsOf(to, uidOf(to)), continues: one.confirmFor(to) };
+  const said = { node: from, uid, incarnation: current, knownIncarnations: one.incarnationsOf(to, uidOf(to)), confirmedIncarnation: one.confirmFor(to) };
   return said as PeerHello;
 }
 

@@ -97,7 +97,7 @@ test('a batch that reaches the size limit is proposed without waiting', async ()
 test("a shard's commands wait for another shard's WAL write, but for at most one tick", async () => {
   await using sim = await Simulation.start({ seed: 415 });
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const lasts = (): (number | undefined)[] => [2, 3].map((id) => groupAt(sim, leader, id)?.raft.lastIndex);
   await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isEstablishedLeader === true), 'both shards have a leader');
   const [left = 0, right = 0] = lasts();

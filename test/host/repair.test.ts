@@ -19,28 +19,28 @@ const DAMAGE = {
   storeAhead: false,
 };
 
-function hello(replica: number, term: number, more: Partial<PeerHello> = {}): PeerHello {
+function hello(node: number, term: number, more: Partial<PeerHello> = {}): PeerHello {
   return {
     version: '1.2.3',
     levelMax: 1,
-    founders: '',
+    bootstrapId: '',
     cluster: '',
-    replica,
+    node,
     uid: '',
     to: 1,
     clientAddress: '',
     peerAddress: '',
-    blank: false,
+    isUninitialized: false,
     knownUid: null,
-    boot: '1'.repeat(16),
-    knownBoots: [],
-    continues: null,
+    incarnation: '1'.repeat(16),
+    knownIncarnations: [],
+    confirmedIncarnation: null,
     members: [],
     nextId: 0,
     frameBytesMax: 0,
     labels: {},
     term,
-    damaged: false,
+    isLogDamaged: false,
     ...more,
   };
 }
@@ -117,8 +117,8 @@ test('a replica under repair waits for its recovery quorum, and then enters the 
   const { node, repair } = damaged();
   repair.onHello(hello(2, 5));
   repair.onHello(hello(2, 6));
-  repair.onHello(hello(3, 9, { damaged: true }));
-  repair.onHello(hello(3, 9, { blank: true }));
+  repair.onHello(hello(3, 9, { isLogDamaged: true }));
+  repair.onHello(hello(3, 9, { isUninitialized: true }));
   assert.equal(
     repair.advance(node, true),
     false,

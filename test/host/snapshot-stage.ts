@@ -6,7 +6,7 @@ import { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
 import { SnapshotSender } from '../../ts/host/snapshots/sender.js';
 import { SnapshotTraffic } from '../../ts/host/snapshots/traffic.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
-import { decodeSnapshotChunk, decodeSnapshotOffer, decodeSnapshotWant } from '../../ts/proto/snapshot-frames.js';
+import { decodeSnapshotChunk, decodeSnapshotOffer, decodeSnapshotAck } from '../../ts/proto/snapshot-frames.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Network } from '../../ts/transport/network.js';
 import { emptyDisk, MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
@@ -123,7 +123,7 @@ export class Stage {
 
   arrive({ from, to, kind, head, tail }: Sent): void {
     if (this.down.has(from) || this.down.has(to)) return;
-    if (kind === PEER_FRAME.snapshotWant) this.sender.onResponse(from, decodeSnapshotWant(head));
+    if (kind === PEER_FRAME.snapshotAck) this.sender.onResponse(from, decodeSnapshotAck(head));
     else if (kind === PEER_FRAME.snapshotOffer) this.receivers.get(to)?.onOffer(from, decodeSnapshotOffer(head));
     else this.receivers.get(to)?.onChunk(from, decodeSnapshotChunk(head), tail);
   }
@@ -133,7 +133,7 @@ export class Stage {
     return this.log
       .slice(from)
       .filter((sent) => sent.to === id && sent.kind === PEER_FRAME.snapshotChunk)
-      .map((sent) => decodeSnapshotChunk(sent.head).number);
+      .map((sent) => decodeSnapshotChunk(sent.head).chunkIndex);
   }
 
   network(from: number): Network {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
-import { decodeSnapshotWant } from '../../ts/proto/snapshot-frames.js';
+import { decodeSnapshotAck } from '../../ts/proto/snapshot-frames.js';
 import { diskWithSnapshot, emptyDisk, type MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
 import { Stage } from './snapshot-stage.js';
 
@@ -241,13 +241,13 @@ describe('snapshot receiver', () => {
     const offer = { transfer: 1, group: 1, term: 5, index: 40, logTerm: 4, id: 'ab'.repeat(16), chunks: 6, bytes: 600 };
     receiver.onOffer(3, offer);
     receiver.onOffer(1, { ...offer, term: 4 });
-    const refusals = stage.wire.map((sent) => decodeSnapshotWant(sent.head).refused.split(':')[0]);
+    const refusals = stage.wire.map((sent) => decodeSnapshotAck(sent.head).rejection.split(':')[0]);
     assert.deepEqual(refusals, ['ERAFT_NOT_LEADER', 'ERAFT_NOT_LEADER']);
     stage.wire.length = 0;
     stage.need(2);
     stage.run(3);
-    receiver.onChunk(3, { group: 1, transfer: 1, number: 1 }, new Uint8Array(100).fill(2)); // Wrong sender.
-    receiver.onChunk(1, { group: 1, transfer: 99, number: 1 }, new Uint8Array(100).fill(2)); // Wrong transfer id.
+    receiver.onChunk(3, { group: 1, transfer: 1, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong sender.
+    receiver.onChunk(1, { group: 1, transfer: 99, chunkIndex: 1 }, new Uint8Array(100).fill(2)); // Wrong transfer id.
     assert.equal(stage.traffic.receivedBytes, 100);
   });
 

@@ -5,7 +5,7 @@ import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type Compaction, decodeCompactReply, encodeCompactRequest, NO_PART } from '../../ts/proto/backup-frames.js';
+import { type Compaction, decodeCompactReply, encodeCompactRequest, END_OF_BACKUP } from '../../ts/proto/backup-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { inspectFiles } from '../../ts/storage/files.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
@@ -33,14 +33,14 @@ test('a backup from a follower includes every acknowledged write, and other node
     assert.ok(written.kind === 'written');
     const { revision } = written;
     assert.ok(sim.node(follower).service.status().revision < revision, 'the follower must not have applied the write yet');
-    const first = await part(sim, follower, { backup: 7 + i, part: 0 });
+    const first = await part(sim, follower, { backup: 7 + i, chunkIndex: 0 });
     assert.ok(first instanceof Buffer, String(first));
     assert.equal(await revisionOf(first), revision);
     // Simulates a client that lost the response with its connection, and retries through another node.
-    assert.deepEqual(await part(sim, other, { backup: 7 + i, part: 0, replica: follower }), first);
-    assert.deepEqual(await part(sim, leader, { backup: 7 + i, part: 1, replica: follower }), Buffer.alloc(0));
-    assert.deepEqual(await part(sim, leader, { backup: 7 + i, part: NO_PART, replica: follower }), Buffer.alloc(0));
-    assert.equal(await part(sim, follower, { backup: 7 + i, part: 2 }), 'ERAFT_SNAPSHOT_LOST');
+    assert.deepEqual(await part(sim, other, { backup: 7 + i, chunkIndex: 0, node: follower }), first);
+    assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: 1, node: follower }), Buffer.alloc(0));
+    assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }), Buffer.alloc(0));
+    assert.equal(await part(sim, follower, { backup: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
   }
 });
 
@@ -50,7 +50,7 @@ test('a fully read backup does not count toward the limit on concurrent backups'
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   for (let backup = 1; backup <= 12; backup++) {
     for (const number of [0, 1]) {
-      const bytes = await part(sim, leader, { backup, part: number });
+      const bytes = await part(sim, leader, { backup, chunkIndex: number });
       assert.ok(bytes instanceof Buffer, `backup ${backup}: ${bytes}`);
       assert.equal(bytes.length === 0, number === 1);
     }
@@ -63,13 +63,13 @@ test('when a reader disconnects, its backup slot is available to a new backup', 
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   const readers = Array.from({ length: 9 }, () => ({ alive: true }));
   const begin = (backup: number): Promise<Buffer | string> =>
-    part(sim, leader, { backup, part: 0 }, readers[backup - 1]);
+    part(sim, leader, { backup, chunkIndex: 0 }, readers[backup - 1]);
   for (let backup = 1; backup <= 8; backup++) assert.ok((await begin(backup)) instanceof Buffer);
   assert.equal(await begin(9), 'ERAFT_OVERLOADED');
   for (const reader of readers.slice(2, 4)) reader.alive = false;
   assert.ok((await begin(9)) instanceof Buffer);
-  assert.equal(await part(sim, leader, { backup: 3, part: 1 }), 'ERAFT_SNAPSHOT_LOST');
-  assert.ok((await part(sim, leader, { backup: 1, part: 1 })) instanceof Buffer, 'the backup of a connected reader must stay readable');
+  assert.equal(await part(sim, leader, { backup: 3, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
+  assert.ok((await part(sim, leader, { backup: 1, chunkIndex: 1 })) instanceof Buffer, 'the backup of a connected reader must stay readable');
 });
 
 test('when a stalled reader holds all backup slots, its idle backups are evicted for a new one', async () => {
@@ -77,11 +77,11 @@ test('when a stalled reader holds all backup slots, its idle backups are evicted
   const leader = sim.untilLeader();
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   const frozen = { alive: true };
-  for (let backup = 1; backup <= 8; backup++) await part(sim, leader, { backup, part: 0 }, frozen);
-  assert.equal(await part(sim, leader, { backup: 9, part: 0 }), 'ERAFT_OVERLOADED');
+  for (let backup = 1; backup <= 8; backup++) await part(sim, leader, { backup, chunkIndex: 0 }, frozen);
+  assert.equal(await part(sim, leader, { backup: 9, chunkIndex: 0 }), 'ERAFT_OVERLOADED');
   sim.run(2_100);
-  assert.ok((await part(sim, leader, { backup: 9, part: 0 })) instanceof Buffer);
-  assert.equal(await part(sim, leader, { backup: 2, part: 1 }), 'ERAFT_SNAPSHOT_LOST');
+  assert.ok((await part(sim, leader, { backup: 9, chunkIndex: 0 })) instanceof Buffer);
+  assert.equal(await part(sim, leader, { backup: 2, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
 });
 
 test('a compaction request makes a snapshot on each live node and reports a crashed node as unreachable', async () => {
@@ -95,7 +95,7 @@ test('a compaction request makes a snapshot on each live node and reports a cras
   let found: readonly Compaction[];
   do found = decodeCompactReply(frameBody(await ask(sim, asked, encodeCompactRequest(9))));
   while (found.some(({ state }) => state === 'making'));
-  assert.deepEqual(Object.fromEntries(found.map(({ replica, state }) => [replica, state])), {
+  assert.deepEqual(Object.fromEntries(found.map(({ node, state }) => [node, state])), {
     [leader]: 'made',
     [asked]: 'made',
     [away]: 'unreachable',

@@ -25,8 +25,8 @@ export async function ask(sim: Simulation, to: number, frame: Uint8Array, from =
 
 interface Request {
   readonly backup: number;
-  readonly part: number;
-  readonly replica?: number;
+  readonly chunkIndex: number;
+  readonly node?: number;
 }
 
 /** Requests one part of a backup. Returns its bytes, or the error code. */
@@ -36,7 +36,7 @@ export async function part(
   request: Request,
   from?: { alive: boolean },
 ): Promise<Buffer | string> {
-  const answer = await ask(sim, to, encodeBackupRequest({ replica: 0, ...request }), from);
+  const answer = await ask(sim, to, encodeBackupRequest({ node: 0, ...request }), from);
   if (answer[0] === FRAME.error) return decodeError(frameBody(answer)).code;
   return Buffer.from(decodeBackupReply(frameBody(answer)).data);
 }
@@ -54,7 +54,7 @@ export async function backup(
 ): Promise<Buffer | string> {
   const parts: Buffer[] = [];
   for (let number = 0; ; number++) {
-    const bytes = await part(sim, to, { backup: id, part: number });
+    const bytes = await part(sim, to, { backup: id, chunkIndex: number });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
       number -= 1; // Retry the same part.
       continue;

@@ -12,8 +12,8 @@ const assertGolden = goldenFile(import.meta.url);
 const TWICE: Trouble = {
   by: 'them',
   code: 'ERAFT_REPLICA_TWICE',
-  about: 0,
-  why: 'two processes run as replica 2',
+  subjectNode: 0,
+  reason: 'two processes run as replica 2',
   proven: true,
 };
 

@@ -38,7 +38,7 @@ async function copyFolder(sim: Simulation, id: number): Promise<void> {
 async function leads(sim: Simulation, node: number): Promise<void> {
   const isSo = (): boolean => groupAt(sim, node, SHARD)?.raft.role === 'leader';
   for (let i = 0; i < 20 && !isSo(); i++) {
-    sim.process(sim.untilLeader()).host?.sendPlacementCommand({ what: 'lead', group: SHARD, node });
+    sim.process(sim.untilLeader()).host?.sendPlacementCommand({ type: 'lead', group: SHARD, node });
     await pass(sim, 100);
   }
   assert.ok(isSo(), `node ${node} does not lead the shard`);
@@ -85,8 +85,8 @@ test('a node rolled back to before a split does not recreate its replica of the 
   const [leader = 0, away = 0, old = 0] = sim.ids.filter((id) => id !== first);
   const trio = { leader, away, old };
   await copyFolder(sim, old);
-  await place(sim, first, { what: 'split', key: '' });
-  await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, old] });
+  await place(sim, first, { type: 'split', key: '' });
+  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, old] });
   await putBack(sim, trio);
   await sim.crash(leader); // Restarting the leader ends its leadership, so it cannot repair the replica for a while.
   for (const id of [leader, away, old]) await sim.start(id);
@@ -101,11 +101,11 @@ test('a node rolled back to before a move does not recreate its replica as a vot
   const first = sim.untilLeader();
   const [leader = 0, away = 0, old = 0, before = 0] = sim.ids.filter((id) => id !== first);
   const trio = { leader, away, old };
-  await place(sim, first, { what: 'split', key: '' });
-  await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, before] });
+  await place(sim, first, { type: 'split', key: '' });
+  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, before] });
   await until(sim, () => sim.process(old).storage?.tombstones().length === 1, 'the replica to be removed');
   await copyFolder(sim, old);
-  await place(sim, first, { what: 'move', shard: SHARD, nodes: [leader, away, old] });
+  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, old] });
   await putBack(sim, trio);
   for (const id of [away, old]) await sim.start(id);
   await until(sim, () => sim.process(old).host?.isRepairingLog === true, 'the peers to report the rollback');
@@ -130,7 +130,7 @@ async function passBySnapshot(sim: Simulation): Promise<readonly [leader: number
   await sim.crash(passed);
   for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), 1);
   holdApply(sim, other, 1);
-  void place(sim, leader, { what: 'split', key: '' }).catch(() => undefined);
+  void place(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
   await until(sim, () => groupAt(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
   void sim.process(leader).host?.compact();
   await until(sim, () => (groupAt(sim, leader, 1)?.raft.firstIndex ?? 0) > before + 1, 'the log to be compacted past the crashed follower');

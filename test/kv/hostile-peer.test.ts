@@ -82,11 +82,11 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   const [told = 0, third = 0] = sim.ids.filter((id) => id !== leader);
-  const why = `replica ${told} is no member of this cluster`;
+  const reason = `replica ${told} is no member of this cluster`;
   const tell = (trouble: Trouble | null): void => {
     for (const id of [leader, third]) sim.process(told).events?.onTrouble(id, trouble);
   };
-  tell(byThem({ code: 'ERAFT_REPLICA_UNKNOWN', about: 0, why }, false));
+  tell(byThem({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 0, reason }, false));
   assertGolden('status after peers report a removal', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(third);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');

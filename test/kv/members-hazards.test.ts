@@ -71,14 +71,14 @@ test('a snapshot taken while the leader replays its log does not restore removed
   await sim.crash(replaced);
   sim.run(100);
   // `lagging` acknowledges the change, and crashes before it learns that the change is committed.
-  asker.send(leader, membersFrame({ what: 'replace', id: replaced, by: newcomer }, 5_000));
+  asker.send(leader, membersFrame({ type: 'replace', id: replaced, by: newcomer }, 5_000));
   const joint = raft(sim, leader).lastIndex + 1;
   while (raft(sim, leader).commit < joint) sim.run(0.02);
   await sim.crash(away);
   sim.run(1_000);
   cutLog(sim, asker, leader, 25);
   for (let i = 0; i < 6; i++) write(sim, asker, leader);
-  change(sim, asker, { what: 'voters', count: 5 });
+  change(sim, asker, { type: 'voters', count: 5 });
   sim.run(100);
   await sim.crash(leader);
   await sim.crash(newcomer);
@@ -106,7 +106,7 @@ test('a node that joins after log compaction receives a snapshot whose configura
   sim.untilLeader();
   const first = await join(sim, asker);
   sim.run(1_000);
-  change(sim, asker, { what: 'remove', id: first });
+  change(sim, asker, { type: 'remove', id: first });
   cutLog(sim, asker, 1, 8);
   await compact(sim, 1);
   const joined = [await join(sim, asker), await join(sim, asker)];
@@ -124,7 +124,7 @@ test('a node that was down during a join votes for the new node and accepts its 
   await sim.crash(away);
   const newcomer = await join(sim, asker);
   sim.run(1_000);
-  change(sim, asker, { what: 'replace', id: replaced, by: newcomer });
+  change(sim, asker, { type: 'replace', id: replaced, by: newcomer });
   await sim.crash(replaced);
   await sim.crash(leader);
   await sim.start(away);
@@ -143,7 +143,7 @@ test('a new leader does not make a membership change whose quorum needs a member
   sim.run(5_000);
   handOver(sim, leader);
   sim.until(() => sim.leader() === alive, 'the live follower to become leader');
-  assert.equal(codeOf(asker.ask(alive, membersFrame({ what: 'remove', id: leader }, 3_000))), 'ERAFT_TIMEOUT');
+  assert.equal(codeOf(asker.ask(alive, membersFrame({ type: 'remove', id: leader }, 3_000))), 'ERAFT_TIMEOUT');
   write(sim, asker, sim.untilLeader());
 });
 
@@ -155,9 +155,9 @@ test('a membership change that cannot start does not block a later change', asyn
   const [alive, dead] = others(sim, leader);
   await sim.crash(dead);
   sim.run(5_000);
-  asker.send(leader, membersFrame({ what: 'remove', id: alive }, 60_000));
+  asker.send(leader, membersFrame({ type: 'remove', id: alive }, 60_000));
   sim.run(1_000);
-  assert.equal(codeOf(asker.ask(leader, membersFrame({ what: 'remove', id: dead }, 3_000))), 'members');
+  assert.equal(codeOf(asker.ask(leader, membersFrame({ type: 'remove', id: dead }, 3_000))), 'members');
 });
 
 test('a join request with an invalid address is rejected', async () => {
@@ -165,7 +165,7 @@ test('a join request with an invalid address is rejected', async () => {
   const asker = new Asker(sim);
   const uid = '0123456789abcdef';
   for (const address of ['abc', 'host:0', 'host:x', ':1', 'a b:1']) {
-    const answer = asker.ask(sim.untilLeader(), membersFrame({ what: 'join', uid, address, ...infoOf(BUILD) }, 3_000));
+    const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', uid, address, ...infoOf(BUILD) }, 3_000));
     assert.equal(codeOf(answer), 'ERAFT_BAD_REQUEST', address);
   }
 });
@@ -194,7 +194,7 @@ test('a removed follower or learner reports the role "removed"', async () => {
   const learner = await join(sim, asker);
   sim.run(1_000);
   for (const id of [learner, others(sim, leader)[0]]) {
-    change(sim, asker, { what: 'remove', id });
+    change(sim, asker, { type: 'remove', id });
     const status = () => sim.node(id).service.status();
     sim.until(() => status().role === 'removed', `node ${id} to learn of its removal`, 30_000);
     assertMentions(status().problem, id);
@@ -206,7 +206,7 @@ test('a removed leader redirects its clients to the new leader', async () => {
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   sim.run(500);
-  change(sim, asker, { what: 'remove', id: leader });
+  change(sim, asker, { type: 'remove', id: leader });
   const next = sim.untilLeader(others(sim, leader));
   sim.run(10);
   const { id, removed } = sim.node(leader).service.leader;
@@ -221,13 +221,13 @@ test('a removed node redirects clients to each current member in rotation, and n
   handOver(sim, leader);
   sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   const heir = sim.leader();
-  change(sim, asker, { what: 'lead', id: leader });
-  change(sim, asker, { what: 'remove', id: heir });
+  change(sim, asker, { type: 'lead', id: leader });
+  change(sim, asker, { type: 'remove', id: heir });
   await sim.crash(heir);
   const newcomer = await join(sim, asker);
   sim.until(() => raft(sim, sim.untilLeader()).conf.voters.includes(newcomer), 'the new node to become a voter');
-  change(sim, asker, { what: 'lead', id: leader });
-  change(sim, asker, { what: 'remove', id: leader });
+  change(sim, asker, { type: 'lead', id: leader });
+  change(sim, asker, { type: 'remove', id: leader });
   const told = new Set<number>();
   for (let i = 0; i < 30; i++) {
     sim.run(100);
@@ -243,7 +243,7 @@ test('when the leader crashes, a removed node redirects its clients to the new l
   const leader = sim.untilLeader();
   sim.run(500);
   const [removed, ...rest] = sim.ids.filter((id) => id !== leader);
-  change(sim, asker, { what: 'remove', id: removed ?? 0 });
+  change(sim, asker, { type: 'remove', id: removed ?? 0 });
   await sim.crash(leader);
   const next = sim.untilLeader(rest);
   sim.until(() => sim.node(removed ?? 0).service.leader.id === next, 'the removed node to redirect to the new leader', 10_000);
@@ -262,7 +262,7 @@ test('a repaired replica has the current configuration, even if its configuratio
   };
   put();
   for (let i = 0; i < 2; i++) await join(sim, asker);
-  change(sim, asker, { what: 'voters', count: 5 });
+  change(sim, asker, { type: 'voters', count: 5 });
   sim.until(() => raft(sim, sim.untilLeader()).conf.voters.length === 5, 'five voters');
   sim.run(1_000);
   put();

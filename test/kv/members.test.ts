@@ -12,7 +12,7 @@ import { checkMarks, MarkClient } from './marks.js';
 const roles = ({ nodes }: MembersReply): string => nodes.map(({ id, role }) => `${id} ${role}`).join(', ');
 
 function untilRoles(sim: Simulation, asker: Asker, wanted: string): void {
-  sim.until(() => roles(change(sim, asker, { what: 'list' })) === wanted, wanted);
+  sim.until(() => roles(change(sim, asker, { type: 'list' })) === wanted, wanted);
 }
 
 test('a standalone store keeps its data as it grows to five nodes, replaces a node and removes its leader', async () => {
@@ -23,7 +23,7 @@ test('a standalone store keeps its data as it grows to five nodes, replaces a no
   await join(sim, asker);
   sim.run(2_000);
   assert.equal(
-    roles(change(sim, asker, { what: 'list' })),
+    roles(change(sim, asker, { type: 'list' })),
     '1 voter, 2 learner',
     'the second node must stay a learner, because two voters tolerate no more failures than one',
   );
@@ -33,16 +33,16 @@ test('a standalone store keeps its data as it grows to five nodes, replaces a no
   }
   await join(sim, asker);
   untilRoles(sim, asker, '1 voter, 2 voter, 3 voter');
-  change(sim, asker, { what: 'voters', count: 5 });
+  change(sim, asker, { type: 'voters', count: 5 });
   await join(sim, asker);
   await join(sim, asker);
   untilRoles(sim, asker, '1 voter, 2 voter, 3 voter, 4 voter, 5 voter');
   await sim.crash(5);
   const newcomer = await join(sim, asker);
-  change(sim, asker, { what: 'replace', id: 5, by: newcomer });
-  assert.equal(roles(change(sim, asker, { what: 'list' })), '1 voter, 2 voter, 3 voter, 4 voter, 6 voter');
+  change(sim, asker, { type: 'replace', id: 5, by: newcomer });
+  assert.equal(roles(change(sim, asker, { type: 'list' })), '1 voter, 2 voter, 3 voter, 4 voter, 6 voter');
   const leader = sim.untilLeader();
-  change(sim, asker, { what: 'remove', id: leader });
+  change(sim, asker, { type: 'remove', id: leader });
   sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   sim.run(2_000);
   assert.equal(sim.node(leader).service.role, 'removed');
@@ -91,7 +91,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       work(60);
       const newcomer = await join(sim, asker);
       work(60);
-      const members = change(sim, asker, { what: 'list' }, step).nodes.filter(({ id }) => id !== newcomer);
+      const members = change(sim, asker, { type: 'list' }, step).nodes.filter(({ id }) => id !== newcomer);
       const victim = members[Math.floor(sim.random() * members.length)]?.id ?? 0;
       const fate = Math.floor(sim.random() * 4);
       if (fate === 0) await sim.crash(victim);
@@ -100,7 +100,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
           [victim],
           sim.ids.filter((id) => id !== victim),
         );
-      change(sim, asker, { what: 'replace', id: victim, by: newcomer }, step);
+      change(sim, asker, { type: 'replace', id: victim, by: newcomer }, step);
       work(60);
       sim.hub.heal();
     }
@@ -112,7 +112,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       clients.flatMap((client) => client.operations),
       final.values[0] ?? '',
     );
-    assert.equal(change(sim, asker, { what: 'list' }).nodes.filter(({ role }) => role === 'voter').length, 3);
+    assert.equal(change(sim, asker, { type: 'list' }).nodes.filter(({ role }) => role === 'voter').length, 3);
   });
 }
 
@@ -123,13 +123,13 @@ test('a leadership transfer can be requested at any node, and fails if the trans
     const before = sim.untilLeader();
     sim.run(500); // Let the followers catch up.
     const asked = wanted === 2 ? before : (sim.ids.find((id) => id !== before) ?? 0);
-    const answer = asker.ask(asked, membersFrame({ what: 'lead', id: wanted }));
+    const answer = asker.ask(asked, membersFrame({ type: 'lead', id: wanted }));
     assert.equal(answer.kind, 'members', codeOf(answer));
     assert.equal(sim.leader(), wanted);
   }
   await sim.crash(3);
   sim.run(500);
-  assert.equal(codeOf(asker.ask(1, membersFrame({ what: 'lead', id: 3 }))), 'ERAFT_UNAVAILABLE');
-  assert.equal(codeOf(asker.ask(1, membersFrame({ what: 'lead', id: 4 }))), 'ERAFT_BAD_REQUEST');
+  assert.equal(codeOf(asker.ask(1, membersFrame({ type: 'lead', id: 3 }))), 'ERAFT_UNAVAILABLE');
+  assert.equal(codeOf(asker.ask(1, membersFrame({ type: 'lead', id: 4 }))), 'ERAFT_BAD_REQUEST');
   assert.equal(sim.leader(), 1);
 });

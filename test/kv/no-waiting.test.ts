@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
-import { COMMAND, loneCommandFrame } from '../../ts/proto/command-batch.js';
+import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { encodeHello, FEATURE } from '../../ts/proto/control-frames.js';
 import { FRAME, writeFrameHeader } from '../../ts/proto/frame.js';
 import { codeOf, putFrame } from '../support/simulated/frames.js';
@@ -19,8 +19,8 @@ function codeAt(asker: Asker, request: number): string {
 }
 
 function watchFrame(): Buffer {
-  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), unsent: OPEN, kinds: 0xff, keysOnly: false };
-  const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, waits: true };
+  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), nextUnsentKey: OPEN, kinds: 0xff, keysOnly: false };
+  const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
   const frame = Buffer.from(encodeChangeRequest(request));
   writeFrameHeader(frame, 0, FRAME.watch, 1, 1, deadlineMs);
   return frame;
@@ -49,7 +49,7 @@ test('a watch fails with ERAFT_NOT_LEADER on a follower that receives from the l
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   const follower = (leader % 3) + 1;
-  asker.ask(leader, Buffer.from(loneCommandFrame(1, COMMAND.keep, Buffer.from('x'))));
+  asker.ask(leader, Buffer.from(encodeSingleCommand(1, COMMAND.retainChanges, Buffer.from('x'))));
   sim.run(1_000);
   const watch = asker.send(follower, watchFrame());
   sim.run(5_000);

@@ -14,7 +14,7 @@ const goldenError = goldenErrors(assertGolden);
 
 /** Returns the shard descriptors that a node reports. */
 async function shardsOf(sim: Simulation, by: number): Promise<readonly ShardInfo[]> {
-  return (await place(sim, by, { what: 'shards' })).shards;
+  return (await place(sim, by, { type: 'shards' })).shards;
 }
 
 /** Waits until every shard has `replicas` voters and no learners, and returns the descriptors. */
@@ -33,7 +33,7 @@ test('shards are balanced over five nodes, and a moved shard is on the requested
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   for (const key of ['a', 'h', 'p', 'x']) asker.ask(leader, putFrame([{ key, value: `of ${key}` }]));
-  for (const key of ['g', 'n', 't']) await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of ['g', 'n', 't']) await place(sim, leader, { type: 'split', key: base64(key) });
   const shards = await settled(sim, leader);
   assert.equal(shards.length, 4);
   const counts = sim.ids.map((id) => shards.filter(({ nodes }) => nodes.includes(id)).length);
@@ -41,7 +41,7 @@ test('shards are balanced over five nodes, and a moved shard is on the requested
   const [first] = shards;
   assert.ok(first !== undefined);
   const to = [...sim.ids.filter((id) => !first.nodes.includes(id)), first.nodes[0] ?? 0];
-  const moved = await place(sim, leader, { what: 'move', shard: first.shard, nodes: to });
+  const moved = await place(sim, leader, { type: 'move', shard: first.shard, nodes: to });
   const there = moved.shards.find(({ shard }) => shard === first.shard);
   assert.deepEqual([...(there?.nodes ?? [])].sort(), [...to].sort());
   for (const id of sim.ids) {
@@ -54,10 +54,10 @@ test('removing a node first moves its replicas to other nodes', async () => {
   await using sim = await Simulation.start({ seed: 912, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  for (const key of ['g', 'n']) await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of ['g', 'n']) await place(sim, leader, { type: 'split', key: base64(key) });
   await settled(sim, leader);
   const leaver = sim.ids.find((id) => id !== leader) ?? 0;
-  const request = asker.send(leader, membersFrame({ what: 'remove', id: leaver }, 60_000));
+  const request = asker.send(leader, membersFrame({ type: 'remove', id: leaver }, 60_000));
   await until(sim, () => asker.answers.has(request), 'the node to be removed', 60_000);
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'members');
   for (const { nodes, learners } of await shardsOf(sim, leader)) assert.ok(![...nodes, ...learners].includes(leaver));
@@ -67,11 +67,11 @@ test('when a replacement is rejected, the node keeps its replicas', async () => 
   await using sim = await Simulation.start({ seed: 916, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  for (const key of ['g', 'n']) await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of ['g', 'n']) await place(sim, leader, { type: 'split', key: base64(key) });
   const homes = (shards: readonly ShardInfo[]): unknown => shards.map(({ shard, nodes }) => [shard, [...nodes].sort()]);
   const before = homes(await settled(sim, leader));
   const [id = 0, by = 0] = sim.ids.filter((other) => other !== leader);
-  const request = asker.send(leader, membersFrame({ what: 'replace', id, by }, 60_000));
+  const request = asker.send(leader, membersFrame({ type: 'replace', id, by }, 60_000));
   await until(sim, () => asker.answers.has(request), 'the replacement to be rejected', 60_000);
   assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'ERAFT_BAD_REQUEST');
   assert.deepEqual(homes(await shardsOf(sim, leader)), before);
@@ -81,11 +81,11 @@ test('removing a node clears the placement overrides that name it, and they stay
   await using sim = await Simulation.start({ seed: 917, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const shard = (await settled(sim, leader))[1]?.shard ?? 0;
   const [leaver = 0, ...others] = sim.ids.filter((id) => id !== leader);
-  await place(sim, leader, { what: 'move', shard, nodes: [leaver, ...others.slice(0, 1)] });
-  const request = asker.send(leader, membersFrame({ what: 'remove', id: leaver }, 60_000));
+  await place(sim, leader, { type: 'move', shard, nodes: [leaver, ...others.slice(0, 1)] });
+  const request = asker.send(leader, membersFrame({ type: 'remove', id: leaver }, 60_000));
   await until(sim, () => asker.answers.has(request), 'the node to be removed', 60_000);
   const pinOf = async (by: number): Promise<unknown> => {
     const found = (await settled(sim, by)).find((each) => each.shard === shard);
@@ -94,7 +94,7 @@ test('removing a node clears the placement overrides that name it, and they stay
   await pass(sim, 2_000);
   assert.deepEqual(await pinOf(leader), [false, []]);
   const next = others[0] ?? 0;
-  assert.equal(codeOf(asker.ask(leader, membersFrame({ what: 'lead', id: next }))), 'members');
+  assert.equal(codeOf(asker.ask(leader, membersFrame({ type: 'lead', id: next }))), 'members');
   await pass(sim, 2_000);
   assert.deepEqual(await pinOf(next), [false, []]);
 });
@@ -102,10 +102,10 @@ test('removing a node clears the placement overrides that name it, and they stay
 test('a move that times out reports the unreachable node or the leaderless shard that blocks it', async () => {
   await using sim = await Simulation.start({ seed: 918, ids: [1, 2, 3, 4, 5] });
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const [first = 0, second = 0] = (await settled(sim, leader)).map(({ shard }) => shard);
   const lost = sim.ids.find((id) => id !== leader) ?? 0;
-  const move = (shard: number, nodes: readonly number[]) => place(sim, leader, { what: 'move', shard, nodes });
+  const move = (shard: number, nodes: readonly number[]) => place(sim, leader, { type: 'move', shard, nodes });
   await move(second, [lost]);
   await sim.crash(lost);
   await pass(sim, 1_000);
@@ -122,15 +122,15 @@ test('a move that times out reports the unreachable node or the leaderless shard
 test('when two moves of one shard overlap, the later one takes effect and the earlier one fails', async () => {
   await using sim = await Simulation.start({ seed: 913, ids: [1, 2, 3, 4, 5] });
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const [first] = await settled(sim, leader);
   assert.ok(first !== undefined);
   const { shard } = first;
   const earlier = assert.rejects(
-    place(sim, leader, { what: 'move', shard, nodes: [1, 2, 3] }),
+    place(sim, leader, { type: 'move', shard, nodes: [1, 2, 3] }),
     goldenError('superseded move', 'ERAFT_BAD_REQUEST', { mask: maskNumbers }),
   );
-  await place(sim, leader, { what: 'move', shard, nodes: [3, 4, 5] });
+  await place(sim, leader, { type: 'move', shard, nodes: [3, 4, 5] });
   await earlier;
   const end = sim.time.now() + 2_000;
   await until(sim, () => sim.time.now() >= end, 'time to pass');
@@ -148,13 +148,13 @@ test('a node that is being replaced receives no replicas while its replacement i
   await using sim = await Simulation.start({ seed: 913, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  for (const key of ['g', 'n']) await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of ['g', 'n']) await place(sim, leader, { type: 'split', key: base64(key) });
   const newcomer = await join(sim, asker);
   await settled(sim, leader);
   const leaver = sim.ids.find((id) => id !== leader) ?? 0;
   await sim.crash(newcomer);
   await pass(sim, 1_000);
-  const request = asker.send(leader, membersFrame({ what: 'replace', id: leaver, by: newcomer }, 60_000));
+  const request = asker.send(leader, membersFrame({ type: 'replace', id: leaver, by: newcomer }, 60_000));
   const isEmpty = async (): Promise<boolean> => {
     const shards = await shardsOf(sim, leader);
     return shards.every(({ nodes, learners }) => ![...nodes, ...learners].includes(leaver));
@@ -175,12 +175,12 @@ test('when a replacement times out, the drained node receives replicas again', a
   await using sim = await Simulation.start({ seed: 914, ids: [1, 2, 3] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('g') });
+  await place(sim, leader, { type: 'split', key: base64('g') });
   const newcomer = await join(sim, asker);
   await sim.crash(newcomer);
   await pass(sim, 1_000);
   const leaver = sim.ids.find((id) => id !== leader) ?? 0;
-  const request = asker.send(leader, membersFrame({ what: 'replace', id: leaver, by: newcomer }, 20_000));
+  const request = asker.send(leader, membersFrame({ type: 'replace', id: leaver, by: newcomer }, 20_000));
   const holds = async (): Promise<boolean> =>
     (await shardsOf(sim, leader)).every(({ nodes }) => nodes.includes(leaver));
   await pass(sim, 15_000);
@@ -195,13 +195,13 @@ test('removing a node with a shard that cannot move fails with an error that nam
   await using sim = await Simulation.start({ seed: 915, ids: [1, 2, 3, 4, 5] });
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const shard = (await settled(sim, leader))[1]?.shard ?? 0;
   const lost = sim.ids.find((id) => id !== leader) ?? 0;
-  await place(sim, leader, { what: 'move', shard, nodes: [lost] });
+  await place(sim, leader, { type: 'move', shard, nodes: [lost] });
   await sim.crash(lost);
   const answer = async (): Promise<string> => {
-    const request = asker.send(leader, membersFrame({ what: 'remove', id: lost }, 10_000));
+    const request = asker.send(leader, membersFrame({ type: 'remove', id: lost }, 10_000));
     await until(sim, () => asker.answers.has(request), 'a response');
     const found = asker.answers.get(request);
     return found?.kind === 'error' ? found.error.message : `${found?.kind}`;
@@ -216,10 +216,10 @@ test('removing a node with a shard that cannot move fails with an error that nam
 test('a node under log repair is not assigned new replicas', async () => {
   await using sim = await Simulation.start({ seed: 977, ids: [1, 2, 3, 4] });
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const homes = async (): Promise<readonly (readonly number[])[]> => {
     await pass(sim, 3_000);
-    const { shards } = await place(sim, leader, { what: 'shards' });
+    const { shards } = await place(sim, leader, { type: 'shards' });
     return shards.map(({ nodes, learners }) => [...nodes, ...learners]);
   };
   const before = await homes();
@@ -228,7 +228,7 @@ test('a node under log repair is not assigned new replicas', async () => {
   const facts = sim.process(leader).host?.peers.get(damaged);
   assert.ok(facts !== undefined);
   facts.isRepairing = true; // Simulates the node's report that its log is corrupt.
-  await place(sim, leader, { what: 'replicas', count: 4 });
+  await place(sim, leader, { type: 'replicas', count: 4 });
   assert.deepEqual(
     (await homes()).map(({ length }) => length),
     lacking.map((id) => (id === damaged ? 3 : 4)),

@@ -9,7 +9,7 @@ test('an idle shard quiesces, unquiesces for a request, and elects a new leader 
   await using sim = await Simulation.start({ seed: 921 });
   const asker = new Asker(sim);
   const first = sim.untilLeader();
-  const { shards } = await place(sim, first, { what: 'split', key: base64('m') });
+  const { shards } = await place(sim, first, { type: 'split', key: base64('m') });
   assert.equal(shards.length, 2);
   const resting = (): number => sim.ids.filter((id) => sim.process(id).host?.quiescentCount === 2).length;
   sim.until(() => resting() === 3, 'both shards to quiesce on all nodes');
@@ -31,7 +31,7 @@ test('when the leader of a quiesced shard is partitioned, a new leader is electe
   await using sim = await Simulation.start({ seed: 922 });
   const asker = new Asker(sim);
   const first = sim.untilLeader();
-  await place(sim, first, { what: 'split', key: base64('m') });
+  await place(sim, first, { type: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
   sim.until(() => sim.ids.every((id) => sim.process(id).host?.quiescentCount === 2), 'both shards to quiesce on all nodes');
   const leads = sim.ids.find((id) => groupAt(id)?.raft.role === 'leader') ?? 0;
@@ -46,7 +46,7 @@ test('when the leader of a quiesced shard is partitioned, a new leader is electe
 test('a shard stays quiesced when the nodes of its leader and a follower exchange no other traffic', async () => {
   await using sim = await Simulation.start({ seed: 923 });
   const first = sim.untilLeader();
-  await place(sim, first, { what: 'split', key: base64('m') });
+  await place(sim, first, { type: 'split', key: base64('m') });
   const groupAt = (id: number) => sim.process(id).host?.find(3);
   const leadsFirst = (): number => sim.leader(sim.ids);
   const leads = (): number => sim.ids.find((id) => groupAt(id)?.raft.role === 'leader') ?? 0;
@@ -61,7 +61,7 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
 
 test('a shard quiesces even if latency is so high that heartbeat responses are always in flight', async () => {
   await using sim = await Simulation.start({ seed: 924 });
-  await place(sim, sim.untilLeader(), { what: 'split', key: base64('m') });
+  await place(sim, sim.untilLeader(), { type: 'split', key: base64('m') });
   sim.hub.weather = () => ({ delays: [120], inOrder: true });
   const asker = new Asker(sim);
   for (const key of ['a', 'x']) asker.ask(sim.untilLeader(), of(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
@@ -76,7 +76,7 @@ test('a shard quiesces even if latency is so high that heartbeat responses are a
 test('a full disk is logged once per node, not once per shard', async () => {
   await using sim = await Simulation.start({ seed: 925 });
   const first = sim.untilLeader();
-  await place(sim, first, { what: 'split', key: base64('m') });
+  await place(sim, first, { type: 'split', key: base64('m') });
   const logged = (health: string): number =>
     sim.process(first).log.filter((line) => line.includes(`"health":"${health}"`)).length;
   const groups = sim.process(first).host?.groups ?? [];

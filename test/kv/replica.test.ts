@@ -133,7 +133,7 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
     await first.ready();
     const options = { dir: join(dir, '2'), peerListen: two, storage };
     const joining = async (newcomer: Newcomer): Promise<Joined> => {
-      const answer = await ask(first, membersFrame({ what: 'join', ...newcomer }, 10_000));
+      const answer = await ask(first, membersFrame({ type: 'join', ...newcomer }, 10_000));
       assert.ok(answer.kind === 'members', codeOf(answer));
       return joinedOf(answer.members, newcomer);
     };

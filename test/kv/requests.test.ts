@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeHello } from '../../ts/proto/control-frames.js';
-import { FRAME, frameOf } from '../../ts/proto/frame.js';
+import { FRAME, encodeFrame } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
 import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
@@ -162,10 +162,10 @@ test('each malformed frame gets the matching error code, and valid requests are 
     new Uint8Array(15),
     Uint8Array.of(99, 0, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0),
     Uint8Array.of(2, 1, 0, 0, 1, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0),
-    frameOf(FRAME.write, 1, 1, 0, new Uint8Array(64)),
-    frameOf(FRAME.read, 1, 1, 0, Buffer.alloc(64, 0xff)),
-    frameOf(FRAME.scan, 1, 1, 0, Buffer.alloc(3)),
-    frameOf(FRAME.hello, 1, 1, 0, Buffer.alloc(9, 7)),
+    encodeFrame(FRAME.write, 1, 1, 0, new Uint8Array(64)),
+    encodeFrame(FRAME.read, 1, 1, 0, Buffer.alloc(64, 0xff)),
+    encodeFrame(FRAME.scan, 1, 1, 0, Buffer.alloc(3)),
+    encodeFrame(FRAME.hello, 1, 1, 0, Buffer.alloc(9, 7)),
     encodeHello({ versionMin: 9, versionMax: 9, features: 0n, cluster: '', client: '' }),
     encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: 'f'.repeat(32), client: '' }),
     new Uint8Array(5 * 1024 * 1024),
@@ -206,7 +206,7 @@ test('a follower forwards a scan, and a scan of an unknown read snapshot fails w
     pageBytes: 0,
   };
   const first = asker.ask(follower, Buffer.from(encodeScanRequest({ ...ask, limit: 1, pageBytes: 1000, snapshot: 1 })));
-  assert.deepEqual(first, { kind: 'other', frame: FRAME.page });
+  assert.deepEqual(first, { kind: 'other', frame: FRAME.scanPage });
   const lost = asker.ask(
     follower,
     Buffer.from(encodeScanRequest({ ...ask, limit: 1, pageBytes: 1000, snapshot: 12345 })),

@@ -29,9 +29,9 @@ async function startShardedCluster(seed: number): Promise<{ sim: Simulation; lea
   for (const key of KEYS) {
     assert.equal(codeOf(asker.ask(leader, putFrame([{ key, value: textOf(key) }]))), 'written');
   }
-  for (const key of ['f', 'k', 'p']) await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of ['f', 'k', 'p']) await place(sim, leader, { type: 'split', key: base64(key) });
   for (;;) {
-    const { shards } = await place(sim, leader, { what: 'shards' });
+    const { shards } = await place(sim, leader, { type: 'shards' });
     const isSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
     const far = shards.at(-1);
     const by = sim.ids.find((id) => id !== leader && !far?.nodes.includes(id));
@@ -58,10 +58,10 @@ test('a backup taken while shards split and move contains each key exactly once'
   await using _ = sim;
   const [from = 0, ...others] = far.nodes;
   const changes = [
-    () => place(sim, leader, { what: 'split', key: base64('c') }), // In or just after the range already read.
-    () => place(sim, leader, { what: 'split', key: base64('h') }),
-    () => place(sim, leader, { what: 'split', key: base64('r') }),
-    () => place(sim, leader, { what: 'move', shard: far.shard, nodes: [by, ...others] }),
+    () => place(sim, leader, { type: 'split', key: base64('c') }), // In or just after the range already read.
+    () => place(sim, leader, { type: 'split', key: base64('h') }),
+    () => place(sim, leader, { type: 'split', key: base64('r') }),
+    () => place(sim, leader, { type: 'move', shard: far.shard, nodes: [by, ...others] }),
   ];
   const bytes = await backup(sim, by, 1, async () => {
     await changes.shift()?.();
@@ -75,13 +75,13 @@ test('a backup from a node that missed a split has the current values of the key
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   asker.ask(leader, putFrame([{ key: 'x', value: 'before' }]));
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   sim.run(1_000);
   const [behind = 0] = sim.ids.filter((id) => id !== leader);
   const held = (): number | undefined => sim.node(behind).service.status().shardsHeld;
   for (const other of sim.ids) if (other !== behind) sim.hub.cut(other, behind);
   const known = held();
-  const { shards } = await place(sim, leader, { what: 'split', key: base64('t') });
+  const { shards } = await place(sim, leader, { type: 'split', key: base64('t') });
   const newest = shards.at(-1)?.shard ?? 0;
   assert.equal(codeOf(asker.ask(leader, of(newest, putFrame([{ key: 'x', value: 'after' }])))), 'written');
   assert.equal(held(), known, 'the node must have missed the split');
@@ -111,7 +111,7 @@ test('a backup that times out on a shard without a quorum names the shard in its
   await using _ = sim;
   for (const id of far.nodes.slice(0, 2)) await sim.crash(id);
   for (let number = 0; ; number++) {
-    const answer = await ask(sim, by, encodeBackupRequest({ backup: 1, replica: 0, part: number }));
+    const answer = await ask(sim, by, encodeBackupRequest({ backup: 1, node: 0, chunkIndex: number }));
     if (answer[0] !== FRAME.error) continue;
     const { code, message } = decodeError(frameBody(answer));
     assert.equal(code, 'ERAFT_READ_TIMEOUT');

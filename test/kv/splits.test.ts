@@ -1,8 +1,8 @@
 // Shard splits, and the routing of requests to the parent and the child.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { registerFrame, stampRequest } from '../../ts/proto/command-batch.js';
-import { FRAME, stampNeighbour } from '../../ts/proto/frame.js';
+import { encodeRegisterFrame, stampRequest } from '../../ts/proto/command-batch.js';
+import { FRAME, stampNeighbor } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
 import { base64, of, place, until } from '../support/simulated/shards.js';
@@ -24,7 +24,7 @@ test('after a split, both shards are served, and each rejects the keys of the ot
     ),
     'written',
   );
-  const { shards } = await place(sim, leader, { what: 'split', key: base64('m') });
+  const { shards } = await place(sim, leader, { type: 'split', key: base64('m') });
   assert.deepEqual(
     shards.map(({ shard, start, end }) => [shard, start, end]),
     [
@@ -49,9 +49,9 @@ test('after a split, both shards are served, and each rejects the keys of the ot
 test('a split takes a few round trips and does not wait for a timer', async () => {
   await using sim = await Simulation.start({ seed: 902 });
   const leader = sim.untilLeader();
-  await place(sim, leader, { what: 'split', key: base64('a') });
+  await place(sim, leader, { type: 'split', key: base64('a') });
   const began = sim.time.now();
-  for (const key of 'bcdefghijk') await place(sim, leader, { what: 'split', key: base64(key) });
+  for (const key of 'bcdefghijk') await place(sim, leader, { type: 'split', key: base64(key) });
   const ms = (sim.time.now() - began) / 10;
   assert.ok(ms < 50, `${ms} ms per split`);
 });
@@ -62,7 +62,7 @@ test('a stale read with minRevision gets a wrong-shard error if its key moves be
   const leader = sim.untilLeader();
   const wanted = { stale: true, minRevision: 1_000, deadlineMs: 5_000 };
   const begun = asker.send(leader, readFrame(['x'], wanted));
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   await until(sim, () => asker.answers.has(begun), 'the response to the read that started before the split', 200);
   assert.equal(codeOf(asker.answers.get(begun) ?? { kind: 'other', frame: 0 }), 'ERAFT_NOT_HERE');
   const page = { linearizable: false, minRevision: 1_000, snapshot: SNAPSHOT.none, limit: 9, pageBytes: 1_000 };
@@ -82,15 +82,15 @@ test('a client with a route from before the first split gets a wrong-shard error
   const asker = new Asker(sim);
   const leader = sim.untilLeader();
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
-  await place(sim, leader, { what: 'split', key: base64('m') });
+  await place(sim, leader, { type: 'split', key: base64('m') });
   const [one = 0, ...others] = sim.ids.filter((id) => id !== leader);
   await until(sim, () => sim.process(one).host?.shardMap.find(1)?.system === true, 'a follower to learn of the split');
   for (const id of [leader, ...others.slice(0, 2)]) await sim.crash(id);
   await until(sim, () => sim.process(one).host?.group.raft.leader === 0, 'the meta group to lose its leader');
-  const session = Buffer.from(registerFrame(new Uint8Array(8).fill(7)));
+  const session = Buffer.from(encodeRegisterFrame(new Uint8Array(8).fill(7)));
   stampRequest(session, FRAME.write, 1, 5_000);
   const first = [session, readFrame(['a']), putFrame([{ key: 'a', value: '2' }])].map((frame) => {
-    stampNeighbour(frame, 1);
+    stampNeighbor(frame, 1);
     return asker.send(one, frame);
   });
   await until(sim, () => first.every((asked) => asker.answers.has(asked)), 'immediate responses', 50);

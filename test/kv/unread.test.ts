@@ -41,7 +41,7 @@ class Client {
     const { kind } = readFrameHeader(frame);
     if (kind === FRAME.leader) return;
     this.bytes += frame.length;
-    if (kind === FRAME.page) {
+    if (kind === FRAME.scanPage) {
       this.view = decodeScanPage(frameBody(frame)).snapshot;
       this.answers.push('page');
     } else this.answers.push(codeOf(readAnswer(frame)));

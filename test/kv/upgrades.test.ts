@@ -70,7 +70,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   const refused = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), refused);
   const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-  const answer = asker.ask(sim.untilLeader(), membersFrame({ what: 'join', ...newcomer, ...infoOf(BUILD) }));
+  const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', ...newcomer, ...infoOf(BUILD) }));
   assert.ok(answer.kind === 'error');
   assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
@@ -80,7 +80,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   for (const id of [2, 3]) {
     const trouble = sim.process(1).host?.peers.get(id)?.error;
     assert.equal(trouble?.by, 'them');
-    assert.match(`${trouble.code} ${trouble.why}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
+    assert.match(`${trouble.code} ${trouble.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT);
   sim.until(() => level(sim, 1) === NEW, 'node 1 to learn the feature level');
@@ -95,7 +95,7 @@ test('a version that requires a higher feature level than the active one is reje
   await assert.rejects(restart(sim, 1, far), refused);
   const answer = new Asker(sim).ask(
     sim.untilLeader(),
-    membersFrame({ what: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...infoOf(far) }),
+    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...infoOf(far) }),
   );
   assert.equal(codeOf(answer), 'ERAFT_VERSION');
 });
@@ -110,7 +110,7 @@ test('a learner with the old version holds back the feature level until it is up
   await restart(sim, learners[0] ?? 0, NEXT);
   sim.run(3_000);
   assert.equal(level(sim), OLD);
-  change(sim, asker, { what: 'remove', id: learners[1] ?? 0 });
+  change(sim, asker, { type: 'remove', id: learners[1] ?? 0 });
   sim.until(() => level(sim) === NEW, 'the feature level to rise');
 });
 
@@ -124,7 +124,7 @@ for (let seed = 611; seed < 619; seed++) {
     await restart(sim, 3, NEXT);
     sim.run(12 * sim.random());
     const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-    const request = { what: 'join', ...newcomer, ...infoOf(BUILD) } as const;
+    const request = { type: 'join', ...newcomer, ...infoOf(BUILD) } as const;
     const answer = asker.ask(sim.untilLeader(), membersFrame(request, 10_000));
     sim.run(3_000);
     assert.equal(level(sim), answer.kind === 'members' ? OLD : NEW, codeOf(answer));

@@ -15,11 +15,11 @@ const CHANGES = 12;
 const REQUEST = {
   cluster: '',
   group: 1,
-  unsent: new Uint8Array(0),
+  nextUnsentKey: new Uint8Array(0),
   kinds: 1 << CHANGE.put,
   pageBytes: 0,
   keysOnly: false,
-  waits: true,
+  longPoll: true,
 };
 
 /** Encodes a change page of puts to one-byte keys. The position of each change is its index in `keys`. */

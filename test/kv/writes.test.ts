@@ -61,7 +61,7 @@ function setUp(): {
   const taker = new Results(machine, (group) => (group === 1 ? writes : undefined));
   const reply = (frame: Uint8Array): void => {
     const body = Buffer.from(frame.subarray(16)).toString();
-    answers.push(frame[0] === FRAME.written ? body : codeOf(readAnswer(frame)));
+    answers.push(frame[0] === FRAME.writeReply ? body : codeOf(readAnswer(frame)));
   };
   const propose = (index: number, term: number): void => {
     const waiter = new Pending({ alive: true, reply }, FRAME.write, 1, index, 1_000);

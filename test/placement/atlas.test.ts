@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Atlas } from '../../ts/cluster/atlas.js';
-import type { ShardFacts } from '../../ts/proto/group-words.js';
+import type { ShardDescriptor } from '../../ts/proto/group-words.js';
 import { fc } from '../support/fast-check.js';
 
-const facts = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, conf: 1 };
-const told = { ...facts, nodes: [1, 2, 3], leader: 2, term: 3, over: false };
+const facts = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, confIndex: 1 };
+const told = { ...facts, nodes: [1, 2, 3], leader: 2, term: 3, hasSteppedDown: false };
 
 test("a shard's leader is reported only while its node is reachable", () => {
   const atlas = new Atlas(1);
@@ -26,7 +26,7 @@ test('after a leader reports that it stepped down, later descriptors of the same
   const atlas = new Atlas(1);
   atlas.onFound(2);
   atlas.learn(told);
-  assert.ok(atlas.learn({ ...told, over: true }));
+  assert.ok(atlas.learn({ ...told, hasSteppedDown: true }));
   atlas.learn(told);
   atlas.learn({ ...told, index: 10 });
   assert.equal(atlas.find(2)?.leader, 0);
@@ -41,12 +41,12 @@ test('caches that received different descriptors in any order converge through a
    * Descriptors that are consistent with each other: the term, the configuration version and the number of splits
    * determine the other fields.
    */
-  const news = moment.chain(({ group, term, conf, splits }) =>
+  const news = moment.chain(({ group, term, conf: confIndex, splits }) =>
     fc.record({ over: fc.boolean(), index: count }).map(
-      ({ over, index }): ShardFacts => ({
+      ({ over, index }): ShardDescriptor => ({
         ...{ group, start: `${group}`, end: splits === 0 ? '' : `${group}${9 - splits}`, system: false },
-        ...{ nodes: [conf, conf + 1], learners: [], conf, index, bytes: index },
-        ...{ term, leader: term, over: term > 0 && over },
+        ...{ nodes: [confIndex, confIndex + 1], learners: [], confIndex, index, bytes: index },
+        ...{ term, leader: term, hasSteppedDown: term > 0 && over },
       }),
     ),
   );

@@ -4,8 +4,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Atlas } from '../../ts/cluster/atlas.js';
 import { Controller } from '../../ts/cluster/controller.js';
-import { foundedBy } from '../../ts/proto/group-conf.js';
-import type { GroupWord, ShardFacts } from '../../ts/proto/group-words.js';
+import { initialConf } from '../../ts/proto/group-conf.js';
+import type { ControlMessage, ShardDescriptor } from '../../ts/proto/group-words.js';
 import { MemoryRows } from './rows.js';
 
 const MINUTE_MS = 60_000;
@@ -20,17 +20,17 @@ function cluster(wanted: Readonly<Record<number, number>>) {
   for (const [i, group] of groups.entries()) {
     const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
     const facts = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
-    atlas.learn({ ...facts, term: 1, index: 1, conf: 1, over: false, system: false } satisfies ShardFacts);
+    atlas.learn({ ...facts, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
   }
   const pins = Object.entries(wanted).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
   const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', stays: true, isFit: true }));
-  let orders: GroupWord[] = [];
+  let orders: ControlMessage[] = [];
   const controller = new Controller({
     atlas,
     rows: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
     first: 1,
     shardsOfNodeMax: 100,
-    conf: () => foundedBy([1, 2, 3]),
+    conf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
     leads: () => true,
     nodes: () => nodes,
@@ -46,7 +46,7 @@ function cluster(wanted: Readonly<Record<number, number>>) {
       controller.tick(now);
       await new Promise(setImmediate);
     }
-    return [...new Set(orders.filter(({ what }) => what === 'place').map(({ group }) => group))].sort();
+    return [...new Set(orders.filter(({ type }) => type === 'place').map(({ group }) => group))].sort();
   };
   return { pass };
 }

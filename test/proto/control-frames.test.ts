@@ -4,13 +4,13 @@ import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import {
-  decodeCloseView,
+  decodeCloseReadSnapshot,
   decodeError,
   decodeHello,
   decodeLeader,
   decodeStatusReply,
   decodeWelcome,
-  encodeCloseView,
+  encodeCloseReadSnapshot,
   encodeError,
   encodeHello,
   encodeLeader,
@@ -28,7 +28,7 @@ test('hello, welcome, leader, status and close-snapshot frames decode to the enc
     version: 1,
     features: 0n,
     cluster: 'c'.repeat(32),
-    replica: 3,
+    node: 3,
     server: 'eraft 0.1.0',
     keyBytesMax: 1,
     valueBytesMax: 2,
@@ -41,7 +41,7 @@ test('hello, welcome, leader, status and close-snapshot frames decode to the enc
   assert.deepEqual(readFrameHeader(leader), { kind: FRAME.leader, group: 9, request: 0, deadlineMs: 0 });
   assert.deepEqual(decodeLeader(frameBody(leader)), { id: 2, address: '[::1]:2460', endpoints: 'a:1,b:2' });
   assert.equal(decodeStatusReply(frameBody(encodeStatusReply('{"ü":1}', 1, 5))), '{"ü":1}');
-  assert.equal(decodeCloseView(frameBody(encodeCloseView(2 ** 52, 1, 5))), 2 ** 52);
+  assert.equal(decodeCloseReadSnapshot(frameBody(encodeCloseReadSnapshot(2 ** 52, 1, 5))), 2 ** 52);
 });
 
 test('an error with any code keeps its code, message, outcome and details when encoded and decoded', () => {
@@ -82,14 +82,14 @@ test('an error with a very long message is still encoded, and keeps the start of
 
 test('a malformed cluster status is rejected with ERAFT_BAD_REQUEST', () => {
   const replica = { id: 1, address: 'a:1', reachable: true, role: 'leader' };
-  const good = { clusterId: 'c', leader: null, replicas: [replica] };
+  const good = { clusterId: 'c', leader: null, nodes: [replica] };
   assert.deepEqual(parseClusterStatus(JSON.stringify(good)), good);
   for (const bad of [
     '',
     'null',
     '[]',
     '{}',
-    JSON.stringify({ ...good, replicas: [{ ...replica, id: '1' }] }),
+    JSON.stringify({ ...good, nodes: [{ ...replica, id: '1' }] }),
     JSON.stringify({ ...good, leader: 'x' }),
   ]) {
     assert.throws(() => parseClusterStatus(bad), { code: 'ERAFT_BAD_REQUEST' });

@@ -1,7 +1,7 @@
 // Copying byte ranges out of a response buffer.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Copies } from '../../ts/proto/copies.js';
+import { SliceCopier } from '../../ts/proto/copies.js';
 import { fc } from '../support/fast-check.js';
 
 test('copied ranges are unaffected by later changes to the source, and retain only small buffers', () => {
@@ -11,10 +11,10 @@ test('copied ranges are unaffected by later changes to the source, and retain on
       const total = sizes.reduce((sum, size) => sum + size, 0);
       const bytes = Buffer.from(Array.from({ length: total + padding }, (_, i) => (i * 31) >> 3));
       const expected = Buffer.from(bytes);
-      const copies = new Copies(bytes, total);
+      const copies = new SliceCopier(bytes, total);
       let at = 0;
       const taken = sizes.map((size) => {
-        const range = copies.take(at, size);
+        const range = copies.copy(at, size);
         at += size;
         return range;
       });
@@ -31,8 +31,8 @@ test('copied ranges are unaffected by later changes to the source, and retain on
 });
 
 test('modifying one copied range does not affect others that share its buffer', () => {
-  const copies = new Copies(new Uint8Array(100).fill(1), 100);
-  const ranges = Array.from({ length: 10 }, (_, i) => copies.take(i * 10, 10));
+  const copies = new SliceCopier(new Uint8Array(100).fill(1), 100);
+  const ranges = Array.from({ length: 10 }, (_, i) => copies.copy(i * 10, 10));
   ranges[4]?.fill(9);
   assert.deepEqual(
     ranges.map((range) => [...range]),
@@ -43,8 +43,8 @@ test('modifying one copied range does not affect others that share its buffer', 
 
 test('ranges can be copied out of order, and a range at the end of the source allocates only its own size', () => {
   const bytes = Uint8Array.from({ length: 50 }, (_, i) => i);
-  const copies = new Copies(bytes, 50);
-  assert.deepEqual([...copies.take(30, 3)], [30, 31, 32]);
-  assert.deepEqual([...copies.take(10, 2)], [10, 11]);
-  assert.equal(new Copies(bytes, 40).take(30, 10).buffer.byteLength, 10);
+  const copies = new SliceCopier(bytes, 50);
+  assert.deepEqual([...copies.copy(30, 3)], [30, 31, 32]);
+  assert.deepEqual([...copies.copy(10, 2)], [10, 11]);
+  assert.equal(new SliceCopier(bytes, 40).copy(30, 10).buffer.byteLength, 10);
 });

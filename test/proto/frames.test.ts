@@ -5,20 +5,20 @@ import { test } from 'node:test';
 import { ByteBuffer } from 'flatbuffers';
 import {
   COMMAND,
-  CommandScratch,
+  CommandBuffer,
   type DecodedCommand,
-  decodeBatchHead,
+  decodeBatchSummary,
   decodeCommands,
-  emptyWriteFrame,
-  registerFrame,
+  allocateWriteFrame,
+  encodeRegisterFrame,
   stampSession,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../ts/proto/command-batch.js';
-import { frameBody, frameOf, neighbourOf, readFrameHeader, stampNeighbour } from '../../ts/proto/frame.js';
+import { frameBody, encodeFrame, readNeighbor, readFrameHeader, stampNeighbor } from '../../ts/proto/frame.js';
 import { CommandBatch } from '../../ts/proto/generated/command/command-batch.js';
 import { ReadBatch } from '../../ts/proto/generated/command/read-batch.js';
-import { decodeReadHead, decodeReadKeys, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
+import { decodeReadSummary, decodeReadKeys, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
@@ -48,11 +48,11 @@ function batchFrame(
     number: number;
   }[],
 ): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   for (const c of commands) scratch.add(c.kind, c.flags, c.parts, c.key, c.value, c.number);
-  const frame = emptyWriteFrame(scratch.headers, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, scratch.headers);
-  scratch.copyData(frame, writeFrameDataAt(scratch.headers), 0, scratch.dataBytes);
+  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
+  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
   assert.equal(frame.length, 16 + scratch.batchBytes);
   return frame;
 }
@@ -60,7 +60,7 @@ function batchFrame(
 test('any frame header decodes to the encoded values', () => {
   fc.assert(
     fc.property(fc.nat(255), u32, u32, u32, bytes, (kind, group, request, deadlineMs, body) => {
-      const frame = frameOf(kind, group, request, deadlineMs, body);
+      const frame = encodeFrame(kind, group, request, deadlineMs, body);
       assert.deepEqual(readFrameHeader(frame), { kind, group, request, deadlineMs });
       assert.deepEqual(frameBody(frame), body);
     }),
@@ -69,15 +69,15 @@ test('any frame header decodes to the encoded values', () => {
 
 test("a header carries the neighboring shard's id if it fits in 24 bits, and zero otherwise", () => {
   for (const neighbour of [0, 1, 0x12_3456, 0xff_ffff, 0x100_0001]) {
-    const frame = frameOf(255, 7, 8, 9, new Uint8Array(0));
-    stampNeighbour(frame, neighbour);
-    assert.equal(neighbourOf(frame), neighbour < 2 ** 24 ? neighbour : 0);
+    const frame = encodeFrame(255, 7, 8, 9, new Uint8Array(0));
+    stampNeighbor(frame, neighbour);
+    assert.equal(readNeighbor(frame), neighbour < 2 ** 24 ? neighbour : 0);
     assert.deepEqual(readFrameHeader(frame), { kind: 255, group: 7, request: 8, deadlineMs: 9 });
   }
 });
 
 test('a frame shorter than a header is rejected', () => {
-  const frame = frameOf(1, 1, 1, 1, new Uint8Array(0));
+  const frame = encodeFrame(1, 1, 1, 1, new Uint8Array(0));
   for (let n = 0; n < 16; n++)
     assert.throws(() => readFrameHeader(frame.subarray(0, n)), { code: 'ERAFT_BAD_REQUEST' });
 });
@@ -100,7 +100,7 @@ test('a command batch from the hand-written encoder is read correctly by the gen
           [batch.session(), batch.sequence(), batch.acknowledged(), batch.secret()],
           [BigInt(session), BigInt(sequence), BigInt(acknowledged), 0x0807060504030201n],
         );
-        assert.deepEqual(decodeBatchHead(body), { session, sequence, acknowledged, headers: commands.length });
+        assert.deepEqual(decodeBatchSummary(body), { session, sequence, acknowledged, headerCount: commands.length });
         const plain = (c: DecodedCommand) => ({ ...c, key: [...c.key], value: [...c.value] });
         assert.deepEqual(decodeCommands(body).map(plain), commands.map(plain));
         for (const [i, c] of commands.entries()) {
@@ -120,20 +120,20 @@ test('a command batch from the hand-written encoder is read correctly by the gen
 });
 
 test('short and long strings in a command are encoded as UTF-8', () => {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   const long = 'ä€😀'.repeat(20_000);
   scratch.add(COMMAND.put, 0, 0, 'schlüssel', long);
   assert.deepEqual([scratch.lastKeyBytes(), scratch.lastValueBytes()], [10, 180_000]);
-  const frame = emptyWriteFrame(1, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, 1);
-  scratch.copyData(frame, writeFrameDataAt(1), 0, scratch.dataBytes);
+  const frame = allocateWriteFrame(1, scratch.dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
+  scratch.copyData(frame, writeFrameDataOffset(1), 0, scratch.dataBytes);
   const [decoded] = decodeCommands(frameBody(frame));
   assert.equal(Buffer.from(decoded?.value ?? []).toString(), long);
 });
 
 test('a registration frame has one command and no session', () => {
-  const body = frameBody(registerFrame(SECRET));
-  assert.deepEqual(decodeBatchHead(body), { session: 0, sequence: 0, acknowledged: 0, headers: 1 });
+  const body = frameBody(encodeRegisterFrame(SECRET));
+  assert.deepEqual(decodeBatchSummary(body), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.equal(decodeCommands(body)[0]?.kind, COMMAND.register);
 });
 
@@ -145,7 +145,7 @@ test('a read batch from the hand-written encoder is read correctly by the genera
       fc.nat(1),
       u53,
       (keys, consistency, flags, minRevision) => {
-        const scratch = new ReadScratch();
+        const scratch = new ReadKeyBuffer();
         for (const key of keys) scratch.add(key);
         const frame = scratch.frame(consistency, flags, minRevision);
         assert.equal(frame.length, scratch.frameBytes);
@@ -160,12 +160,12 @@ test('a read batch from the hand-written encoder is read correctly by the genera
           keys.map((key) => key.length),
         );
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), Buffer.concat(keys));
-        assert.deepEqual(decodeReadHead(body), {
+        assert.deepEqual(decodeReadSummary(body), {
           linearizable: consistency === 0,
-          ofCut: false,
+          isFromCrossShardSnapshot: false,
           noValues: flags === 1,
           minRevision,
-          keys: keys.length,
+          keyCount: keys.length,
         });
         assert.deepEqual(
           decodeReadKeys(body).map((key) => [...key]),
@@ -226,7 +226,7 @@ test('ResultReader returns each result of a valid batch in order', () => {
     seen.push([
       result.commandStatus,
       result.present,
-      result.leftOut,
+      result.isValueOmitted,
       result.conditionCount,
       result.revision,
       result.number,
@@ -267,12 +267,12 @@ test('read results and scan pages return their entries in order, and inconsisten
     ]),
   );
   assert.equal(revision, 12);
-  assert.equal(entries.peekLeftOut(3), 501);
+  assert.equal(entries.peekOmittedBytes(3), 501);
   const seen = [];
   while (entries.next())
     seen.push([
       entries.present,
-      entries.leftOut,
+      entries.isValueOmitted,
       entries.valueBytes,
       entries.revision,
       Buffer.from(entries.copyValue()).toString(),

@@ -11,7 +11,7 @@ import {
   decodeRaftFrame,
   encodeForward,
   encodeRaftFrame,
-  numberPeerFrame,
+  stampPeerFrameSequence,
   type OutgoingMessage,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
@@ -22,7 +22,7 @@ import {
   decodePeerRefusal,
   encodePeerHello,
   encodePeerRefusal,
-  KNOWN_BOOTS_MAX,
+  KNOWN_INCARNATIONS_MAX,
 } from '../../ts/proto/peer-hello.js';
 import { HEALTH, type Message } from '../../ts/raft/messages.js';
 import { fc } from '../support/fast-check.js';
@@ -82,9 +82,9 @@ const outgoing: fc.Arbitrary<OutgoingMessage> = fc
 const NOTHING = new Uint8Array(0);
 
 function headOf(frame: Uint8Array, tail = NOTHING): Uint8Array {
-  numberPeerFrame(frame, 5);
+  stampPeerFrameSequence(frame, 5);
   const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
-  assert.equal(prefix.number, 5);
+  assert.equal(prefix.sequence, 5);
   const head = frame.subarray(PEER_PREFIX_BYTES, PEER_PREFIX_BYTES + prefix.headLength);
   checkPeerBody(prefix, head, tail);
   return head;
@@ -122,7 +122,7 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
     }),
   );
   const forward = Forward.getRootAsForward(
-    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forward, { request: 2 ** 52 + 7, deadlineMs: 9 }, NOTHING))),
+    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { request: 2 ** 52 + 7, deadlineMs: 9 }, NOTHING))),
   );
   assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
 });
@@ -136,7 +136,7 @@ test('a corrupt frame head fails its checksum, and decoding it anyway throws not
       (messages, at, flip) => {
         const frame = encodeRaftFrame(messages);
         const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
-        numberPeerFrame(frame, 0);
+        stampPeerFrameSequence(frame, 0);
         const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
         const head = frame.slice(PEER_PREFIX_BYTES);
         head[at % head.length] = (head[at % head.length] ?? 0) ^ flip;
@@ -180,22 +180,22 @@ test('a peer hello and a group configuration decode to the encoded values', () =
       fc.record({
         version: fc.string(),
         levelMax: id,
-        founders: fc.string(),
+        bootstrapId: fc.string(),
         cluster: fc.string(),
-        replica: id,
+        node: id,
         uid,
         to: id,
         clientAddress: fc.string(),
         peerAddress: fc.string(),
-        blank: fc.boolean(),
+        isUninitialized: fc.boolean(),
         knownUid: fc.option(uid),
-        boot: uid,
-        knownBoots: fc.array(uid, { maxLength: KNOWN_BOOTS_MAX }),
-        continues: fc.option(uid),
+        incarnation: uid,
+        knownIncarnations: fc.array(uid, { maxLength: KNOWN_INCARNATIONS_MAX }),
+        confirmedIncarnation: fc.option(uid),
         members: fc.array(id, { maxLength: 128 }),
         nextId: id,
         term: fc.maxSafeNat(),
-        damaged: fc.boolean(),
+        isLogDamaged: fc.boolean(),
         frameBytesMax: id,
         labels: fc.dictionary(fc.string(), fc.string(), { maxKeys: 16, noNullPrototype: true }),
       }),
@@ -218,14 +218,14 @@ test('a peer hello and a group configuration decode to the encoded values', () =
 });
 
 test('a peer rejection decodes to the encoded values', () => {
-  const refusal = { code: 'ERAFT_REPLICA_TWICE', about: 3, why: 'two of them' } as const;
+  const refusal = { code: 'ERAFT_REPLICA_TWICE', subjectNode: 3, reason: 'two of them' } as const;
   assert.deepEqual(decodePeerRefusal(headOf(encodePeerRefusal(refusal))), refusal);
 });
 
 test('flipping any single bit of a forwarded request frame is detected', () => {
   const tail = Buffer.from('PUT key value');
-  const frame = encodeForward(PEER_FRAME.forward, { request: 7, deadlineMs: 9 }, tail);
-  numberPeerFrame(frame, 3);
+  const frame = encodeForward(PEER_FRAME.forwardRequest, { request: 7, deadlineMs: 9 }, tail);
+  stampPeerFrameSequence(frame, 3);
   const wire = Buffer.concat([frame, tail]);
   for (let bit = 0; bit < wire.length * 8; bit++) {
     const changed = Buffer.from(wire);
@@ -246,7 +246,7 @@ test('a frame prefix with an excessive length is rejected before the body is rea
     prefix.writeUInt32LE(headLength, 4);
     prefix[12] = PEER_FRAME.raft;
     prefix[13] = 1;
-    numberPeerFrame(prefix, 0);
+    stampPeerFrameSequence(prefix, 0);
     return prefix;
   };
   assert.throws(() => readPeerPrefix(frame(1001, 0), 0, 1000), isMalformed);

@@ -8,13 +8,13 @@ import { decodeShardMap, encodeShardMap, encodeShardsRequest, type ShardMap } fr
 import { fc } from '../support/fast-check.js';
 
 function mapOf(...shards: [start: string, group: number][]): ShardMap {
-  return { number: 7, shards: shards.map(([start, group]) => ({ start: Buffer.from(start), group })) };
+  return { version: 7, shards: shards.map(([start, group]) => ({ start: Buffer.from(start), group })) };
 }
 
 /** Encodes and decodes the map. Returns each shard's start key in hex, with its group. */
 function told(map: ShardMap): [string, number][] {
   const there = decodeShardMap(frameBody(encodeShardMap(map, 1, 9)));
-  assert.equal(there.number, map.number);
+  assert.equal(there.version, map.version);
   return there.shards.map(({ start, group }) => [Buffer.from(start).toString('hex'), group]);
 }
 
@@ -27,12 +27,12 @@ test('shard map requests and responses carry their kind, group and request id in
 
 test('any valid shard map decodes to the encoded values', () => {
   const start = fc.uint8Array({ minLength: 1, maxLength: 6, max: 3 });
-  const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, number) => {
+  const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, version) => {
     const unique = new Map(starts.map((each) => [Buffer.from(each).toString('hex'), each]));
     const all = [new Uint8Array(0), ...[...unique.values()].sort(compareBytes)];
     const shards = all.map((each, i) => ({ start: each, group: 0xffff_ffff - i }));
     assert.deepEqual(
-      told({ number, shards }),
+      told({ version, shards }),
       shards.map((shard) => [Buffer.from(shard.start).toString('hex'), shard.group]),
     );
   });
@@ -44,7 +44,7 @@ test('a map of 100,000 shards fits in one frame', () => {
     start: Buffer.from(i === 0 ? '' : `customer:${String(i * 7_919).padStart(12, '0')}`),
     group: i + 2,
   }));
-  const frame = encodeShardMap({ number: 1, shards }, 1, 1);
+  const frame = encodeShardMap({ version: 1, shards }, 1, 1);
   assert.ok(frame.length < LIMITS.clientFrameBytesMax / 2, `${frame.length} bytes`);
   assert.equal(decodeShardMap(frameBody(frame)).shards.at(-1)?.group, 100_001);
 });

@@ -17,8 +17,8 @@ async function start(t: TestContext, bySentinel: boolean) {
   });
   await cluster.membershipKnown();
   const leader = await cluster.leader();
-  const { replicas } = await (await cluster.client()).status();
-  const doors = replicas.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
+  const { nodes } = await (await cluster.client()).status();
+  const doors = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
   const ports = doors.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
   const way: Way = { ports, sentinels: bySentinel ? doors : undefined, atEnd: (close) => closers.push(close) };
   return { way, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(leader)) };

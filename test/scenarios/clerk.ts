@@ -3,7 +3,7 @@
 // session and a sequence number, so the write is applied once.
 import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
-import { registerFrame, stampSession } from '../../ts/proto/command-batch.js';
+import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
 import { BATCH_STATUS } from '../../ts/proto/result-batch.js';
 import { type Answer, appendFrame, putFrame, readAnswer, readFrame, SECRET } from '../support/simulated/frames.js';
 import type { Lab } from '../support/simulated/lab.js';
@@ -50,7 +50,7 @@ export class Clerk implements Requester {
         this.#session = answer.kind === 'written' ? answer.revision : 0;
         this.begin(task, done);
       };
-      this.#start(() => registerFrame(SECRET), registered);
+      this.#start(() => encodeRegisterFrame(SECRET), registered);
       return;
     }
     const sequence = task.op === 'get' ? 0 : ++this.#sequence;

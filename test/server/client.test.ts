@@ -20,8 +20,8 @@ for (const kind of FRONTS) {
         for await (const _ of kv.scan({ prefix: 'k' })) scanned += 1;
         assert.equal(scanned, 5_000);
         assert.equal((await http(server.port, '/v1/kv/k42')).body.toString(), '42');
-        const { leader, replicas } = await client.status();
-        assert.deepEqual([leader, replicas.length], [1, 1]);
+        const { leader, nodes } = await client.status();
+        assert.deepEqual([leader, nodes.length], [1, 1]);
       }));
 
     test('large values that are written and read concurrently arrive intact', () =>

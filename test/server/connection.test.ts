@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
-import { FRAME, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import { ITEM_BYTES } from '../../ts/server/held.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_MS } from '../support/directories.js';
@@ -23,7 +23,7 @@ async function nextError(client: Messages): Promise<[string, number]> {
 
 async function nextAnswer(client: Messages): Promise<number> {
   const header = readFrameHeader(await client.next());
-  assert.equal(header.kind, FRAME.written);
+  assert.equal(header.kind, FRAME.writeReply);
   return header.request;
 }
 
@@ -129,7 +129,7 @@ for (const kind of FRONTS) {
       await withServer({}, async (server, replica) => {
         replica.answerNow = () => 0;
         const client = await greeted(server);
-        client.send(frameOf(77, 1, 5, 0, new Uint8Array(3)));
+        client.send(encodeFrame(77, 1, 5, 0, new Uint8Array(3)));
         assert.deepEqual(await nextError(client), ['ERAFT_BAD_REQUEST', 5]);
         client.send(work(6));
         assert.equal(await nextAnswer(client), 6);

@@ -7,7 +7,7 @@ import { SILENT } from '../../ts/base/logger.js';
 import { Access, OPEN_TO_ALL } from '../../ts/kv/access/access.js';
 import { Audit } from '../../ts/kv/access/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/control-frames.js';
-import { FRAME, type FrameHeader, frameBody, frameOf, readFrameHeader } from '../../ts/proto/frame.js';
+import { FRAME, type FrameHeader, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import type { MetricsSnapshot, Requester, ServedLeader, ServedReplica, ServedService } from '../../ts/server/served.js';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
@@ -48,13 +48,13 @@ export class FakeReplica implements ServedReplica, ServedService {
   handle(frame: Uint8Array, from: Requester): void {
     const header = readFrameHeader(frame);
     if (header.kind === FRAME.hello) this.#greet(frame, from);
-    else if (header.kind <= FRAME.closeView) this.#work(header, from);
+    else if (header.kind <= FRAME.closeReadSnapshot) this.#work(header, from);
     else from.reply(encodeError(new EraftError('ERAFT_BAD_REQUEST', 'unknown kind'), header.group, header.request));
   }
 
   #work(header: FrameHeader, from: Requester): void {
     const answer = (bytes = 0): void =>
-      from.reply(frameOf(FRAME.written, header.group, header.request, 0, new Uint8Array(bytes)));
+      from.reply(encodeFrame(FRAME.writeReply, header.group, header.request, 0, new Uint8Array(bytes)));
     const now = this.answerNow?.(header);
     if (now === undefined) {
       this.held.push({ header, from, answer });
@@ -142,7 +142,7 @@ export class FakeReplica implements ServedReplica, ServedService {
         version: 1,
         features: 0n,
         cluster: CLUSTER,
-        replica: 7,
+        node: 7,
         server: 'fake',
         keyBytesMax: LIMITS.keyBytesMax,
         valueBytesMax: LIMITS.valueBytesMax,
@@ -158,5 +158,5 @@ export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluste
 
 /** Returns a write frame with the request id `request` and a body of `bytes` zeros. */
 export function work(request: number, bytes = 8): Uint8Array {
-  return frameOf(FRAME.write, 1, request, 0, new Uint8Array(bytes));
+  return encodeFrame(FRAME.write, 1, request, 0, new Uint8Array(bytes));
 }

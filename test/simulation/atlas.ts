@@ -7,7 +7,7 @@
 //
 // A shard has replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost
 // permanently. This is the only accepted reason for a key to stay unavailable.
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Configuration } from '../../ts/raft/index.js';
 import type { Cluster } from './cluster.js';
@@ -81,7 +81,7 @@ export class Atlas {
 
   /** The groups that store client keys and are not lost. */
   get #shards(): readonly GroupWorld[] {
-    return this.#groups().filter(({ group }) => group !== DEFAULT_GROUP && !this.isDead(group));
+    return this.#groups().filter(({ group }) => group !== META_GROUP && !this.isDead(group));
   }
 
   /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */

@@ -2,9 +2,9 @@
 // carries one request.
 import type { Dial, MessageSocket } from '../../ts/client/network/replica-socket.js';
 import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
-import { type BatchHead, decodeBatchHead } from '../../ts/proto/command-batch.js';
+import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
-import { copyOf } from '../../ts/proto/table.js';
+import { copySlice } from '../../ts/proto/table.js';
 import type { ConnectionEvents, FrontConnection } from '../../ts/server/fronts/front.js';
 import { FrameInbox, INBOX_FULL } from '../../ts/server/fronts/inbox.js';
 import type { Held } from '../../ts/server/held.js';
@@ -39,7 +39,7 @@ export class ClientNetwork {
   readonly #byAddress = new Map<string, Replica>();
   readonly #cut = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
   /** The header of the last batch that any client sent in a session. Used by the fault that guesses session ids. */
-  lastBatch: BatchHead | null = null;
+  lastBatch: BatchSummary | null = null;
   readonly #wires = new Set<Wire>();
   readonly #doors = new WeakMap<ProcessClock, Doors>();
   readonly #place: HttpPlace = {
@@ -166,10 +166,10 @@ class Connection extends Wire implements MessageSocket {
   // ---- Client side
 
   send(payload: Uint8Array): void {
-    const frame = copyOf(payload, 0, payload.length); // the client reuses its buffer while the frame is in flight
+    const frame = copySlice(payload, 0, payload.length); // the client reuses its buffer while the frame is in flight
     this.#network.options.watch.asked(this, frame);
     if (frame[0] === FRAME.write) {
-      const head = decodeBatchHead(frameBody(frame));
+      const head = decodeBatchSummary(frameBody(frame));
       if (head.session !== 0) this.#network.lastBatch = head;
     }
     this.toProcess(() => {

@@ -12,7 +12,7 @@
 import {
   COMMAND,
   type DecodedCommand,
-  decodeBatchHead,
+  decodeBatchSummary,
   decodeCommands,
   decodeSecret,
 } from '../../ts/proto/command-batch.js';
@@ -119,7 +119,7 @@ function* appliedOf(record: Uint8Array, sessions: Sessions, ledger: Ledger, plac
     const length = view.getUint32(at, true);
     const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
     const commands = decodeCommands(body);
-    const { session, sequence } = decodeBatchHead(body);
+    const { session, sequence } = decodeBatchSummary(body);
     const batch = `${place.group}/${batchName(session, sequence)}`;
     const wide = commands.some(isWide);
     const isNext = sessions.take(
@@ -156,7 +156,7 @@ class Sessions {
 
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
   take(body: Uint8Array, revision: number, isHere: boolean): boolean {
-    const { session, sequence } = decodeBatchHead(body);
+    const { session, sequence } = decodeBatchSummary(body);
     if (session === 0) return isHere;
     const known = this.#sessions.get(session);
     if (known?.secret !== decodeSecret(body)) return false;

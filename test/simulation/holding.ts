@@ -1,6 +1,6 @@
 import type { RaftDriver } from '../../ts/host/group.js';
 import type { Pending } from '../../ts/kv/pending.js';
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';
 import type { Replica } from './replica.js';
@@ -41,7 +41,7 @@ export class Holding {
   get core(): RaftDriver<Pending> | null {
     const { host } = this.node;
     if (host === null || this.isGone) return null;
-    if (this.group === DEFAULT_GROUP) return host.group;
+    if (this.group === META_GROUP) return host.group;
     if (this.#host !== host) this.#core = null;
     this.#host = host;
     this.#core ??= host.groups.find(({ id }) => id === this.group) ?? null;

@@ -1,5 +1,5 @@
 import { replicaOnNode } from '../../ts/host/shards/shard-members.js';
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeGroupConf } from '../../ts/proto/group-conf.js';
 import type { ReplicaId } from '../../ts/raft/index.js';
 import type { SplitChild, GroupRecovery } from '../../ts/storage/index.js';
@@ -40,8 +40,8 @@ export class Holdings {
   constructor(node: Replica, watch: HoldingsWatch) {
     this.#node = node;
     this.#watch = watch;
-    this.first = new Holding(node, DEFAULT_GROUP, 0);
-    this.#all.set(DEFAULT_GROUP, this.first);
+    this.first = new Holding(node, META_GROUP, 0);
+    this.#all.set(META_GROUP, this.first);
   }
 
   get all(): Iterable<Holding> {
@@ -161,7 +161,7 @@ export class Holdings {
     }
     const before = new Map(this.#all);
     this.#all.clear();
-    this.#all.set(DEFAULT_GROUP, this.first);
+    this.#all.set(META_GROUP, this.first);
     for (const [group, id, image, isGone] of copies) {
       const known = before.get(group);
       const holding = known?.id === id ? known : this.#add(group, id, null);

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
-import { emptyWriteFrame, stampRequest, stampSession } from '../../ts/proto/command-batch.js';
+import { allocateWriteFrame, stampRequest, stampSession } from '../../ts/proto/command-batch.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { encodeRaftFrame } from '../../ts/proto/peer-frames.js';
@@ -123,7 +123,7 @@ class Stage {
 
   /** Sends batch 1 of session 7 on a connection, with the given request id. */
   ask(connection: object, request: number): void {
-    const frame = emptyWriteFrame(0, 0);
+    const frame = allocateWriteFrame(0, 0);
     stampSession(frame, { id: 7, secret: new Uint8Array(8) }, 1, 0);
     stampRequest(frame, FRAME.write, request, 1_000);
     this.watch.asked(connection, frame);

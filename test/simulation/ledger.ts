@@ -2,13 +2,13 @@
 
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
-import { decodeParcelHead, decodeWishes } from '../../ts/proto/loans.js';
+import { decodeTxnPayloadHeader, decodeLockRequests } from '../../ts/proto/loans.js';
 import { covers, hex, type Scope } from './scope.js';
 
 const NAME_BYTES = 16;
 const PARCEL_HEAD_BYTES = 28;
 const ITEM_HEAD_BYTES = 24;
-const NEVER_HELD_UP: readonly number[] = [COMMAND.expire, COMMAND.keep, COMMAND.return];
+const NEVER_HELD_UP: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
 /** The group's state at a batch's position in the log. */
 export interface Place {
@@ -18,7 +18,7 @@ export interface Place {
 }
 
 export function isWide({ flags }: DecodedCommand): boolean {
-  return (flags & COMMAND_FLAG.wide) !== 0;
+  return (flags & COMMAND_FLAG.crossShard) !== 0;
 }
 
 /**
@@ -52,16 +52,16 @@ export class Ledger {
   /** Applies one command of an accepted batch. Returns false if the command has no effect. */
   take({ kind, key, value, number }: DecodedCommand, revision: number, { scope, term }: Place): boolean {
     const name = (): string => hex(value.subarray(0, NAME_BYTES));
-    if (kind === COMMAND.lend) {
-      const keys = decodeWishes(value)
+    if (kind === COMMAND.prepare) {
+      const keys = decodeLockRequests(value)
         .map((wish) => hex(fromLatin1(wish)))
         .filter((wish) => covers(scope, wish));
       if (keys.some((wish) => this.#lentKeys.includes(wish))) return false;
       this.#lent.set(nameOf(this.#group, number, revision), keys);
-    } else if (kind === COMMAND.borrow)
+    } else if (kind === COMMAND.import)
       this.#borrowed.set(name(), { keys: number === term ? keysIn(value) : [], term });
-    else if (kind === COMMAND.release) this.#borrowed.delete(name());
-    else if (kind === COMMAND.return && number < revision && decodeParcelHead(value).count === 0)
+    else if (kind === COMMAND.decide) this.#borrowed.delete(name());
+    else if (kind === COMMAND.resolve && number < revision && decodeTxnPayloadHeader(value).count === 0)
       this.#lent.delete(name());
     return kind !== COMMAND.expire || !this.#lentKeys.includes(hex(key));
   }

@@ -1,7 +1,7 @@
 // The liveness phase of a run: heals the faults, then checks that the cluster converges and serves requests again.
 
 import { toLatin1 } from '../../ts/base/bytes.js';
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Chance } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
@@ -114,7 +114,7 @@ export class Recovery {
     if (this.#canRepair) await pace.until('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
     await pace.until('all members to apply the whole log of the meta group', () => this.#converged());
     // The meta group is excluded, because some of its members may be lost.
-    const isShard = ({ group }: GroupWorld): boolean => group !== DEFAULT_GROUP && !this.#o.atlas().isDead(group);
+    const isShard = ({ group }: GroupWorld): boolean => group !== META_GROUP && !this.#o.atlas().isDead(group);
     const shards = this.#o.watch().groups.filter(isShard);
     await pace.until('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#isSettled(shard)));
     await pace.until('all transaction locks to be resolved', () => this.#loans.every((loan) => this.#isStuck(loan)));

@@ -7,7 +7,7 @@ import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
 import type { PeerEvents } from '../../ts/host/peers/events.js';
 import type { Pending } from '../../ts/kv/pending.js';
 import { ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
 import { Drive } from '../../ts/simulation/drive.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
@@ -246,7 +246,7 @@ export class Replica extends Disk {
    */
   get overlooksRot(): boolean {
     const last = parseRot(this.rotten)?.lastIndex ?? 0;
-    return last > (this.storage?.log.compactedIndex(DEFAULT_GROUP) ?? last);
+    return last > (this.storage?.log.compactedIndex(META_GROUP) ?? last);
   }
 
   /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */

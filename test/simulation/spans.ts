@@ -35,6 +35,6 @@ export function countCall(spans: Spans, input: Input, isHttp: boolean, groupOf: 
 export function countLog(spans: Spans, log: readonly Applied[]): void {
   const many = (wanted: number): number => log.filter(({ kind }) => kind === wanted).length;
   count(spans, 'wide commands', log.filter(isWide).length);
-  count(spans, 'loans', many(COMMAND.lend));
-  count(spans, 'loans not used', many(COMMAND.lend) - many(COMMAND.borrow));
+  count(spans, 'loans', many(COMMAND.prepare));
+  count(spans, 'loans not used', many(COMMAND.prepare) - many(COMMAND.import));
 }

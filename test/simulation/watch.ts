@@ -1,5 +1,5 @@
 // Dispatches the events of a run to the invariants, and records the first violation.
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
@@ -39,7 +39,7 @@ export class Watch implements HoldingsWatch {
   constructor() {
     this.#invariants = OF_THE_CLUSTER.map((make) => make(this));
     this.#afterEventHooks = asking(this.#invariants, 'afterEvent');
-    this.#first = this.#begin(DEFAULT_GROUP, { origin: null, scope: EVERYTHING, committed: [] });
+    this.#first = this.#begin(META_GROUP, { origin: null, scope: EVERYTHING, committed: [] });
   }
 
   #begin(group: number, beginning: ConstructorParameters<typeof GroupWorld>[1]): GroupWorld {

@@ -1,4 +1,4 @@
-import { DEFAULT_GROUP } from '../../ts/proto/frame.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import type { Head, Recovered, Submission } from './disk-image.js';
@@ -101,7 +101,7 @@ export class GroupWorld implements World {
   }
 
   fail(invariant: string, what: string): void {
-    this.#fail(invariant, this.group === DEFAULT_GROUP ? what : `in group ${this.group}, ${what}`);
+    this.#fail(invariant, this.group === META_GROUP ? what : `in group ${this.group}, ${what}`);
   }
 
   commit({ index, term, crc, split }: Head): void {

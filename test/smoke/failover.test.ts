@@ -64,8 +64,8 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   const [survivor = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
 
   const client = (await cluster.client(cluster.endpoints, { timeoutMs: TIMEOUT_MS })).as('utf8', 'utf8');
-  const { replicas } = await client.status();
-  const redis = new Redis(`redis://${replicas.find(({ id }) => id === survivor)?.redisAddress}`);
+  const { nodes } = await client.status();
+  const redis = new Redis(`redis://${nodes.find(({ id }) => id === survivor)?.redisAddress}`);
   cleanUps.push(() => redis.disconnect());
   const interfaces = {
     client: { put: (key, value) => client.put(key, value), get: (key) => client.get(key) },

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { errorCodeOf } from '../../ts/base/errors.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
-import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
+import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
 import { encodeSplit, type Split } from '../../ts/proto/split-record.js';
 import { CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
@@ -36,7 +36,7 @@ async function split(held: Held, what: Split): Promise<void> {
  * response.
  */
 async function read(held: Held, group: number, key: string): Promise<string | undefined> {
-  const scratch = new ReadScratch();
+  const scratch = new ReadKeyBuffer();
   scratch.add(key);
   const frame = framed(3, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
   const out = new Uint8Array(4096);
@@ -70,7 +70,7 @@ test('a split creates a child group with its own key range, which survives a reo
   assert.deepEqual([await read(held, GROUP, 'a'), await read(held, GROUP, 'z')], [undefined, 'ERAFT_NOT_HERE']);
   await held.write(puts({ b: '1', z: '3' }));
   const [result] = held.results();
-  assert.equal(new ResultReader(result?.batches[0] as Uint8Array).status, BATCH_STATUS.notHere);
+  assert.equal(new ResultReader(result?.batches[0] as Uint8Array).status, BATCH_STATUS.wrongShard);
 
   await held.close();
   held = await Held.open({ dir });

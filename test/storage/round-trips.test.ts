@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { EraftError, errorCodeOf } from '../../ts/base/errors.js';
 import { MiB } from '../../ts/base/limits.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
-import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../ts/proto/read-batch.js';
+import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { RECORD_INFO, RECORD_INFO_LENGTH, CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
@@ -16,7 +16,7 @@ import { refused } from './refused.js';
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
 function readBatch(...keys: string[]): Uint8Array {
-  const scratch = new ReadScratch();
+  const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
   return scratch.frame(CONSISTENCY.linearizable, 0, 0).subarray(FRAME_HEADER_BYTES);
 }

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { u32At } from '../../ts/proto/integers.js';
-import { CONSISTENCY, ReadScratch } from '../../ts/proto/read-batch.js';
+import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { framed, Held, puts } from '../support/storage.js';
 
 /** Enough keys to overflow the block cache. */
@@ -35,7 +35,7 @@ async function hits(memoryDisk: string): Promise<string> {
   const out = new Uint8Array(64 * 1024);
   let pattern = '';
   while (pattern.length < 10_000) {
-    const scratch = new ReadScratch();
+    const scratch = new ReadKeyBuffer();
     scratch.add(`k${Math.floor(random() * KEYS)}`);
     const read = framed(1, scratch.frame(CONSISTENCY.stale, 0, 0).subarray(FRAME_HEADER_BYTES));
     storage.stateMachine.read(1, read, 0, read.length, out, 0);

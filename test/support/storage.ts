@@ -7,10 +7,10 @@ import type { TestContext } from 'node:test';
 import { MiB } from '../../ts/base/limits.js';
 import {
   COMMAND,
-  CommandScratch,
-  emptyWriteFrame,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  CommandBuffer,
+  allocateWriteFrame,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../ts/proto/command-batch.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeScanRequest } from '../../ts/proto/scan-frames.js';
@@ -46,11 +46,11 @@ export function folder(t: TestContext): string {
 
 /** Encodes a `CommandBatch` with one put per entry. */
 export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   for (const [key, value] of Object.entries(entries)) scratch.add(COMMAND.put, 0, 0, key, value);
-  const frame = emptyWriteFrame(scratch.headers, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, scratch.headers);
-  scratch.copyData(frame, writeFrameDataAt(scratch.headers), 0, scratch.dataBytes);
+  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
+  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 

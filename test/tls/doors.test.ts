@@ -64,7 +64,7 @@ for (const server of FRONTS) {
     );
 
     const end = new Date(new X509Certificate(pems.cert).validTo);
-    assert.equal((await client.status()).replicas[0]?.tls?.expiresAt, end.toISOString());
+    assert.equal((await client.status()).nodes[0]?.tls?.expiresAt, end.toISOString());
     const { body } = await httpGet(address, '/metrics', { tls: { ca }, timeoutMs });
     assert.match(body, new RegExp(`^eraft_tls_certificate_expiry_timestamp_seconds.* ${Number(end) / 1_000}$`, 'm'));
 

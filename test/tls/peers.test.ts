@@ -9,7 +9,7 @@ import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { Replica, type Store } from '../../ts/index.js';
 import { encodeMembersRequest } from '../../ts/proto/members.js';
-import { encodeGuestFrame, numberPeerFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import { encodeJoinFrame, stampPeerFrameSequence, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
 import type { TlsOptions } from '../../ts/tls/options.js';
 import { parseHostPort } from '../../ts/transport/address.js';
@@ -40,7 +40,7 @@ const EMPTY_HANDED = [
 ] as const;
 
 function first(frame: Uint8Array): Uint8Array {
-  numberPeerFrame(frame, 0);
+  stampPeerFrameSequence(frame, 0);
   return frame;
 }
 
@@ -94,12 +94,12 @@ storesTest("a peer must present its own node's certificate, on both outgoing and
 
   // The hello is valid, so only the certificate can cause a rejection.
   const its = decodePeerHello(new Uint8Array(heard[0] ?? []).slice(PEER_PREFIX_BYTES));
-  const hello = first(encodePeerHello({ ...its, replica: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }));
+  const hello = first(encodePeerHello({ ...its, node: 2, to: 1, uid: '2'.repeat(16), peerAddress: peers[2] }));
   for (const [tls, label] of [...EMPTY_HANDED, ...impostors])
     assertGolden(`incoming: ${label}`, peerRefusal(await knock(peers[1], tls, hello)));
   const silent = Array.from({ length: 100 }, () => connect(parseHostPort(peers[1])).on('error', () => undefined));
   await Promise.all(silent.map((socket) => once(socket, 'connect')));
-  assert.ok((await knock(peers[1], real, hello)).includes(its.founders));
+  assert.ok((await knock(peers[1], real, hello)).includes(its.bootstrapId));
 });
 
 storesTest('a node joins under the id in its certificate, and that id cannot join again', async (open, dir) => {
@@ -117,8 +117,8 @@ storesTest('a node joins under the id in its certificate, and that id cannot joi
     return open({ dir: join(dir, listen), listen, join: at, tls });
   };
 
-  const asked = { what: 'join', id: 3, uid: '3'.repeat(16), address: await free(), ...infoOf(BUILD) } as const;
-  const question = first(encodeGuestFrame(PEER_FRAME.question, encodeMembersRequest(asked)));
+  const asked = { type: 'join', id: 3, uid: '3'.repeat(16), address: await free(), ...infoOf(BUILD) } as const;
+  const question = first(encodeJoinFrame(PEER_FRAME.joinRequest, encodeMembersRequest(asked)));
   for (const [tls, label] of [...EMPTY_HANDED, ...(await impostorsOf(3))])
     assertGolden(`join request: ${label}`, peerRefusal(await knock(peers[1], tls, question)));
   const refusal = (at: string, tls: Pems | undefined): Promise<string> =>

@@ -66,7 +66,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
         await servers.get(id)?.stop(id === 2 ? 'SIGKILL' : 'SIGTERM');
         await start(id, ...flagsIn(made.stdout, id - 1), ...more);
         await until(async () =>
-          (await client.status()).replicas.every(
+          (await client.status()).nodes.every(
             (each) => each.reachable && each.peers?.every(({ connected }) => connected),
           ),
         );
@@ -77,7 +77,7 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
       await Promise.all(IDS.map((id) => start(id)));
       const plain = await underLoad(endpoints, undefined, (client) => restartAll(client, '--tls-optional'));
       const encrypted = await underLoad(endpoints, { ca: join(certs, 'ca.crt') }, async (client) => {
-        await until(async () => (await client.status()).replicas.every(({ tls }) => tls?.plainConnections === 0));
+        await until(async () => (await client.status()).nodes.every(({ tls }) => tls?.plainConnections === 0));
         await restartAll(client);
       });
       const asAlice = (...args: string[]) =>

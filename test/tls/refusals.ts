@@ -18,15 +18,15 @@ export function peerRefusal(answer: string): string {
   const frame = new Uint8Array(Buffer.from(answer, 'latin1'));
   const { kind } = readPeerPrefix(frame, 0, frame.length);
   const body = frame.slice(PEER_PREFIX_BYTES);
-  if (kind === PEER_FRAME.answer) {
+  if (kind === PEER_FRAME.joinReply) {
     const { code, message } = decodeError(frameBody(body));
     assert.equal(code, 'ERAFT_TLS');
     return message;
   }
   assert.equal(kind, PEER_FRAME.refusal);
-  const { code, why } = decodePeerRefusal(body);
+  const { code, reason } = decodePeerRefusal(body);
   assert.equal(code, 'ERAFT_TLS');
-  return why;
+  return reason;
 }
 
 /** Masks the validity dates of certificates, which OpenSSL prints as "Jan  2 03:04:05 2026 GMT". */

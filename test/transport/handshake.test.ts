@@ -17,15 +17,15 @@ function view(more: Partial<OwnView>): OwnView {
 }
 
 function hello(more: Partial<PeerHello>): PeerHello {
-  const facts = { founders: 'f', cluster: 'c', replica: 2, uid: 'two', to: 1, knownUid: null };
+  const facts = { bootstrapId: 'f', cluster: 'c', node: 2, uid: 'two', to: 1, knownUid: null };
   return { ...infoOf(BUILD), ...facts, ...more } as PeerHello;
 }
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
   const refusal = judgeHello(view({}), hello({ knownUid: 'old' }), null);
-  assert.deepEqual([refusal?.code, refusal?.about], ['ERAFT_REPLICA_UNKNOWN', 1]);
+  assert.deepEqual([refusal?.code, refusal?.subjectNode], ['ERAFT_REPLICA_UNKNOWN', 1]);
   assertGolden('emptied replica', refusal?.told ?? '');
-  const removed = judgeHello(view({}), hello({ knownUid: 'new', replica: 1, uid: 'other' }), null);
+  const removed = judgeHello(view({}), hello({ knownUid: 'new', node: 1, uid: 'other' }), null);
   assert.equal(removed?.code, 'ERAFT_CONFIG');
   const gone = judgeHello(view({ newestId: 4 }), hello({ knownUid: 'new' }), null);
   assertGolden('removed replica', gone?.told ?? '');

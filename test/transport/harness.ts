@@ -3,7 +3,7 @@ import { EventEmitter, once } from 'node:events';
 import { connect, createServer, type Server, type Socket } from 'node:net';
 import { systemClock } from '../../ts/base/clock.js';
 import type { Logger } from '../../ts/base/logger.js';
-import { numberPeerFrame } from '../../ts/proto/peer-frames.js';
+import { stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { judgeHello } from '../../ts/transport/handshake.js';
 import type { NetworkHost } from '../../ts/transport/network.js';
@@ -34,22 +34,22 @@ export class NotingHost implements NetworkHost {
     this.own = {
       version: '1.2.3',
       levelMax: 1,
-      founders: FOUNDERS,
+      bootstrapId: FOUNDERS,
       cluster: CLUSTER,
-      replica: id,
+      node: id,
       uid: uidOf(id),
       to: 0,
       clientAddress: `client-${id}`,
       peerAddress: '',
-      blank: false,
+      isUninitialized: false,
       knownUid: null,
-      boot: bootOf(id),
-      knownBoots: [],
-      continues: null,
+      incarnation: bootOf(id),
+      knownIncarnations: [],
+      confirmedIncarnation: null,
       members: [],
       nextId: 0,
       term: 0,
-      damaged: false,
+      isLogDamaged: false,
       frameBytesMax: 1000,
       labels: {},
       ...more,
@@ -66,10 +66,10 @@ export class NotingHost implements NetworkHost {
   }
 
   judge(theirs: PeerHello, dialled: number | null): Refusal | null {
-    const { founders, cluster, replica, uid } = this.own;
+    const { bootstrapId, cluster, node, uid } = this.own;
     return judgeHello(
       {
-        ...{ founders, cluster, replica, uid, newestId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
+        ...{ founders: bootstrapId, cluster, replica: node, uid, newestId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
         memberUid: (id) => this.members.get(id),
       },
       theirs,
@@ -78,7 +78,7 @@ export class NotingHost implements NetworkHost {
   }
 
   onHello(theirs: PeerHello): void {
-    this.#note({ what: 'hello', id: theirs.replica, value: theirs });
+    this.#note({ what: 'hello', id: theirs.node, value: theirs });
   }
 
   onConnected(id: number, connected: boolean): void {
@@ -90,7 +90,7 @@ export class NotingHost implements NetworkHost {
   }
 
   onListening(problem: string): void {
-    this.#note({ what: 'listening', id: this.own.replica, value: problem });
+    this.#note({ what: 'listening', id: this.own.node, value: problem });
   }
 
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
@@ -162,7 +162,7 @@ export function place(id: number, host = new NotingHost(id), queueBytesMax = 1 <
 export async function meet(...places: readonly Place[]): Promise<void> {
   for (const { network, host } of places) await network.start(host);
   for (const a of places) {
-    for (const b of places) if (a !== b) a.network.setAddress(b.host.own.replica, `127.0.0.1:${b.network.port}`);
+    for (const b of places) if (a !== b) a.network.setAddress(b.host.own.node, `127.0.0.1:${b.network.port}`);
   }
 }
 
@@ -197,6 +197,6 @@ export async function impostor(onSocket: (socket: Socket) => void): Promise<{ se
  * tail.
  */
 export function wire(...frames: readonly Uint8Array[]): Buffer {
-  for (const [i, frame] of frames.entries()) numberPeerFrame(frame, i);
+  for (const [i, frame] of frames.entries()) stampPeerFrameSequence(frame, i);
   return Buffer.concat(frames);
 }

@@ -17,9 +17,9 @@ class Speaker implements NetworkHost {
   }
 
   hello(to: number): PeerHello {
-    const texts = { founders: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
-    const boots = { boot: '1'.repeat(16), knownBoots: [], continues: null, members: [], nextId: 0 };
-    const who = { replica: this.#id, uid: `${this.#id}`.padStart(16, '0'), to, blank: false, knownUid: null };
+    const texts = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
+    const boots = { incarnation: '1'.repeat(16), knownIncarnations: [], confirmedIncarnation: null, members: [], nextId: 0 };
+    const who = { node: this.#id, uid: `${this.#id}`.padStart(16, '0'), to, isUninitialized: false, knownUid: null };
     return {
       version: '1.2.3',
       levelMax: 1,
@@ -29,7 +29,7 @@ class Speaker implements NetworkHost {
       frameBytesMax: 1,
       labels: {},
       term: this.term,
-      damaged: false,
+      isLogDamaged: false,
     };
   }
 

@@ -74,14 +74,14 @@ test('a rejected hello with the id of a connected peer causes no error for that 
 
 test('a second process with the same node id is rejected, naming both, until the first one exits', async () => {
   const [a, b] = [place(1), place(2)];
-  const twin = place(2, new NotingHost(2, { boot: 'e'.repeat(16), clientAddress: 'client-of-the-copy' }));
+  const twin = place(2, new NotingHost(2, { incarnation: 'e'.repeat(16), clientAddress: 'client-of-the-copy' }));
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
   await twin.network.start(twin.host);
   twin.network.setAddress(1, `127.0.0.1:${a.network.port}`);
   for (const told of await Promise.all([a, twin].map(({ host }) => host.trouble('ERAFT_REPLICA_TWICE')))) {
     assert.ok(told.proven);
-    assert.match(told.why, /client-2.*client-of-the-copy/);
+    assert.match(told.reason, /client-2.*client-of-the-copy/);
   }
   assert.ok(a.network.connected(2) && !twin.network.connected(1));
   assert.ok(!a.host.notes.some((n) => n.what === 'connected' && n.value === false), 'the connection to the first process must stay up');
@@ -96,7 +96,7 @@ test('a restarted peer reconnects immediately, and a disconnect is reported firs
   await meet(a, b);
   await Promise.all([a.host.connected(2), b.host.connected(1)]);
   const before = a.host.notes.length;
-  const again = place(2, new NotingHost(2, { boot: 'e'.repeat(16) }));
+  const again = place(2, new NotingHost(2, { incarnation: 'e'.repeat(16) }));
   await again.network.start(again.host);
   a.network.setAddress(2, `127.0.0.1:${again.network.port}`);
   again.network.setAddress(1, `127.0.0.1:${a.network.port}`);
@@ -133,7 +133,7 @@ test('a connection that delivers a frame too slowly is closed, even though bytes
     connections++;
     const tail = Buffer.alloc(10_000);
     socket.once('data', () => {
-      const head = encodeForward(PEER_FRAME.forward, { request: 1, deadlineMs: 1 }, tail);
+      const head = encodeForward(PEER_FRAME.forwardRequest, { request: 1, deadlineMs: 1 }, tail);
       socket.write(wire(encodePeerHello(new NotingHost(2).hello(1)), head));
       const drip = setInterval(() => socket.write(tail.subarray(0, 1)), 10);
       socket.on('close', () => clearInterval(drip));
@@ -166,8 +166,8 @@ test('an unresolvable listen address or peer address is reported without failing
   const listening = await a.host.until((n) => n.what === 'listening');
   assert.match(String(listening.value), /nowhere\.invalid:2470/);
   const trouble = await a.host.until(
-    (n) => n.what === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).why),
+    (n) => n.what === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).reason),
   );
-  assert.match((trouble.value as Trouble).why, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
+  assert.match((trouble.value as Trouble).reason, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);
 });

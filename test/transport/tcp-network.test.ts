@@ -10,7 +10,7 @@ import type { Trouble } from '../../ts/transport/trouble.js';
 import { closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire } from './harness.js';
 
 const forward = (request: number, tail: string): Uint8Array =>
-  encodeForward(PEER_FRAME.forward, { request, deadlineMs: 1 }, Buffer.from(tail));
+  encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs: 1 }, Buffer.from(tail));
 
 test('two nodes connect, exchange hellos, and deliver frames in order in both directions', async () => {
   const [a, b] = [place(1), place(2)];
@@ -63,21 +63,21 @@ test('frames of every size up to the limit arrive intact', async () => {
   const sizes = [0, 1, 100, 65_519, 65_520, 262_144, 300_000, 1_500_000, 15_000_000, 10];
   for (const size of sizes) {
     const tail = Buffer.alloc(size, 'x');
-    assert.ok(a.network.send(2, encodeForward(PEER_FRAME.forward, { request: 1, deadlineMs: 1 }, tail), [tail]));
+    assert.ok(a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: 1, deadlineMs: 1 }, tail), [tail]));
     a.network.flush();
   }
   await b.host.until((n) => n.what === 'frame' && (n.value as { tail: string }).tail.length === 10);
   const got = b.host.notes.flatMap((n) => {
     if (n.what !== 'frame') return [];
     const { kind, tail } = n.value as { kind: number; tail: string };
-    return kind === PEER_FRAME.forward ? [tail.length] : [];
+    return kind === PEER_FRAME.forwardRequest ? [tail.length] : [];
   });
   assert.deepEqual(got, sizes);
   await closeAll(a, b);
 });
 
 const refusals: readonly [name: string, host: NotingHost, code: string][] = [
-  ['a different bootstrap id', new NotingHost(2, { founders: 'd'.repeat(32), cluster: '' }), 'ERAFT_WRONG_CLUSTER'],
+  ['a different bootstrap id', new NotingHost(2, { bootstrapId: 'd'.repeat(32), cluster: '' }), 'ERAFT_WRONG_CLUSTER'],
   ['a different cluster id', new NotingHost(2, { cluster: 'd'.repeat(32) }), 'ERAFT_WRONG_CLUSTER'],
   ['a version that does not support the feature level', new NotingHost(2, { levelMax: 0 }), 'ERAFT_VERSION'],
   ['a different node id than the one that was dialled', new NotingHost(3), 'ERAFT_CONFIG'],
@@ -95,7 +95,7 @@ for (const [name, host, code] of refusals) {
     a.network.setAddress(2, `127.0.0.1:${b.network.port}`);
     b.network.setAddress(1, `127.0.0.1:${a.network.port}`);
     await a.host.trouble(code);
-    if (host.own.replica === 2) await b.host.trouble(code);
+    if (host.own.node === 2) await b.host.trouble(code);
     a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
     const told = a.host.notes.filter((n) => n.what === 'peerError' && (n.value as Trouble | null)?.code === code).length;
     assert.ok(told <= 2, `the error was reported ${told} times`);
@@ -140,7 +140,7 @@ for (const [name, bytes] of rubbish) {
 }
 
 function refusalOfUs(): Uint8Array {
-  return encodePeerRefusal({ code: 'ERAFT_REPLICA_UNKNOWN', about: 1, why: 'forged' });
+  return encodePeerRefusal({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 1, reason: 'forged' });
 }
 
 test('invalid frames from a dialled peer are counted and logged once, and the node reconnects', async () => {
@@ -196,7 +196,7 @@ test('if a peer stops reading, its queue stays within the limit and further fram
   let taken = 0;
   let most = 0;
   for (let i = 0; i < 2_000; i++) {
-    if (a.network.send(2, encodeForward(PEER_FRAME.forward, { request: i, deadlineMs: 1 }, tail), [tail])) taken++;
+    if (a.network.send(2, encodeForward(PEER_FRAME.forwardRequest, { request: i, deadlineMs: 1 }, tail), [tail])) taken++;
     a.network.flush();
     most = Math.max(most, a.network.counters().find((c) => c.id === 2)?.queuedBytes ?? 0);
     if (i % 100 === 0) await new Promise((done) => setImmediate(done));

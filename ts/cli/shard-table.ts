@@ -2,7 +2,7 @@
 
 import type { JsonBytes } from '../base/bytes.js';
 import { formatShardOrigin } from '../doctor/splits.js';
-import { DEFAULT_GROUP } from '../proto/frame.js';
+import { META_GROUP } from '../proto/frame.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { ShardStatus } from '../proto/status.js';
 import { amount, formatTable } from './io.js';
@@ -42,7 +42,7 @@ export function formatShardTable(shards: readonly ShardStatus[], isCurrent = tru
     const liveCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : amount(bytes)] : [];
     const notes = [
       unreachableMembers.length === 0 ? '' : `${unreachableMembers.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`,
-      learners.length > 0 ? `${id === DEFAULT_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',
+      learners.length > 0 ? `${id === META_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',
       pinned !== true ? '' : areSameNodes(nodes, wanted) ? 'pinned' : `pinned to ${wanted.join(', ')}`,
       wantedLeader === null ? '' : `preferred leader ${wantedLeader}`,
     ];

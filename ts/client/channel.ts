@@ -2,7 +2,7 @@
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { decodeError, decodeLeader } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbour, writeFrameHeader } from '../proto/frame.js';
+import { META_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbor, writeFrameHeader } from '../proto/frame.js';
 import type { ClientTransport, TransportEvents, TransportLimits } from './link.js';
 
 /**
@@ -96,7 +96,7 @@ export class Channel implements TransportEvents {
     const serverTimeoutMs = timeoutMs - Math.min(timeoutMs / 10, ERROR_MARGIN_MS);
     const headerTimeoutMs = Math.max(1, Math.min(Math.ceil(serverTimeoutMs), REQUEST_ID_MAX));
     writeFrameHeader(frame, 0, kind, group, this.#lastRequestId, headerTimeoutMs);
-    stampNeighbour(frame, neighbour);
+    stampNeighbor(frame, neighbour);
     this.#handlers.add(this.#lastRequestId, handler);
     this.#transport.send(frame);
   }
@@ -164,7 +164,7 @@ export class Channel implements TransportEvents {
     const { kind, group, request } = readFrameHeader(frame);
     if (kind === FRAME.leader) {
       const leader = decodeLeader(frameBody(frame));
-      if (group !== DEFAULT_GROUP) {
+      if (group !== META_GROUP) {
         this.#transport.setShardLeader(group, leader);
         return;
       }
@@ -180,7 +180,7 @@ export class Channel implements TransportEvents {
       this.#handlers.remove(request);
       handler?.onRejected(error);
       if (error.leader === undefined) return;
-      if (group === DEFAULT_GROUP) this.#transport.followLeader(error.leader);
+      if (group === META_GROUP) this.#transport.followLeader(error.leader);
       else this.#transport.setShardLeader(group, error.leader);
     } else if (handler !== undefined) {
       if (kind !== handler.responseKind) {

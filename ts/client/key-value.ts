@@ -3,7 +3,7 @@ import type { Bytes, OwnBytes } from '../base/bytes.js';
 import type { ClusterStatus } from '../proto/status.js';
 
 export type { Bytes } from '../base/bytes.js';
-export type { ClusterStatus, PeerStatus, ReplicaRole, ReplicaStatus } from '../proto/status.js';
+export type { ClusterStatus, PeerStatus, NodeRole, NodeStatus } from '../proto/status.js';
 
 /**
  * Maps each encoding name to the type in which keys or values are returned. With `utf8`, reading bytes that are not

@@ -10,8 +10,8 @@
 import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
 import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { CHANGE, type HistoryPlace } from '../proto/change-frames.js';
-import { COMMAND, drawSecret } from '../proto/command-batch.js';
+import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
+import { COMMAND, generateSessionSecret } from '../proto/command-batch.js';
 import { onAbort } from './abort.js';
 import { abortError } from './call.js';
 import type { Lock, LockOptions } from './key-value.js';
@@ -34,7 +34,7 @@ const LATE_GRANTS_MAX = 3;
 const WAIT_MS_MAX = 20_000;
 const OPTION_NAMES = ['ttlMs', 'value', 'wait', 'signal', 'timeoutMs'];
 /** The fixed fields of the change-log request that waits for a notification that this waiter is next. */
-const GRANT_WATCH = { unsent: new Uint8Array(0), kinds: 1 << CHANGE.turn, pageBytes: 0, keysOnly: true, waits: true };
+const GRANT_WATCH = { nextUnsentKey: new Uint8Array(0), kinds: 1 << CHANGE.lockAvailable, pageBytes: 0, keysOnly: true, longPoll: true };
 
 /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
 export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOptions = {}): Promise<Lock> {
@@ -70,7 +70,7 @@ class LockRequest {
     this.#deps = deps;
     this.#name = name;
     this.#ttlMs = ttlMs;
-    this.#id = Buffer.concat([drawSecret(deps.secretRandom), drawSecret(deps.secretRandom)]);
+    this.#id = Buffer.concat([generateSessionSecret(deps.secretRandom), generateSessionSecret(deps.secretRandom)]);
     this.#removeAbortListener = onAbort(signal, () => void (signal && this.#end(abortError(signal, 'not-applied'))));
     deps.closeHooks.add(this.#onClose);
   }
@@ -129,7 +129,7 @@ class LockRequest {
   /**
    * Long-polls the shard's change log until the lock is free for this request, the shard splits, or `until` is reached.
    */
-  async #waitForNotification(position: HistoryPlace, until: number): Promise<void> {
+  async #waitForNotification(position: ChangeLogPosition, until: number): Promise<void> {
     const { clock, keepAliveClock } = this.#deps;
     const request = { ...position, ...parseRange({ gte: this.#id, lte: this.#id }), ...GRANT_WATCH };
     const waitController = new AbortController();

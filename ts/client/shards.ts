@@ -5,13 +5,13 @@
 // discarded.
 import { type Bytes, equalBytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
-import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
+import { META_GROUP, FRAME } from '../proto/frame.js';
 import {
   decodeShardMap,
   encodeShardsRequest,
-  FIRST_MAP,
-  joinMaps,
-  placeOf,
+  INITIAL_SHARD_MAP,
+  mergeShardMaps,
+  shardIndexOf,
   type ShardMap,
 } from '../proto/shard-map.js';
 import { Backoff } from './backoff.js';
@@ -38,8 +38,8 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   readonly #deps: PipelineDeps;
   readonly #backoff: Backoff;
   readonly #listeners: (() => void)[] = [];
-  #map = FIRST_MAP;
-  #onlyShard: Shard | undefined = shardAt(FIRST_MAP, 0);
+  #map = INITIAL_SHARD_MAP;
+  #onlyShard: Shard | undefined = shardAt(INITIAL_SHARD_MAP, 0);
   /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
   #staleShards: Shard[] = [];
   readonly #waiters = new Set<RefreshWaiter>();
@@ -61,7 +61,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
   shardForKey(key: Bytes): Shard {
     if (this.#onlyShard !== undefined) return this.#onlyShard;
     const bytes = typeof key === 'string' ? Buffer.from(key) : key;
-    return shardAt(this.#map, placeOf(this.#map, bytes));
+    return shardAt(this.#map, shardIndexOf(this.#map, bytes));
   }
 
   /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */
@@ -69,7 +69,7 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     if (!reverse || range === EMPTY_RANGE) return this.shardForKey(range.first);
     const { shards } = this.#map;
     if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
-    const last = placeOf(this.#map, range.end);
+    const last = shardIndexOf(this.#map, range.end);
     // The end is exclusive, so that shard is outside the range.
     const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
     return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
@@ -136,11 +136,11 @@ export class ClientShardMap implements ChannelListener, ResponseHandler {
     const { channel, timeoutMs } = this.#deps;
     if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
     this.#isFetching = true;
-    channel.send(encodeShardsRequest(0, 0), FRAME.shards, DEFAULT_GROUP, timeoutMs, this);
+    channel.send(encodeShardsRequest(0, 0), FRAME.shards, META_GROUP, timeoutMs, this);
   }
 
   onResponse(body: Uint8Array): void {
-    const map = joinMaps(this.#map, decodeShardMap(body));
+    const map = mergeShardMaps(this.#map, decodeShardMap(body));
     this.#lastError = undefined;
     if (map !== this.#map) this.#install(map);
     this.#retryIfStale();
@@ -211,7 +211,7 @@ class RefreshWaiter extends Call {
 }
 
 function shardAt({ shards }: ShardMap, index: number): Shard {
-  const { start, group } = shards[index] ?? { start: UNBOUNDED, group: DEFAULT_GROUP };
+  const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
   const next = shards[index + 1];
   return { group, first: start, end: next?.start ?? UNBOUNDED, neighbour: next?.group ?? group };
 }

@@ -1,7 +1,7 @@
 // Requests that are not batched, such as scan pages, watch polls, status and administrative requests. They are safe to
 // repeat, so they are retried until they get a response or time out.
 import { EraftError } from '../base/errors.js';
-import { DEFAULT_GROUP, FRAME } from '../proto/frame.js';
+import { META_GROUP, FRAME } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
 import { type ResponseHandler, type ChannelListener, isNodeFailure } from './channel.js';
@@ -60,7 +60,7 @@ class SingleRequest<T> extends Call implements ResponseHandler {
   send(): void {
     const { channel, pending, clock } = this.#deps;
     if (this.isSettled || this.isInFlight || !channel.isUp || this.#backoff.isWaiting) return;
-    const { generation, frame, kind, group = DEFAULT_GROUP, neighbour, deadline } = this.options;
+    const { generation, frame, kind, group = META_GROUP, neighbour, deadline } = this.options;
     if (generation !== undefined && generation !== channel.generation) {
       pending.reject(this, snapshotLost());
     } else {

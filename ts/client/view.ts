@@ -7,7 +7,7 @@ import { EraftError } from '../base/errors.js';
 import { traced } from '../base/tracing.js';
 import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
 import { decodeStatusReply } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
 import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
 import { parseClusterStatus } from '../proto/status.js';
 import { abortError, type PendingCalls } from './call.js';
@@ -165,7 +165,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
     const { consistency, minRevision } = mode;
     const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
-    const atomicFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.together : 0;
+    const atomicFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
     const flags = resultKind === 'existence' ? READ_FLAG.noValues : atomicFlag;
     this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
   }
@@ -336,7 +336,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
     const signal = this.#checkSignal(options);
     const deadline = this.#computeDeadline(options);
     const frame = new Uint8Array(FRAME_HEADER_BYTES);
-    writeFrameHeader(frame, 0, FRAME.status, DEFAULT_GROUP, 0, 0);
+    writeFrameHeader(frame, 0, FRAME.status, META_GROUP, 0, 0);
     return await this.#deps.singleRequests.send({
       frame,
       kind: FRAME.status,

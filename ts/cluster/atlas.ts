@@ -1,5 +1,5 @@
-import { DEFAULT_GROUP } from '../proto/frame.js';
-import type { ShardFacts } from '../proto/group-words.js';
+import { META_GROUP } from '../proto/frame.js';
+import type { ShardDescriptor } from '../proto/group-words.js';
 import type { ShardMap } from '../proto/shard-map.js';
 import { Digest } from './digest.js';
 import { joined } from './known-facts.js';
@@ -18,12 +18,12 @@ export const FIRST_SHARD = 2;
 export class Atlas {
   readonly digest = new Digest();
   /** The descriptors by group, in the form to which all nodes converge. */
-  readonly #known = new Map<number, ShardFacts>();
+  readonly #known = new Map<number, ShardDescriptor>();
   /** The same descriptors, with `leader` set to zero if that node is unreachable or has stepped down. */
-  readonly #facts = new Map<number, ShardFacts>();
+  readonly #facts = new Map<number, ShardDescriptor>();
   readonly #reachable: Set<number>;
   /** The cached result of `shards`. Null if it must be recomputed, as for the next two fields. */
-  #shards: readonly ShardFacts[] | null = null;
+  #shards: readonly ShardDescriptor[] | null = null;
   #isWhole: boolean | null = null;
   #map: ShardMap | null = null;
   /** Increases whenever the local view changes. */
@@ -36,12 +36,12 @@ export class Atlas {
   /**
    * Returns the descriptor to send to other nodes. Unlike `find`, it names the last leader even if that is unreachable.
    */
-  knownOf(group: number): ShardFacts | undefined {
+  knownOf(group: number): ShardDescriptor | undefined {
     return this.#known.get(group);
   }
 
   /** Yields the descriptors in every digest bucket whose sum differs from a peer's. */
-  *differing(parts: readonly number[]): Iterable<ShardFacts> {
+  *differing(parts: readonly number[]): Iterable<ShardDescriptor> {
     const isOther = this.digest.parts.map((sum, i) => sum !== parts[i]);
     for (const facts of this.#known.values()) if (isOther[Digest.partOf(facts.group)]) yield facts;
   }
@@ -51,7 +51,7 @@ export class Atlas {
   }
 
   /** Returns a group's descriptor. Its `leader` is zero unless a reachable leader is known. */
-  find(group: number): ShardFacts | undefined {
+  find(group: number): ShardDescriptor | undefined {
     return this.#facts.get(group);
   }
 
@@ -62,7 +62,7 @@ export class Atlas {
   }
 
   /** Merges a received descriptor into the cache. Returns whether anything changed. */
-  learn(told: ShardFacts): boolean {
+  learn(told: ShardDescriptor): boolean {
     const before = this.#known.get(told.group);
     const facts = before === undefined ? told : joined(before, told);
     this.#known.set(told.group, facts);
@@ -71,8 +71,8 @@ export class Atlas {
     return isNews;
   }
 
-  #show(facts: ShardFacts): void {
-    const isLed = !facts.over && this.#reachable.has(facts.leader);
+  #show(facts: ShardDescriptor): void {
+    const isLed = !facts.hasSteppedDown && this.#reachable.has(facts.leader);
     this.#facts.set(facts.group, isLed ? facts : { ...facts, leader: 0 });
     this.#shards = null;
     this.#isWhole = null;
@@ -93,7 +93,7 @@ export class Atlas {
   }
 
   #showThoseOf(leader: number): void {
-    for (const facts of this.#known.values()) if (facts.leader === leader && !facts.over) this.#show(facts);
+    for (const facts of this.#known.values()) if (facts.leader === leader && !facts.hasSteppedDown) this.#show(facts);
   }
 
   get map(): ShardMap {
@@ -102,7 +102,7 @@ export class Atlas {
   }
 
   /** Returns the shard that contains `key`, which is a latin1 string with one code unit per byte. */
-  shardOf(key: string): ShardFacts | undefined {
+  shardOf(key: string): ShardDescriptor | undefined {
     const { shards } = this;
     let from = 0;
     let to = shards.length;
@@ -132,14 +132,14 @@ export class Atlas {
     if (shards[0]?.start.length !== 0) {
       // The first shard may be unknown because its nodes have been unreachable since this node started. Insert a
       // default for it, so that the other shards remain routable.
-      const group = this.#facts.size === 0 ? DEFAULT_GROUP : FIRST_SHARD;
+      const group = this.#facts.size === 0 ? META_GROUP : FIRST_SHARD;
       shards.unshift({ start: Buffer.alloc(0), group });
     }
-    return { number: Math.max(1, this.#facts.size), shards };
+    return { version: Math.max(1, this.#facts.size), shards };
   }
 
   /** The shards that hold user keys, in key order. */
-  get shards(): readonly ShardFacts[] {
+  get shards(): readonly ShardDescriptor[] {
     this.#shards ??= this.#sorted();
     return this.#shards;
   }
@@ -150,7 +150,7 @@ export class Atlas {
     return this.#isWhole;
   }
 
-  #isFollowed({ end }: ShardFacts, i: number): boolean {
+  #isFollowed({ end }: ShardDescriptor, i: number): boolean {
     const next = this.shards[i + 1];
     return next === undefined ? end === '' : end === '' || end >= next.start;
   }
@@ -159,8 +159,8 @@ export class Atlas {
    * If two descriptors have the same start key, the newer group wins: it took over all keys of the older one, whose
    * descriptor is stale.
    */
-  #sorted(): readonly ShardFacts[] {
-    const byStart = new Map<string, ShardFacts>();
+  #sorted(): readonly ShardDescriptor[] {
+    const byStart = new Map<string, ShardDescriptor>();
     for (const facts of this.#facts.values()) {
       const other = byStart.get(facts.start);
       if (!facts.system && (other === undefined || other.group < facts.group)) byStart.set(facts.start, facts);

@@ -1,10 +1,10 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { GroupWord, ShardFacts } from '../proto/group-words.js';
-import type { Configuration, Outgrown, PlacementRequest, ShardInfo } from '../proto/placement.js';
+import type { ControlMessage, ShardDescriptor } from '../proto/group-words.js';
+import type { Configuration, AutoSplitRequest, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { areSameNodes } from '../proto/placement.js';
-import { splitLimitsOf } from '../proto/splitting.js';
+import { effectiveSplitLimits } from '../proto/splitting.js';
 import { type Atlas, FIRST_SHARD } from './atlas.js';
 import { Choices } from './choices.js';
 import { History } from './history.js';
@@ -28,7 +28,7 @@ export interface ControllerPorts {
   readonly leads: () => boolean;
   readonly nodes: () => readonly PlanNode[];
   /** Sends a placement command to the leader of the group that it names. */
-  readonly order: (word: GroupWord) => void;
+  readonly order: (word: ControlMessage) => void;
   /** Requests a call to `tick` soon. */
   readonly wake: () => void;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
@@ -198,7 +198,7 @@ export class Controller {
    */
   #remember(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
-      const unknown = { term: 0, index: 0, conf: 0, leader: 0, over: false, bytes: 0, system: false };
+      const unknown = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
       this.#o.atlas.learn({
         group,
         start: keyOfBase64(start),
@@ -234,10 +234,10 @@ export class Controller {
    */
   async #outcomeOf(wish: Wish): Promise<Configuration | null> {
     const { request } = wish;
-    if (request.what !== 'shards' || request.at === undefined) {
+    if (request.type !== 'shards' || request.at === undefined) {
       if (!(await this.#isGranted(wish))) return null;
       // Record the layout first, so that the response carries its number.
-      if (request.what !== 'shards' && this.#isSharded) await this.#history.keep(this.now.shards);
+      if (request.type !== 'shards' && this.#isSharded) await this.#history.keep(this.now.shards);
       return this.now;
     }
     const found = this.#isSharded ? await this.#history.read(request.at) : null;
@@ -248,21 +248,21 @@ export class Controller {
   /** Performs the next step of a request. Returns true once the request has taken effect. */
   async #isGranted(wish: Wish): Promise<boolean> {
     const { request } = wish;
-    if (request.what === 'shards') return true;
-    if (request.what === 'split') return await this.#split(wish, keyOfBase64(request.key));
+    if (request.type === 'shards') return true;
+    if (request.type === 'split') return await this.#split(wish, keyOfBase64(request.key));
     if (this.#choices.isInDoubt) return false;
-    if (request.what === 'outgrown') return await this.#relieve(wish, request);
-    if (request.what === 'replicas') {
+    if (request.type === 'outgrown') return await this.#relieve(wish, request);
+    if (request.type === 'replicas') {
       this.#demandShards();
       await this.#choices.setReplicas(request.count);
       return true;
     }
     const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
     if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
-    if (request.what !== 'release') this.#demandPossible(request, shard);
+    if (request.type !== 'release') this.#demandPossible(request, shard);
     this.#overtake(wish, request.shard);
-    if (request.what === 'move') return await this.#move(shard, request.nodes);
-    if (request.what === 'lead') return await this.#lead(shard, request.node);
+    if (request.type === 'move') return await this.#move(shard, request.nodes);
+    if (request.type === 'lead') return await this.#lead(shard, request.node);
     await this.#choices.release(request.shard);
     if (shard.learners.length > 0) this.#moves.forget(request.shard); // Abort the move, whose target node may be dead.
     return true;
@@ -278,12 +278,12 @@ export class Controller {
   }
 
   /** @throws {@link EraftError} if the request names an unknown node, or a leader that has no replica of the shard. */
-  #demandPossible(request: PlacementRequest & { readonly what: 'move' | 'lead' }, { group, nodes }: ShardFacts): void {
-    const named = request.what === 'move' ? request.nodes : [request.node];
+  #demandPossible(request: PlacementRequest & { readonly type: 'move' | 'lead' }, { group, nodes }: ShardDescriptor): void {
+    const named = request.type === 'move' ? request.nodes : [request.node];
     const unknown = named.filter((id) => !this.#o.nodes().some((node) => node.id === id));
     if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknown.join(', ')}`);
     this.#demandShards();
-    if (request.what === 'move' || nodes.includes(request.node)) return;
+    if (request.type === 'move' || nodes.includes(request.node)) return;
     const why = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
     throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${why}`);
   }
@@ -301,16 +301,16 @@ export class Controller {
    *
    * @throws {@link EraftError} if the shard must not be split automatically.
    */
-  async #relieve(wish: Wish, request: Outgrown): Promise<boolean> {
+  async #relieve(wish: Wish, request: AutoSplitRequest): Promise<boolean> {
     const { atlas, conf, nodes, shardsOfNodeMax } = this.#o;
     const key = keyOfBase64(request.key);
     const shard = atlas.shardOf(key || keyOfBase64(request.start));
     if (shard === undefined) return false;
     if (key !== '' && shard.start === key) return true;
     // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
-    if (this.#wishes.find((other) => other.request.what === 'outgrown') !== wish) return false;
+    if (this.#wishes.find((other) => other.request.type === 'outgrown') !== wish) return false;
     const { shards } = atlas;
-    const limits = splitLimitsOf(conf().splitLimits);
+    const limits = effectiveSplitLimits(conf().splitLimits);
     const now = {
       shards,
       limits,
@@ -328,12 +328,12 @@ export class Controller {
    * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
    * leader. The first split of a cluster starts by moving all user keys out of the meta group.
    */
-  async #split(wish: Wish, key: string, cause?: Outgrown): Promise<boolean> {
+  async #split(wish: Wish, key: string, cause?: AutoSplitRequest): Promise<boolean> {
     const { atlas, first, order, rows, shardsOfNodeMax } = this.#o;
     const why = (from: number) =>
       cause && { end: keyOfBase64(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
     if (!this.#isSharded) {
-      order({ what: 'split', group: first, id: FIRST_SHARD, key: '', ...why(first) });
+      order({ type: 'split', group: first, id: FIRST_SHARD, key: '', ...why(first) });
       return false;
     }
     const shard = atlas.shardOf(key);
@@ -341,17 +341,17 @@ export class Controller {
     const lack = lackOfRoom(shard, atlas.shards, shardsOfNodeMax);
     if (lack !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${lack}`);
     if (wish.id === 0) wish.id = FIRST_SHARD + (await rows.next('groups'));
-    order({ what: 'split', group: shard.group, id: wish.id, key, ...why(shard.group) });
+    order({ type: 'split', group: shard.group, id: wish.id, key, ...why(shard.group) });
     return false;
   }
 
-  async #move({ group, nodes, learners, leader }: ShardFacts, to: readonly number[]): Promise<boolean> {
+  async #move({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
     const wanted = [...new Set(to)].sort((a, b) => a - b);
     if (await this.#choices.pins.set(group, wanted)) this.#moves.forget(group);
     return learners.length === 0 && areSameNodes(nodes, wanted) && (leader === 0 || nodes.includes(leader));
   }
 
-  async #lead({ group, leader }: ShardFacts, node: number): Promise<boolean> {
+  async #lead({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
     await this.#choices.leaders.set(group, node);
     return leader === node;
   }
@@ -363,7 +363,7 @@ export class Controller {
     return orders.length === 0;
   }
 
-  #infoOf({ group, start, nodes, learners, leader, bytes, origin }: ShardFacts, end: string): ShardInfo {
+  #infoOf({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
     const wanted = this.#choices.pins.get(group);
     return {
       shard: group,
@@ -378,7 +378,7 @@ export class Controller {
 
 /** Returns whether `later` conflicts with `earlier`. Both requests must concern the same shard. */
 function undoes(later: PlacementRequest, earlier: PlacementRequest): boolean {
-  if (later.what === 'release') return earlier.what !== 'release';
-  if (later.what === 'move') return earlier.what === 'move' && !areSameNodes(earlier.nodes, later.nodes);
-  return later.what === 'lead' && earlier.what === 'lead' && earlier.node !== later.node;
+  if (later.type === 'release') return earlier.type !== 'release';
+  if (later.type === 'move') return earlier.type === 'move' && !areSameNodes(earlier.nodes, later.nodes);
+  return later.type === 'lead' && earlier.type === 'lead' && earlier.node !== later.node;
 }

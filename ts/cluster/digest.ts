@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { ShardFacts } from '../proto/group-words.js';
+import type { ShardDescriptor } from '../proto/group-words.js';
 
 /** On a mismatch, anti-entropy resends every descriptor in the bucket, which is about 1/256 of all shards. */
 const PARTS = 256;
@@ -22,8 +22,8 @@ export class Digest {
   }
 
   /** Updates the sums with a descriptor. Returns whether its hash changed. */
-  note({ group, end, system, term, leader, over, conf }: ShardFacts): boolean {
-    const text = JSON.stringify([group, end, system, term, leader, over, conf]);
+  note({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
+    const text = JSON.stringify([group, end, system, term, leader, hasSteppedDown, confIndex]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);
     const change = MODULUS + hash - (this.#hashes.get(group) ?? 0);
     if (change === MODULUS) return false;

@@ -1,6 +1,6 @@
 // Turns a plan into placement commands. Only a few shards move at a time, and a started move runs to completion.
 
-import type { GroupWord, ShardFacts } from '../proto/group-words.js';
+import type { ControlMessage, ShardDescriptor } from '../proto/group-words.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { Choices } from './choices.js';
 import { planPlacement } from './plan.js';
@@ -33,7 +33,7 @@ export class Moves {
   }
 
   /** Returns the commands to send to shard leaders now. Empty if the placement matches the plan. */
-  next(nodes: readonly PlanNode[], shards: readonly ShardFacts[], replicas: number, at: number): GroupWord[] {
+  next(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[], replicas: number, at: number): ControlMessage[] {
     this.#end(nodes, shards);
     const asPlanned = shards.map(({ group, nodes: now, leader }) => {
       const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
@@ -41,18 +41,18 @@ export class Moves {
     });
     const { placements, leaders } = planPlacement(nodes, asPlanned, replicas);
     this.#begin(placements, nodes, shards, at);
-    const orders: GroupWord[] = [];
-    for (const { group, conf, learners, nodes: now } of shards) {
+    const orders: ControlMessage[] = [];
+    for (const { group, confIndex, learners, nodes: now } of shards) {
       // Learners without an active move are left over from an aborted move. Target the current nodes to remove them.
       const to = this.#moving.get(group)?.to ?? (learners.length > 0 ? now : undefined);
-      if (to !== undefined) orders.push({ what: 'place', group, nodes: to, conf });
+      if (to !== undefined) orders.push({ type: 'place', group, nodes: to, confIndex });
     }
-    for (const [group, node] of leaders) if (!this.#moving.has(group)) orders.push({ what: 'lead', group, node });
+    for (const [group, node] of leaders) if (!this.#moving.has(group)) orders.push({ type: 'lead', group, node });
     return orders;
   }
 
   /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
-  #end(nodes: readonly PlanNode[], shards: readonly ShardFacts[]): void {
+  #end(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
     for (const { group, nodes: now, learners } of shards) {
       if (learners.length === 0 && areSameNodes(now, this.#moving.get(group)?.to ?? [])) this.#moving.delete(group);
     }
@@ -63,7 +63,7 @@ export class Moves {
   #begin(
     placements: Iterable<readonly [number, readonly number[]]>,
     nodes: readonly PlanNode[],
-    shards: readonly ShardFacts[],
+    shards: readonly ShardDescriptor[],
     at: number,
   ): void {
     const isFit = (to: readonly number[]): boolean => nodes.every((node) => node.isFit || !to.includes(node.id));

@@ -1,6 +1,6 @@
 // The conditions under which a requested split is rejected.
-import type { ShardFacts } from '../proto/group-words.js';
-import type { Outgrown } from '../proto/placement.js';
+import type { ShardDescriptor } from '../proto/group-words.js';
+import type { AutoSplitRequest } from '../proto/placement.js';
 import type { SplitLimits } from '../proto/splitting.js';
 import type { Choices } from './choices.js';
 import type { PlanNode } from './plan-input.js';
@@ -9,7 +9,7 @@ import type { PlanNode } from './plan-input.js';
 const BY_LOAD_OF_NODE_MAX = 4;
 
 export interface Circumstances {
-  readonly shards: readonly ShardFacts[];
+  readonly shards: readonly ShardDescriptor[];
   readonly nodes: readonly PlanNode[];
   /** The members of the meta group. */
   readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
@@ -19,7 +19,7 @@ export interface Circumstances {
 }
 
 /** Returns the reason why the shard must not be split automatically, or '' if it may be. */
-export function objectionTo({ by, limit, start, end }: Outgrown, shard: ShardFacts, now: Circumstances): string {
+export function objectionTo({ by, limit, start, end }: AutoSplitRequest, shard: ShardDescriptor, now: Circumstances): string {
   if (now.limits[by] !== limit) return 'the split limit has changed since the request';
   if (shard.start !== keyOfBase64(start) || shard.end !== keyOfBase64(end)) return 'the shard has been split since the request';
   if ((now.choices.pins.get(shard.group) ?? now.choices.leaders.get(shard.group)) !== undefined)
@@ -36,7 +36,7 @@ export function objectionTo({ by, limit, start, end }: Outgrown, shard: ShardFac
 }
 
 /** Returns an error message if one of the shard's nodes is at its shard limit, and '' otherwise. */
-export function lackOfRoom({ nodes }: ShardFacts, shards: readonly ShardFacts[], ofNodeMax: number): string {
+export function lackOfRoom({ nodes }: ShardDescriptor, shards: readonly ShardDescriptor[], ofNodeMax: number): string {
   if (shards.length < ofNodeMax) return '';
   const full = nodes.find((node) => shards.filter((other) => other.nodes.includes(node)).length >= ofNodeMax);
   return full === undefined ? '' : `node ${full} has reached its limit of ${ofNodeMax} shards. Add nodes first`;

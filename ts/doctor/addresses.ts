@@ -61,7 +61,7 @@ function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {
         remedy:
           'Correct `--endpoints`. If that node should be a member, back up its data, then start it with an empty data directory and `--join`.',
       };
-    } else if (failure !== undefined && !status.replicas.some((node) => node.address === address)) {
+    } else if (failure !== undefined && !status.nodes.some((node) => node.address === address)) {
       yield {
         code: 'endpoint-silent',
         severity: 'note',

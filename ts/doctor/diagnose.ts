@@ -36,7 +36,7 @@ export interface Diagnosis {
 }
 
 /** The status to diagnose when no node responded. */
-export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, replicas: [] };
+export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, nodes: [] };
 
 /**
  * Runs all checks.
@@ -44,7 +44,7 @@ export const EMPTY_STATUS: ClusterStatus = { clusterId: '', leader: null, replic
  * @param probes - The results of querying each address directly. The web console cannot do that, and passes none.
  */
 export function diagnose(status: ClusterStatus, probes: readonly Probe[] = []): Diagnosis {
-  const reachableNodes = status.replicas.filter(({ reachable }) => reachable);
+  const reachableNodes = status.nodes.filter(({ reachable }) => reachable);
   const nodesWithVitals = reachableNodes.flatMap(({ vitals, ...node }) => (vitals === undefined ? [] : [{ ...node, vitals }]));
   const results = Object.entries(CHECKS).map(([name, check]) =>
     runCheck(name, check, { status, probes, reachableNodes, nodesWithVitals }),

@@ -1,5 +1,5 @@
 // The types that all doctor checks share.
-import type { ClusterStatus, ReplicaStatus } from '../proto/status.js';
+import type { ClusterStatus, NodeStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
 /**
@@ -27,9 +27,9 @@ export type Probe = { readonly address: string } & (
 export interface CheckInput {
   readonly status: ClusterStatus;
   readonly probes: readonly Probe[];
-  readonly reachableNodes: readonly ReplicaStatus[];
+  readonly reachableNodes: readonly NodeStatus[];
   /** The reachable nodes that reported vitals (disk, clock and latency measurements). */
-  readonly nodesWithVitals: readonly (ReplicaStatus & { readonly vitals: Vitals })[];
+  readonly nodesWithVitals: readonly (NodeStatus & { readonly vitals: Vitals })[];
 }
 
 /**

@@ -1,6 +1,6 @@
 // Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
 import { counted, named } from '../base/words.js';
-import type { ReplicaRole, ReplicaStatus } from '../proto/status.js';
+import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
 import { type GroupHealth, assessGroups, isParticipating } from './standing.js';
 
@@ -12,7 +12,7 @@ const ELECTIONS_MAX = 5;
 export const checkGroups: Check = function* ({ status, reachableNodes, nodesWithVitals }) {
   if (reachableNodes.length === 0) return undefined;
   if (status.clusterId === '') {
-    const unreachableIds = idsOf(status.replicas.filter(({ reachable }) => !reachable));
+    const unreachableIds = idsOf(status.nodes.filter(({ reachable }) => !reachable));
     yield {
       code: 'not-formed',
       severity: 'critical',
@@ -104,7 +104,7 @@ export const checkNodes: Check = function* (input) {
   if (reachableNodes.length === 0) return undefined;
   const { metaGroup, shards } = assessGroups(status);
   const allGroups = [...new Set([metaGroup, ...shards])];
-  for (const node of status.replicas) {
+  for (const node of status.nodes) {
     if (!node.reachable) yield unreachableNodeFinding(node, input, metaGroup);
     else if (isUnhealthy(node, status.clusterId !== '')) yield unhealthyNodeFinding(node);
     else yield* checkReplicationLag(node, allGroups);
@@ -128,10 +128,10 @@ export const checkNodes: Check = function* (input) {
       remedy: 'If you need fault tolerance, add nodes with `eraft serve --join`. Otherwise run `eraft backup` regularly.',
     };
   }
-  return `${reachableNodes.filter(isParticipating).length} of ${status.replicas.length} active`;
+  return `${reachableNodes.filter(isParticipating).length} of ${status.nodes.length} active`;
 };
 
-function unreachableNodeFinding({ id }: ReplicaStatus, { reachableNodes }: CheckInput, metaGroup: GroupHealth): Finding {
+function unreachableNodeFinding({ id }: NodeStatus, { reachableNodes }: CheckInput, metaGroup: GroupHealth): Finding {
   const peerReports = reachableNodes.flatMap(({ peers = [] }) => peers).filter((peer) => peer.id === id);
   const refused = peerReports.find((peer) => peer.refused !== undefined)?.refused;
   if (refused !== undefined) {
@@ -157,7 +157,7 @@ function unreachableNodeFinding({ id }: ReplicaStatus, { reachableNodes }: Check
   };
 }
 
-const REMEDY_BY_ROLE: Partial<Record<ReplicaRole, string>> = {
+const REMEDY_BY_ROLE: Partial<Record<NodeRole, string>> = {
   failed: 'Read the log of the node and check its disk, then restart it.',
   unknown: 'Put the original data directory of the node back, or start it with an empty directory and `--join`.',
   removed: 'Stop the node and delete its data directory.',
@@ -165,12 +165,12 @@ const REMEDY_BY_ROLE: Partial<Record<ReplicaRole, string>> = {
     'Start the other nodes, and check `--peers`. If this node has lost its data, start it with an empty directory and `--join`.',
 };
 
-function isUnhealthy(node: ReplicaStatus, isFormed: boolean): boolean {
+function isUnhealthy(node: NodeStatus, isFormed: boolean): boolean {
   if (node.problem !== undefined && node.vitals?.receiving !== true) return true;
   return node.role === 'blank' ? isFormed : !isParticipating(node);
 }
 
-function unhealthyNodeFinding(node: ReplicaStatus): Finding {
+function unhealthyNodeFinding(node: NodeStatus): Finding {
   const { id, role, problem = `its role is "${role}"` } = node;
   return {
     code: 'node-troubled',
@@ -181,7 +181,7 @@ function unhealthyNodeFinding(node: ReplicaStatus): Finding {
   };
 }
 
-function* checkReplicationLag({ id, problem }: ReplicaStatus, allGroups: readonly GroupHealth[]): Generator<Finding> {
+function* checkReplicationLag({ id, problem }: NodeStatus, allGroups: readonly GroupHealth[]): Generator<Finding> {
   const lags = allGroups
     .flatMap(({ nodes: voters, lags }) => (voters.includes(id) ? lags : [])) // learners are expected to lag
     .filter(({ node, entries, snapshot }) => node === id && (snapshot || entries > LAG_ENTRIES_MAX));

@@ -17,20 +17,20 @@ export function formatSplitLimits({ size, load }: SplitLimits): string {
 }
 
 /** Returns one line for each shard that exceeds a split limit but could not be split. */
-export function unsplitShardWarnings({ replicas, shards }: ClusterStatus): string[] {
-  return replicas
-    .flatMap(({ unsplit = [] }) => unsplit)
+export function unsplitShardWarnings({ nodes, shards }: ClusterStatus): string[] {
+  return nodes
+    .flatMap(({ blockedSplits = [] }) => blockedSplits)
     .map(
-      ({ shard, by, limit, why }) =>
-        `${shards ? `shard ${shard}` : 'the store'} is ${formatOverLimit(by, limit)}, but has not been split: ${why}`,
+      ({ shard, by, limit, reason }) =>
+        `${shards ? `shard ${shard}` : 'the store'} is ${formatOverLimit(by, limit)}, but has not been split: ${reason}`,
     );
 }
 
-export function blockedTransactionWarnings({ replicas }: ClusterStatus): string[] {
-  return replicas
-    .flatMap(({ stuckLoans = [] }) => stuckLoans)
+export function blockedTransactionWarnings({ nodes }: ClusterStatus): string[] {
+  return nodes
+    .flatMap(({ blockedTransactions = [] }) => blockedTransactions)
     .map(
-      ({ shard, home }) =>
-        `some keys of shard ${shard} are locked by a transaction that only its coordinator, shard ${home}, can finish. Check that the nodes of shard ${home} are running and have free disk space`,
+      ({ shard, coordinator }) =>
+        `some keys of shard ${shard} are locked by a transaction that only its coordinator, shard ${coordinator}, can finish. Check that the nodes of shard ${coordinator} are running and have free disk space`,
     );
 }

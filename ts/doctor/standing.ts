@@ -1,6 +1,6 @@
 // Derives the health of each Raft group from the cluster status.
-import type { ClusterStatus, ReplicaStatus, ShardStatus } from '../proto/status.js';
-import type { Lag } from '../proto/vitals.js';
+import type { ClusterStatus, NodeStatus, ShardStatus } from '../proto/status.js';
+import type { FollowerLag } from '../proto/vitals.js';
 import { idsOf } from './finding.js';
 
 export interface GroupHealth extends ShardStatus {
@@ -8,10 +8,10 @@ export interface GroupHealth extends ShardStatus {
   readonly missing: readonly number[];
   /** `down`: no quorum. `leaderless`: a quorum but no leader. `exposed`: serving, but some voters are missing. */
   readonly state: 'down' | 'leaderless' | 'exposed' | 'well';
-  readonly lags: readonly Lag[];
+  readonly lags: readonly FollowerLag[];
 }
 
-export function isParticipating({ role }: ReplicaStatus): boolean {
+export function isParticipating({ role }: NodeStatus): boolean {
   return ['leader', 'follower', 'candidate', 'preCandidate'].includes(role);
 }
 
@@ -20,9 +20,9 @@ export function isParticipating({ role }: ReplicaStatus): boolean {
  * all keys, and is the only element of `shards`.
  */
 export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; shards: readonly GroupHealth[] } {
-  const { replicas, learners = [] } = status;
-  const active = new Set(idsOf(replicas.filter(isParticipating)));
-  const lags = replicas.flatMap(({ vitals }) => vitals?.lags ?? []).filter(({ node }) => active.has(node));
+  const { nodes, learners = [] } = status;
+  const active = new Set(idsOf(nodes.filter(isParticipating)));
+  const lags = nodes.flatMap(({ vitals }) => vitals?.lags ?? []).filter(({ node }) => active.has(node));
   const assess = (shard: ShardStatus): GroupHealth => {
     const missing = shard.nodes.filter((node) => !active.has(node));
     const isDown = 2 * missing.length >= shard.nodes.length;
@@ -33,9 +33,9 @@ export function assessGroups(status: ClusterStatus): { metaGroup: GroupHealth; s
     const state = leader === null ? stateWithoutLeader : stateWithLeader;
     return { ...shard, leader, missing, state, lags: lags.filter((lag) => lag.shard === shard.id) };
   };
-  const voters = idsOf(replicas).filter((id) => !learners.includes(id));
-  const bytes = Math.max(0, ...replicas.map(({ storeBytes = 0 }) => storeBytes));
-  const leader = status.leader ?? replicas.find(({ role }) => role === 'leader')?.id ?? null;
+  const voters = idsOf(nodes).filter((id) => !learners.includes(id));
+  const bytes = Math.max(0, ...nodes.map(({ storeBytes = 0 }) => storeBytes));
+  const leader = status.leader ?? nodes.find(({ role }) => role === 'leader')?.id ?? null;
   const metaGroup = assess({ id: 1, start: '', end: null, nodes: voters, learners, leader, bytes });
   return { metaGroup, shards: status.shards?.map(assess) ?? [metaGroup] };
 }

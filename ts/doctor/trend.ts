@@ -1,5 +1,5 @@
 // Computes the time series for the last hour of a cluster. Each point is derived from two consecutive statuses.
-import type { ReplicaStatus } from '../proto/status.js';
+import type { NodeStatus } from '../proto/status.js';
 import type { Vitals } from '../proto/vitals.js';
 
 export const SAMPLE_INTERVAL_MS = 5_000;
@@ -17,7 +17,7 @@ export interface TrendPoint {
   readonly storeBytes: number;
 }
 
-export function computeTrendPoint(timeMs: number, previousNodes: readonly ReplicaStatus[], currentNodes: readonly ReplicaStatus[]): TrendPoint {
+export function computeTrendPoint(timeMs: number, previousNodes: readonly NodeStatus[], currentNodes: readonly NodeStatus[]): TrendPoint {
   const pairs = currentNodes.flatMap(({ id, vitals: current }) => {
     const previous = previousNodes.find((node) => node.id === id)?.vitals;
     return current && previous?.startedMs === current.startedMs && previous.uptimeMs < current.uptimeMs ? [{ previous, current }] : [];

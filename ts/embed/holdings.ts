@@ -1,4 +1,4 @@
-import { decodeGroupConf, foundedBy, type GroupConf } from '../proto/group-conf.js';
+import { decodeGroupConf, initialConf, type GroupConf } from '../proto/group-conf.js';
 import type { GroupRecovery, Snapshot } from '../storage/index.js';
 
 /** The end of one group's log in a data directory, as input to unsafe recovery. */
@@ -20,7 +20,7 @@ export function holdingsOf(group: GroupRecovery, arrived: Snapshot | null, id: n
   const lastTerm = group.termRuns.at(-1) ?? group.compactedTerm;
   const isBeyond = arrived !== null && (arrived.term - lastTerm || arrived.index - lastIndex) > 0;
   const found = isBeyond ? arrived.conf : (confRecords.at(-1)?.conf ?? group.conf);
-  const conf = found === undefined || found.length === 0 ? foundedBy([id]) : decodeGroupConf(found);
+  const conf = found === undefined || found.length === 0 ? initialConf([id]) : decodeGroupConf(found);
   if (!isBeyond) return { lastTerm, lastIndex, snapshot: '', conf };
   return { lastTerm: arrived.term, lastIndex: arrived.index, snapshot: arrived.id, conf };
 }

@@ -4,7 +4,7 @@ import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/network/endpoints.js';
 import type { Joined, Newcomer } from '../kv/replica.js';
 import { decodeError } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
+import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
 import type { Tls } from '../tls/tls.js';
@@ -120,8 +120,8 @@ async function askAtPeerPort(
   tls?: Tls,
   token?: string,
 ): Promise<MembersReply | null> {
-  const question = encodeMembersRequest({ what: 'join', ...newcomer }, token);
-  writeFrameHeader(question, 0, FRAME.members, DEFAULT_GROUP, 1, PATIENCE_MS);
+  const question = encodeMembersRequest({ type: 'join', ...newcomer }, token);
+  writeFrameHeader(question, 0, FRAME.members, META_GROUP, 1, PATIENCE_MS);
   const answer = await askAsGuest(address, question, PATIENCE_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
     return null;
@@ -134,7 +134,7 @@ async function askAtPeerPort(
 
 /** Converts the cluster's reply to the id and configuration with which the new node starts. */
 export function joinedOf(
-  { founders, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
+  { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
   { uid }: Newcomer,
 ): Joined {
   const own = nodes.find((node) => node.uid === uid);
@@ -145,7 +145,7 @@ export function joinedOf(
   ]);
   return {
     id: own.id,
-    founders,
+    founders: bootstrapId,
     index,
     conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },
   };

@@ -16,7 +16,7 @@ import { closedError } from '../client/view.js';
 import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
 import { tlsOf } from '../kv/replica-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
-import type { ReplicaRole } from '../kv/status/status.js';
+import type { NodeRole } from '../kv/status/status.js';
 import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
 import { type Home, ownHome } from './home.js';
 import { keepingAlive } from './keep-alive.js';
@@ -44,7 +44,7 @@ export interface StoreEvents {
    */
   leader: [leader: { readonly id: number; readonly address: string }];
   /** This node's role or Raft term has changed. */
-  state: [role: ReplicaRole, term: number];
+  state: [role: NodeRole, term: number];
   /**
    * The node has stopped because of an unrecoverable error, such as a disk failure. All later reads and writes reject
    * with it.
@@ -216,7 +216,7 @@ export class Store extends KeyValueClient {
    * @example
    * if (store.role === 'leader') console.log('this node is the leader');
    */
-  get role(): ReplicaRole {
+  get role(): NodeRole {
     return this.#home.facts.role;
   }
 

@@ -15,7 +15,7 @@ import { checkOptions, type NodeOptions, replicaOptionsOf } from '../embed/optio
 import { type RecoverOptions, recover } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
 import { ReplicaNode } from '../kv/replica.js';
-import type { ReplicaRole } from '../kv/status/status.js';
+import type { NodeRole } from '../kv/status/status.js';
 import { Engine } from './engine.js';
 import { demandStateMachine, messageOf, type QueryOptions, type StateMachine } from './state-machine.js';
 
@@ -187,7 +187,7 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
   }
 
   /** This node's current role, such as `'leader'` or `'follower'`. The `state` event reports changes. */
-  get role(): ReplicaRole {
+  get role(): NodeRole {
     return this.#node.service.role;
   }
 

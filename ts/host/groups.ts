@@ -1,5 +1,5 @@
 import { Atlas } from '../cluster/atlas.js';
-import type { GroupWord } from '../proto/group-words.js';
+import type { ControlMessage } from '../proto/group-words.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
 import type { RaftDriver } from './group.js';
 import type { Replica, EntryCounts, NodeContext } from './hosted.js';
@@ -134,7 +134,7 @@ export class Scheduler<Waiter> {
   }
 
   /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
-  sendPlacementCommand(command: GroupWord): void {
+  sendPlacementCommand(command: ControlMessage): void {
     const leader = this.shardMap.find(command.group)?.leader ?? 0;
     if (leader === this.#options.id) this.placementCommands.handle(command);
     else if (leader !== 0) this.controlMessages.send(leader, command);

@@ -19,7 +19,7 @@
 import { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import type { Atlas } from '../cluster/atlas.js';
-import type { GroupWord } from '../proto/group-words.js';
+import type { ControlMessage } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
 import { StorageResponses } from './answers.js';
@@ -258,7 +258,7 @@ export class MultiRaft<Waiter> {
   }
 
   /** Sends a placement command to the last known leader of its group. Delivery is not guaranteed. */
-  sendPlacementCommand(command: GroupWord): void {
+  sendPlacementCommand(command: ControlMessage): void {
     this.#scheduler.sendPlacementCommand(command);
   }
 

@@ -82,7 +82,7 @@ export class Desks implements MultiRaftService<Pending> {
       this.router.askPeer(frame, from, to, deadlineMs);
     // A replicated state machine is never split, because each of its nodes needs the whole journal.
     this.#splitter = new Splitter(this.#context, kindOf(options.founders) === 'engine' ? new Map() : this.shards.all);
-    const ofShards = () => ({ unsplit: this.#splitter.unsplit, stuckLoans: this.shards.stuckLoans });
+    const ofShards = () => ({ blockedSplits: this.#splitter.unsplit, blockedTransactions: this.shards.stuckLoans });
     this.board = new StatusBoard(options, ofShards, askPeer);
     this.#cuts = new CutDesk(this.#context, { ...options, shards: this.shards, forwards: this.forwards, askPeer });
     this.bytes = new BackupBytes(this.#context, this.snapshots, this.#cuts.cutter);
@@ -171,7 +171,7 @@ export class Desks implements MultiRaftService<Pending> {
   }
 
   onForward(from: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
-    if (kind === PEER_FRAME.forwarded) {
+    if (kind === PEER_FRAME.forwardReply) {
       this.forwards.onAnswer(from, head, frame);
       return;
     }

@@ -1,7 +1,7 @@
 import type { Timer } from '../base/clock.js';
 import type { RaftDriver } from '../host/group.js';
-import { COMMAND, loneCommandFrame } from '../proto/command-batch.js';
-import { FRAME, frameOf } from '../proto/frame.js';
+import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
+import { FRAME, encodeFrame } from '../proto/frame.js';
 import type { KvContext } from './context.js';
 import type { Pending } from './pending.js';
 
@@ -21,7 +21,7 @@ const NEVER = Number.POSITIVE_INFINITY;
 
 /** Returns a write that changes no key. Its log entry only advances log time. */
 export function timeFrame(group: number): Uint8Array {
-  return loneCommandFrame(group, COMMAND.expire, '');
+  return encodeSingleCommand(group, COMMAND.expire, '');
 }
 
 /**
@@ -130,7 +130,7 @@ export class Expiry {
     const reply = ([kind]: Uint8Array): void => {
       if (kind === FRAME.leader || group.isStopped) return;
       this.#holdUntil = Number.NEGATIVE_INFINITY;
-      if (kind === FRAME.written) this.#awaited = group.applier.target;
+      if (kind === FRAME.writeReply) this.#awaited = group.applier.target;
       else this.#end(AFTER_FAILURE_MS);
       group.applyNow();
       group.schedule();
@@ -156,7 +156,7 @@ export class Expiry {
       if (status !== 0) this.#end(AFTER_FAILURE_MS);
       else if (this.#isDone()) this.#end(PAUSE_MS);
       else if (end === start) this.#writeTime();
-      else this.#write(frameOf(FRAME.write, id, 0, 0, bytes.subarray(start, end)));
+      else this.#write(encodeFrame(FRAME.write, id, 0, 0, bytes.subarray(start, end)));
     });
     machine.findExpired(id, tag);
   }

@@ -53,9 +53,9 @@ export class LocalShards {
   }
 
   /** The shards whose keys are blocked by an unresolved transaction, for the status. At most 32 are listed. */
-  get stuckLoans(): { shard: number; home: number }[] {
+  get stuckLoans(): { shard: number; coordinator: number }[] {
     return [...this.all]
-      .flatMap(([shard, { loans }]) => loans.awaitedHomes.map((home) => ({ shard, home })))
+      .flatMap(([shard, { loans }]) => loans.awaitedHomes.map((home) => ({ shard, coordinator: home })))
       .slice(0, 32);
   }
 

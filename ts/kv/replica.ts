@@ -7,7 +7,7 @@ import { clearInterval, setInterval } from '../base/timers.js';
 import { MultiRaft } from '../host/host.js';
 import { StorageSnapshotFiles } from '../host/snapshots/in-storage.js';
 import type { BusyPoller } from '../host/vigil.js';
-import { DEFAULT_GROUP } from '../proto/frame.js';
+import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
 import { worstOf } from '../tls/status.js';
@@ -20,7 +20,7 @@ import { checked, folderOf, type ReplicaOptions, tlsOf, vigilOf } from './replic
 import { KvService, type LeaderHint } from './service.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
 import { shardsHere } from './status/shard-list.js';
-import type { ReplicaRole } from './status/status.js';
+import type { NodeRole } from './status/status.js';
 import { VitalSigns } from './status/vital-signs.js';
 
 export type { Joined, Newcomer } from './data-folder.js';
@@ -28,7 +28,7 @@ export type { Environment, ReplicaOptions } from './replica-options.js';
 
 export interface ReplicaEvents {
   leader: [leader: LeaderHint];
-  state: [role: ReplicaRole, term: number];
+  state: [role: NodeRole, term: number];
   failed: [error: EraftError];
 }
 
@@ -104,7 +104,7 @@ export class ReplicaNode {
         id,
         initialCluster: founders,
         joined,
-        metaGroupId: DEFAULT_GROUP,
+        metaGroupId: META_GROUP,
         storage,
         snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
@@ -223,10 +223,10 @@ export class ReplicaNode {
       commitIndex: raft.commit,
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
-      revision: down ? 0 : this.#storage.stateMachine.revision(DEFAULT_GROUP),
+      revision: down ? 0 : this.#storage.stateMachine.revision(META_GROUP),
       ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
-        (each) => each.id !== DEFAULT_GROUP && each.applier.applied > 0 && each.raft.leader === 0,
+        (each) => each.id !== META_GROUP && each.applier.applied > 0 && each.raft.leader === 0,
       ).length,
       logBytes,
       storeBytes,

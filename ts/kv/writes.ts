@@ -205,7 +205,7 @@ export class Writes {
       }
       const length = u32At(slab, at);
       const from = at + BATCH_PREFIX_BYTES;
-      writeFrameHeader(slab, from - FRAME_HEADER_BYTES, FRAME.written, pending.group, pending.request, 0);
+      writeFrameHeader(slab, from - FRAME_HEADER_BYTES, FRAME.writeReply, pending.group, pending.request, 0);
       pending.reply(slab.subarray(from - FRAME_HEADER_BYTES, from + length));
       at = from + Math.ceil(length / 8) * 8;
     }

@@ -13,9 +13,9 @@
 import { randomBytes } from 'node:crypto';
 import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
-import { DEFAULT_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
+import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
 import { u16At, u32At } from './integers.js';
-import { assertLittleEndian, ByteScratch, WordScratch } from './scratch.js';
+import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './scratch.js';
 import { malformed, readI64, TableReader } from './table.js';
 
 /** Command kinds. proto/command.fbs describes each kind and each flag. */
@@ -29,7 +29,7 @@ export const COMMAND = {
   register: 7,
   touch: 8,
   expire: 9,
-  keep: 10,
+  retainChanges: 10,
   lock: 11,
   renew: 12,
   unlock: 13,
@@ -41,45 +41,45 @@ export const COMMAND = {
   uses: 20,
   unchanged: 21,
   journal: 32,
-  lend: 33,
-  borrow: 34,
-  release: 35,
-  return: 36,
+  prepare: 33,
+  import: 34,
+  decide: 35,
+  resolve: 36,
   forget: 37,
 } as const;
 
-export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, fenced: 16, wide: 32 } as const;
+export const COMMAND_FLAG = { previous: 1, fromEnd: 2, resp3: 4, ifUnchanged: 8, aclScoped: 16, crossShard: 32 } as const;
 export const COMMAND_HEADER_BYTES = 24;
 
 /** The smallest valid key: a single zero byte. */
-export const FIRST_KEY: Uint8Array = new Uint8Array(1);
+export const SMALLEST_KEY: Uint8Array = new Uint8Array(1);
 
-const HEADERS_AT = 72;
-const SECRET_AT = 48;
+const HEADERS_OFFSET = 72;
+const SECRET_OFFSET = 48;
 const HEADER_WORDS = COMMAND_HEADER_BYTES / 4;
 /** The size of an empty batch, without the frame header. */
-export const BATCH_BYTES_EMPTY = HEADERS_AT + 4;
+export const BATCH_BYTES_EMPTY = HEADERS_OFFSET + 4;
 
-const TWO_32 = 0x1_0000_0000;
+const TWO_POW_32 = 0x1_0000_0000;
 const NO_BYTES = new Uint8Array(0);
 
 /** A position in a `CommandBuffer`. It marks a boundary between calls, or a point to roll back to. */
-export interface Mark {
-  readonly headers: number;
+export interface BatchPosition {
+  readonly headerCount: number;
   readonly dataBytes: number;
 }
 
 /** Accumulates encoded commands until they are copied into one or more frames. */
-export class CommandScratch {
-  readonly #words = new WordScratch(8 * HEADER_WORDS);
-  readonly #data = new ByteScratch(1024);
+export class CommandBuffer {
+  readonly #words = new Uint32Buffer(8 * HEADER_WORDS);
+  readonly #data = new ByteBuffer(1024);
 
-  get heldBytes(): number {
-    return this.#words.heldBytes + this.#data.heldBytes;
+  get allocatedBytes(): number {
+    return this.#words.allocatedBytes + this.#data.allocatedBytes;
   }
 
   /** The number of command headers, including those of sub-commands. */
-  get headers(): number {
+  get headerCount(): number {
     return this.#words.length / HEADER_WORDS;
   }
 
@@ -101,34 +101,34 @@ export class CommandScratch {
   add(kind: number, flags: number, parts: number, key: Bytes, value: Bytes = NO_BYTES, number = 0): void {
     const keyBytes = this.#data.append(key);
     const valueBytes = this.#data.append(value);
-    const at = this.#words.length;
-    const words = this.#words.room(HEADER_WORDS);
-    const high = number === 0 ? 0 : Math.floor(number / TWO_32);
-    words[at] = kind | (flags << 8) | (parts << 16);
-    words[at + 1] = keyBytes;
-    words[at + 2] = valueBytes;
-    words[at + 3] = 0;
-    words[at + 4] = number - high * TWO_32;
-    words[at + 5] = high;
-    this.#words.length = at + HEADER_WORDS;
+    const offset = this.#words.length;
+    const words = this.#words.reserve(HEADER_WORDS);
+    const high = number === 0 ? 0 : Math.floor(number / TWO_POW_32);
+    words[offset] = kind | (flags << 8) | (parts << 16);
+    words[offset + 1] = keyBytes;
+    words[offset + 2] = valueBytes;
+    words[offset + 3] = 0;
+    words[offset + 4] = number - high * TWO_POW_32;
+    words[offset + 5] = high;
+    this.#words.length = offset + HEADER_WORDS;
   }
 
   /** Returns the key length of the most recently added command. */
   lastKeyBytes(): number {
-    return this.#words.room(0)[this.#words.length - HEADER_WORDS + 1] ?? 0;
+    return this.#words.reserve(0)[this.#words.length - HEADER_WORDS + 1] ?? 0;
   }
 
   lastValueBytes(): number {
-    return this.#words.room(0)[this.#words.length - HEADER_WORDS + 2] ?? 0;
+    return this.#words.reserve(0)[this.#words.length - HEADER_WORDS + 2] ?? 0;
   }
 
-  mark(): Mark {
-    return { headers: this.headers, dataBytes: this.#data.length };
+  mark(): BatchPosition {
+    return { headerCount: this.headerCount, dataBytes: this.#data.length };
   }
 
   /** Discards everything that was added after the given position. */
-  rollBack(headers: number, dataBytes: number): void {
-    this.#words.length = headers * HEADER_WORDS;
+  rollBack(headerCount: number, dataBytes: number): void {
+    this.#words.length = headerCount * HEADER_WORDS;
     this.#data.length = dataBytes;
   }
 
@@ -136,12 +136,12 @@ export class CommandScratch {
     this.rollBack(0, 0);
   }
 
-  copyHeaders(frame: Uint8Array, at: number, from: number, to: number): number {
-    return this.#words.copyTo(frame, at, from * HEADER_WORDS, to * HEADER_WORDS);
+  copyHeaders(frame: Uint8Array, offset: number, from: number, to: number): number {
+    return this.#words.copyTo(frame, offset, from * HEADER_WORDS, to * HEADER_WORDS);
   }
 
-  copyData(frame: Uint8Array, at: number, from: number, to: number): number {
-    return this.#data.copyTo(frame, at, from, to);
+  copyData(frame: Uint8Array, offset: number, from: number, to: number): number {
+    return this.#data.copyTo(frame, offset, from, to);
   }
 }
 
@@ -149,36 +149,36 @@ export class CommandScratch {
  * Allocates a write frame and fills in its FlatBuffers layout. The caller must still copy in the commands and call
  * `stampSession` and `stampRequest`.
  */
-export function emptyWriteFrame(headers: number, dataBytes: number): Buffer {
-  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headers * COMMAND_HEADER_BYTES + dataBytes);
+export function allocateWriteFrame(headerCount: number, dataBytes: number): Buffer {
+  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + BATCH_BYTES_EMPTY + headerCount * COMMAND_HEADER_BYTES + dataBytes);
   const body = FRAME_HEADER_BYTES;
-  frame.fill(0, 0, body + HEADERS_AT);
+  frame.fill(0, 0, body + HEADERS_OFFSET);
   frame.writeUInt32LE(20, body);
   writeVtable(frame, body + 4);
   frame.writeInt32LE(16, body + 20);
-  frame.writeUInt32LE(HEADERS_AT - 4 - 56, body + 56);
-  const dataAt = HEADERS_AT + headers * COMMAND_HEADER_BYTES;
-  frame.writeUInt32LE(dataAt - 60, body + 60);
-  frame.writeUInt32LE(headers, body + HEADERS_AT - 4);
-  frame.writeUInt32LE(dataBytes, body + dataAt);
+  frame.writeUInt32LE(HEADERS_OFFSET - 4 - 56, body + 56);
+  const dataOffset = HEADERS_OFFSET + headerCount * COMMAND_HEADER_BYTES;
+  frame.writeUInt32LE(dataOffset - 60, body + 60);
+  frame.writeUInt32LE(headerCount, body + HEADERS_OFFSET - 4);
+  frame.writeUInt32LE(dataBytes, body + dataOffset);
   return frame;
 }
 
-function writeVtable(frame: Buffer, at: number): void {
+function writeVtable(frame: Buffer, offset: number): void {
   // The vtable size, the table size, then the offsets of session, sequence, acknowledged, secret, headers and data.
   const words = [16, 44, 4, 12, 20, 28, 36, 40];
-  for (let i = 0; i < words.length; i++) frame.writeUInt16LE(words[i] ?? 0, at + 2 * i);
+  for (let i = 0; i < words.length; i++) frame.writeUInt16LE(words[i] ?? 0, offset + 2 * i);
 }
 
 /** The offset of the first command header in a write frame. */
-export const WRITE_FRAME_HEADERS_AT = FRAME_HEADER_BYTES + HEADERS_AT;
+export const WRITE_FRAME_HEADERS_OFFSET = FRAME_HEADER_BYTES + HEADERS_OFFSET;
 
-export function writeFrameDataAt(headers: number): number {
-  return WRITE_FRAME_HEADERS_AT + headers * COMMAND_HEADER_BYTES + 4;
+export function writeFrameDataOffset(headerCount: number): number {
+  return WRITE_FRAME_HEADERS_OFFSET + headerCount * COMMAND_HEADER_BYTES + 4;
 }
 
 /** A session id, and the secret that proves ownership of the session: 8 random bytes that are not all zero. */
-export interface SessionName {
+export interface SessionCredentials {
   /** The revision of the command that registered the session. */
   readonly id: number;
   readonly secret: Uint8Array;
@@ -189,19 +189,19 @@ export interface SessionName {
  *
  * @param random - A seeded generator, for simulations. Default: the operating system's generator.
  */
-export function drawSecret(random?: Random): Uint8Array {
+export function generateSessionSecret(random?: Random): Uint8Array {
   const secret = random === undefined ? randomBytes(8) : Buffer.alloc(8);
-  if (random !== undefined) for (const at of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_32), at);
+  if (random !== undefined) for (const offset of [0, 4]) secret.writeUInt32LE(Math.floor(random() * TWO_POW_32), offset);
   secret[0] = (secret[0] ?? 0) | 1; // an all-zero secret means "no session"
   return secret;
 }
 
 /** Writes the session fields into the body. They must be identical in every retry of the batch. */
-export function stampSession(frame: Buffer, session: SessionName, sequence: number, acknowledged: number): void {
-  putU64(frame, FRAME_HEADER_BYTES + 24, session.id);
-  putU64(frame, FRAME_HEADER_BYTES + 32, sequence);
-  putU64(frame, FRAME_HEADER_BYTES + 40, acknowledged);
-  frame.set(session.secret, FRAME_HEADER_BYTES + SECRET_AT);
+export function stampSession(frame: Buffer, session: SessionCredentials, sequence: number, acknowledged: number): void {
+  writeU64(frame, FRAME_HEADER_BYTES + 24, session.id);
+  writeU64(frame, FRAME_HEADER_BYTES + 32, sequence);
+  writeU64(frame, FRAME_HEADER_BYTES + 40, acknowledged);
+  frame.set(session.secret, FRAME_HEADER_BYTES + SECRET_OFFSET);
 }
 
 /** Writes the frame header. It is not part of the batch, and is rewritten for every retry. */
@@ -210,41 +210,41 @@ export function stampRequest(
   kind: number,
   request: number,
   deadlineMs: number,
-  group = DEFAULT_GROUP,
+  group = META_GROUP,
 ): void {
   writeFrameHeader(frame, 0, kind, group, request, deadlineMs);
 }
 
 /** Encodes a write frame that has one command and no session. */
-export function loneCommandFrame(
+export function encodeSingleCommand(
   group: number,
   kind: number,
   key: Bytes,
   { flags = 0, value, number }: Partial<Pick<DecodedCommand, 'flags' | 'value' | 'number'>> = {},
 ): Buffer {
-  const scratch = new CommandScratch();
-  scratch.add(kind, flags, 0, key, value, number);
-  const frame = emptyWriteFrame(1, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, 1);
-  scratch.copyData(frame, writeFrameDataAt(1), 0, scratch.dataBytes);
+  const buffer = new CommandBuffer();
+  buffer.add(kind, flags, 0, key, value, number);
+  const frame = allocateWriteFrame(1, buffer.dataBytes);
+  buffer.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, 1);
+  buffer.copyData(frame, writeFrameDataOffset(1), 0, buffer.dataBytes);
   stampRequest(frame, FRAME.write, 0, 0, group);
   return frame;
 }
 
 /** Encodes the batch that registers a session. */
-export function registerFrame(secret: Uint8Array): Buffer {
-  const frame = loneCommandFrame(DEFAULT_GROUP, COMMAND.register, NO_BYTES);
-  frame.set(secret, FRAME_HEADER_BYTES + SECRET_AT);
+export function encodeRegisterFrame(secret: Uint8Array): Buffer {
+  const frame = encodeSingleCommand(META_GROUP, COMMAND.register, NO_BYTES);
+  frame.set(secret, FRAME_HEADER_BYTES + SECRET_OFFSET);
   return frame;
 }
 
 /** The fields of a CommandBatch that can be read without decoding its commands. */
-export interface BatchHead {
+export interface BatchSummary {
   readonly session: number;
   readonly sequence: number;
   readonly acknowledged: number;
   /** The number of command headers, including those of sub-commands. */
-  readonly headers: number;
+  readonly headerCount: number;
 }
 
 /**
@@ -252,11 +252,11 @@ export interface BatchHead {
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function decodeBatchHead(body: Uint8Array): BatchHead {
+export function decodeBatchSummary(body: Uint8Array): BatchSummary {
   const table = new TableReader(body);
-  const headers = table.vector(4, COMMAND_HEADER_BYTES).count;
+  const headerCount = table.vector(4, COMMAND_HEADER_BYTES).count;
   table.vector(5, 1);
-  return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headers };
+  return { session: table.u64(0), sequence: table.u64(1), acknowledged: table.u64(2), headerCount };
 }
 
 /** Returns the batch's session secret as 16 hex digits. Used by tools and tests. */
@@ -284,33 +284,33 @@ export interface DecodedCommand {
  */
 export function decodeCommands(body: Uint8Array): DecodedCommand[] {
   const table = new TableReader(body);
-  const headers = table.vector(4, COMMAND_HEADER_BYTES);
+  const headerVector = table.vector(4, COMMAND_HEADER_BYTES);
   const data = table.vector(5, 1);
   const commands: DecodedCommand[] = [];
-  let at = data.start;
+  let offset = data.start;
   const end = data.start + data.count;
-  for (let i = 0; i < headers.count; i++) {
-    const h = headers.start + i * COMMAND_HEADER_BYTES;
-    const keyEnd = at + u32At(table.bytes, h + 4);
-    const valueEnd = keyEnd + u32At(table.bytes, h + 8);
+  for (let i = 0; i < headerVector.count; i++) {
+    const headerOffset = headerVector.start + i * COMMAND_HEADER_BYTES;
+    const keyEnd = offset + u32At(table.bytes, headerOffset + 4);
+    const valueEnd = keyEnd + u32At(table.bytes, headerOffset + 8);
     if (valueEnd > end) throw malformed('a command extends past the end of the data');
     commands.push({
-      kind: table.bytes[h] ?? 0,
-      flags: table.bytes[h + 1] ?? 0,
-      parts: u16At(table.bytes, h + 2),
-      key: body.subarray(at, keyEnd),
+      kind: table.bytes[headerOffset] ?? 0,
+      flags: table.bytes[headerOffset + 1] ?? 0,
+      parts: u16At(table.bytes, headerOffset + 2),
+      key: body.subarray(offset, keyEnd),
       value: body.subarray(keyEnd, valueEnd),
-      number: readI64(table.bytes, h + 16),
+      number: readI64(table.bytes, headerOffset + 16),
     });
-    at = valueEnd;
+    offset = valueEnd;
   }
-  if (at !== end) throw malformed('trailing data after the last command');
+  if (offset !== end) throw malformed('trailing data after the last command');
   return commands;
 }
 
-function putU64(frame: Buffer, at: number, value: number): void {
-  frame.writeUInt32LE(value % TWO_32, at);
-  frame.writeUInt32LE(Math.floor(value / TWO_32), at + 4);
+function writeU64(frame: Buffer, offset: number, value: number): void {
+  frame.writeUInt32LE(value % TWO_POW_32, offset);
+  frame.writeUInt32LE(Math.floor(value / TWO_POW_32), offset + 4);
 }
 
 assertLittleEndian();

@@ -2,7 +2,7 @@
 // they use the FlatBuffers builder.
 import { Builder } from 'flatbuffers';
 import { ERRORS, EraftError, type ErrorCode, errorCodeOf, type Outcome } from '../base/errors.js';
-import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
+import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import * as wire from './generated/client.js';
 import { TableReader } from './table.js';
 
@@ -35,7 +35,7 @@ export interface Welcome {
   readonly version: number;
   readonly features: Features;
   readonly cluster: string;
-  readonly replica: number;
+  readonly node: number;
   readonly server: string;
   readonly keyBytesMax: number;
   readonly valueBytesMax: number;
@@ -54,17 +54,17 @@ export interface Leader {
 }
 
 export function encodeHello(hello: Hello): Uint8Array {
-  const b = new Builder(256);
-  const cluster = b.createString(hello.cluster);
-  const client = b.createString(hello.client);
-  wire.Hello.startHello(b);
-  wire.Hello.addVersionMin(b, hello.versionMin);
-  wire.Hello.addVersionMax(b, hello.versionMax);
-  wire.Hello.addFeatures(b, hello.features);
-  wire.Hello.addCluster(b, cluster);
-  wire.Hello.addClient(b, client);
-  b.finish(wire.Hello.endHello(b));
-  return frameOf(FRAME.hello, DEFAULT_GROUP, 0, 0, b.asUint8Array());
+  const builder = new Builder(256);
+  const cluster = builder.createString(hello.cluster);
+  const client = builder.createString(hello.client);
+  wire.Hello.startHello(builder);
+  wire.Hello.addVersionMin(builder, hello.versionMin);
+  wire.Hello.addVersionMax(builder, hello.versionMax);
+  wire.Hello.addFeatures(builder, hello.features);
+  wire.Hello.addCluster(builder, cluster);
+  wire.Hello.addClient(builder, client);
+  builder.finish(wire.Hello.endHello(builder));
+  return encodeFrame(FRAME.hello, META_GROUP, 0, 0, builder.asUint8Array());
 }
 
 export function decodeHello(body: Uint8Array): Hello {
@@ -79,22 +79,22 @@ export function decodeHello(body: Uint8Array): Hello {
 }
 
 export function encodeWelcome(welcome: Welcome): Uint8Array {
-  const b = new Builder(256);
-  const cluster = b.createString(welcome.cluster);
-  const server = b.createString(welcome.server);
-  wire.Welcome.startWelcome(b);
-  wire.Welcome.addVersion(b, welcome.version);
-  wire.Welcome.addFeatures(b, welcome.features);
-  wire.Welcome.addCluster(b, cluster);
-  wire.Welcome.addReplica(b, welcome.replica);
-  wire.Welcome.addServer(b, server);
-  wire.Welcome.addKeyBytesMax(b, welcome.keyBytesMax);
-  wire.Welcome.addValueBytesMax(b, welcome.valueBytesMax);
-  wire.Welcome.addFrameBytesMax(b, welcome.frameBytesMax);
-  wire.Welcome.addBatchCommandsMax(b, welcome.batchCommandsMax);
-  wire.Welcome.addInflightBatchesMax(b, welcome.inflightBatchesMax);
-  b.finish(wire.Welcome.endWelcome(b));
-  return frameOf(FRAME.welcome, DEFAULT_GROUP, 0, 0, b.asUint8Array());
+  const builder = new Builder(256);
+  const cluster = builder.createString(welcome.cluster);
+  const server = builder.createString(welcome.server);
+  wire.Welcome.startWelcome(builder);
+  wire.Welcome.addVersion(builder, welcome.version);
+  wire.Welcome.addFeatures(builder, welcome.features);
+  wire.Welcome.addCluster(builder, cluster);
+  wire.Welcome.addReplica(builder, welcome.node);
+  wire.Welcome.addServer(builder, server);
+  wire.Welcome.addKeyBytesMax(builder, welcome.keyBytesMax);
+  wire.Welcome.addValueBytesMax(builder, welcome.valueBytesMax);
+  wire.Welcome.addFrameBytesMax(builder, welcome.frameBytesMax);
+  wire.Welcome.addBatchCommandsMax(builder, welcome.batchCommandsMax);
+  wire.Welcome.addInflightBatchesMax(builder, welcome.inflightBatchesMax);
+  builder.finish(wire.Welcome.endWelcome(builder));
+  return encodeFrame(FRAME.welcome, META_GROUP, 0, 0, builder.asUint8Array());
 }
 
 export function decodeWelcome(body: Uint8Array): Welcome {
@@ -103,7 +103,7 @@ export function decodeWelcome(body: Uint8Array): Welcome {
     version: table.u16(0),
     features: features(table, 1),
     cluster: table.string(2, NAME_BYTES_MAX),
-    replica: table.u32(3),
+    node: table.u32(3),
     server: table.string(4, NAME_BYTES_MAX),
     keyBytesMax: table.u32(5),
     valueBytesMax: table.u32(6),
@@ -115,16 +115,16 @@ export function decodeWelcome(body: Uint8Array): Welcome {
 
 /** @param endpoints - The client addresses of all nodes, as comma-separated host:port pairs. */
 export function encodeLeader(leader: Leader, endpoints: string, group: number): Uint8Array {
-  const b = new Builder(256);
-  const others = b.createString(endpoints);
-  const address = b.createString(leader.address);
-  wire.Leader.startLeader(b);
-  wire.Leader.addReplica(b, leader.id);
-  wire.Leader.addAddress(b, address);
-  wire.Leader.addEndpoints(b, others);
-  wire.Leader.addRemoved(b, leader.removed === true);
-  b.finish(wire.Leader.endLeader(b));
-  return frameOf(FRAME.leader, group, 0, 0, b.asUint8Array());
+  const builder = new Builder(256);
+  const endpointsOffset = builder.createString(endpoints);
+  const address = builder.createString(leader.address);
+  wire.Leader.startLeader(builder);
+  wire.Leader.addReplica(builder, leader.id);
+  wire.Leader.addAddress(builder, address);
+  wire.Leader.addEndpoints(builder, endpointsOffset);
+  wire.Leader.addRemoved(builder, leader.removed === true);
+  builder.finish(wire.Leader.endLeader(builder));
+  return encodeFrame(FRAME.leader, group, 0, 0, builder.asUint8Array());
 }
 
 export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: string } {
@@ -134,27 +134,27 @@ export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: s
   return table.bool(3) ? { ...leader, removed: true } : leader;
 }
 
-export function encodeCloseView(snapshot: number, group: number, request: number): Uint8Array {
-  const b = new Builder(64);
-  wire.CloseView.startCloseView(b);
-  wire.CloseView.addSnapshot(b, BigInt(snapshot));
-  b.finish(wire.CloseView.endCloseView(b));
-  return frameOf(FRAME.closeView, group, request, 0, b.asUint8Array());
+export function encodeCloseReadSnapshot(snapshot: number, group: number, request: number): Uint8Array {
+  const builder = new Builder(64);
+  wire.CloseView.startCloseView(builder);
+  wire.CloseView.addSnapshot(builder, BigInt(snapshot));
+  builder.finish(wire.CloseView.endCloseView(builder));
+  return encodeFrame(FRAME.closeReadSnapshot, group, request, 0, builder.asUint8Array());
 }
 
 /** Returns the id of the read snapshot to release. */
-export function decodeCloseView(body: Uint8Array): number {
+export function decodeCloseReadSnapshot(body: Uint8Array): number {
   return new TableReader(body).u64(0);
 }
 
 /** @param json - A serialized `ClusterStatus` (see status.ts). */
 export function encodeStatusReply(json: string, group: number, request: number): Uint8Array {
-  const b = new Builder(json.length + 64);
-  const text = b.createString(json);
-  wire.StatusReply.startStatusReply(b);
-  wire.StatusReply.addJson(b, text);
-  b.finish(wire.StatusReply.endStatusReply(b));
-  return frameOf(FRAME.statusReply, group, request, 0, b.asUint8Array());
+  const builder = new Builder(json.length + 64);
+  const jsonOffset = builder.createString(json);
+  wire.StatusReply.startStatusReply(builder);
+  wire.StatusReply.addJson(builder, jsonOffset);
+  builder.finish(wire.StatusReply.endStatusReply(builder));
+  return encodeFrame(FRAME.statusReply, group, request, 0, builder.asUint8Array());
 }
 
 export function decodeStatusReply(body: Uint8Array): string {
@@ -165,20 +165,20 @@ const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'u
 
 /** Encodes the error response to `request`. The error's `cause` is not sent. */
 export function encodeError(error: EraftError, group: number, request: number): Uint8Array {
-  const b = new Builder(256);
-  const message = b.createString(clipped(error.message));
-  const address = b.createString(error.leader?.address ?? '');
-  wire.ErrorReply.startErrorReply(b);
-  wire.ErrorReply.addCode(b, ERRORS[error.code].wire);
-  wire.ErrorReply.addOutcome(b, OUTCOMES.indexOf(error.outcome));
-  wire.ErrorReply.addMessage(b, message);
-  wire.ErrorReply.addLeader(b, error.leader?.id ?? 0);
-  wire.ErrorReply.addLeaderAddress(b, address);
-  wire.ErrorReply.addBytes(b, BigInt(error.bytes ?? 0));
-  wire.ErrorReply.addBytesMax(b, BigInt(error.bytesMax ?? 0));
-  wire.ErrorReply.addShard(b, error.shard ?? 0);
-  b.finish(wire.ErrorReply.endErrorReply(b));
-  return frameOf(FRAME.error, group, request, 0, b.asUint8Array());
+  const builder = new Builder(256);
+  const message = builder.createString(truncateMessage(error.message));
+  const address = builder.createString(error.leader?.address ?? '');
+  wire.ErrorReply.startErrorReply(builder);
+  wire.ErrorReply.addCode(builder, ERRORS[error.code].wire);
+  wire.ErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
+  wire.ErrorReply.addMessage(builder, message);
+  wire.ErrorReply.addLeader(builder, error.leader?.id ?? 0);
+  wire.ErrorReply.addLeaderAddress(builder, address);
+  wire.ErrorReply.addBytes(builder, BigInt(error.bytes ?? 0));
+  wire.ErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
+  wire.ErrorReply.addShard(builder, error.shard ?? 0);
+  builder.finish(wire.ErrorReply.endErrorReply(builder));
+  return encodeFrame(FRAME.error, group, request, 0, builder.asUint8Array());
 }
 
 /**
@@ -187,16 +187,16 @@ export function encodeError(error: EraftError, group: number, request: number): 
  */
 export function decodeError(body: Uint8Array): EraftError {
   const table = new TableReader(body);
-  const number = table.u16(0);
+  const wireCode = table.u16(0);
   const outcome = OUTCOMES[table.u8(1)];
-  const text = table.string(2, MESSAGE_BYTES_MAX);
+  const message = table.string(2, MESSAGE_BYTES_MAX);
   const leader = table.u32(3);
   const address = table.string(4, NAME_BYTES_MAX);
   const bytes = table.u64(5);
   const bytesMax = table.u64(6);
-  const known = errorCodeOf(number);
-  const code = codeThatFits(known, outcome);
-  return new EraftError(code, known === undefined ? `unknown error code ${number} from a newer node: ${text}` : text, {
+  const knownCode = errorCodeOf(wireCode);
+  const code = codeForOutcome(knownCode, outcome);
+  return new EraftError(code, knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message, {
     outcome,
     leader: leader === 0 ? undefined : { id: leader, address },
     shard: table.u32(7) || undefined,
@@ -206,13 +206,13 @@ export function decodeError(body: Uint8Array): EraftError {
 }
 
 /** Chooses the error code, so that an `unknown` outcome never gets a code that guarantees `not-applied`. */
-function codeThatFits(known: ErrorCode | undefined, outcome: Outcome | undefined): ErrorCode {
-  if (known === undefined) return outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN';
-  return outcome === 'unknown' && ERRORS[known].outcome === 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : known;
+function codeForOutcome(knownCode: ErrorCode | undefined, outcome: Outcome | undefined): ErrorCode {
+  if (knownCode === undefined) return outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN';
+  return outcome === 'unknown' && ERRORS[knownCode].outcome === 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : knownCode;
 }
 
 /** Truncates a message to the size that the decoder accepts, assuming the worst case of 3 UTF-8 bytes per code unit. */
-function clipped(message: string): string {
+function truncateMessage(message: string): string {
   return message.length * 3 <= MESSAGE_BYTES_MAX ? message : `${message.slice(0, MESSAGE_BYTES_MAX / 3 - 1)}…`;
 }
 

@@ -1,5 +1,5 @@
 // Copies keys and values out of a response, so that they remain valid after its buffer is reused.
-import { copyOf } from './table.js';
+import { copySlice } from './table.js';
 
 /** Slices up to this size may share an ArrayBuffer with adjacent slices. Longer slices always get their own. */
 const SHARED_BYTES_MAX = 1024;
@@ -12,12 +12,12 @@ const CHUNK_BYTES = 4 * 1024;
  * chunk. A small slice therefore keeps at most `CHUNK_BYTES` alive. A slice longer than `SHARED_BYTES_MAX` keeps only
  * its own bytes alive.
  */
-export class Copies {
+export class SliceCopier {
   readonly #bytes: Uint8Array;
   readonly #end: number;
   /** The current chunk is a copy of `bytes` from `#chunkStart` (inclusive) to `#chunkEnd` (exclusive). */
-  #from = 0;
-  #to = 0;
+  #chunkStart = 0;
+  #chunkEnd = 0;
   #chunk: ArrayBuffer | undefined;
 
   /** @param end - The offset at which the last slice ends. */
@@ -26,13 +26,13 @@ export class Copies {
     this.#end = end;
   }
 
-  take(start: number, length: number): Uint8Array<ArrayBuffer> {
-    if (length === 0 || length > SHARED_BYTES_MAX) return copyOf(this.#bytes, start, length);
-    if (this.#chunk === undefined || start < this.#from || start + length > this.#to) {
-      this.#from = start;
-      this.#to = Math.min(start + CHUNK_BYTES, this.#end);
-      this.#chunk = copyOf(this.#bytes, start, this.#to - start).buffer;
+  copy(start: number, length: number): Uint8Array<ArrayBuffer> {
+    if (length === 0 || length > SHARED_BYTES_MAX) return copySlice(this.#bytes, start, length);
+    if (this.#chunk === undefined || start < this.#chunkStart || start + length > this.#chunkEnd) {
+      this.#chunkStart = start;
+      this.#chunkEnd = Math.min(start + CHUNK_BYTES, this.#end);
+      this.#chunk = copySlice(this.#bytes, start, this.#chunkEnd - start).buffer;
     }
-    return new Uint8Array(this.#chunk, start - this.#from, length);
+    return new Uint8Array(this.#chunk, start - this.#chunkStart, length);
   }
 }

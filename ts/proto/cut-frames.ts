@@ -3,135 +3,135 @@
 import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { DEFAULT_GROUP, FRAME } from './frame.js';
-import { type Check, hasFields, isAbsentOr, isCount, isFlag, isListOf } from './json-forms.js';
+import { META_GROUP, FRAME } from './frame.js';
+import { type Validator, hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { malformed } from './table.js';
 
-export interface CutRange {
+export interface HexKeyRange {
   readonly first: string;
   /** The exclusive end. Empty means unbounded. */
   readonly end: string;
 }
 
 /** A shard's key range at the time of the snapshot, and the node that has pinned its read snapshot. */
-export interface CutShard extends CutRange {
+export interface PinnedShard extends HexKeyRange {
   readonly group: number;
   readonly node: number;
 }
 
-export interface Cut {
+export interface CrossShardSnapshot {
   readonly id: number;
   /** Sorted by key. */
-  readonly shards: readonly CutShard[];
+  readonly shards: readonly PinnedShard[];
   /** Set in replies to a step: the number of nodes that recently started snapshots on the responding node. */
-  readonly makers?: number;
+  readonly activeCoordinators?: number;
 }
 
 /** The reply to requests that return no data. */
-export const NO_CUT: Cut = { id: 0, shards: [] };
+export const EMPTY_SNAPSHOT: CrossShardSnapshot = { id: 0, shards: [] };
 
 /** A step that a snapshot's coordinator sends to the leaders of its shards. */
-export type CutStep =
-  | { readonly what: 'drain'; readonly id: number; readonly shards: readonly CutShard[] }
-  | { readonly what: 'pin' | 'confirm' | 'keep' | 'drop'; readonly id: number };
+export type SnapshotStep =
+  | { readonly type: 'drain'; readonly id: number; readonly shards: readonly PinnedShard[] }
+  | { readonly type: 'pin' | 'confirm' | 'keep' | 'drop'; readonly id: number };
 
-export type CutRequest =
+export type CrossShardSnapshotRequest =
   /** `isShortLived` marks a snapshot that serves only one round of point reads. */
-  | { readonly what: 'open'; readonly ranges: readonly CutRange[]; readonly brief: boolean }
-  | { readonly what: 'close'; readonly id: number; readonly brief: boolean }
-  | { readonly what: 'look' }
-  | CutStep;
+  | { readonly type: 'open'; readonly ranges: readonly HexKeyRange[]; readonly isShortLived: boolean }
+  | { readonly type: 'close'; readonly id: number; readonly isShortLived: boolean }
+  | { readonly type: 'look' }
+  | SnapshotStep;
 
-export const hexOf = (key: Bytes): string => Buffer.from(key).toString('hex');
+export const toHex = (key: Bytes): string => Buffer.from(key).toString('hex');
 
-export function keysOf({ first, end }: CutRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
+export function decodeRange({ first, end }: HexKeyRange): { readonly first: Uint8Array; readonly end: Uint8Array } {
   return { first: Buffer.from(first, 'hex'), end: Buffer.from(end, 'hex') };
 }
 
 /** Returns the shard that contains `key`. `shards` must be sorted by key. */
-export function shardWith<S extends CutRange>(shards: readonly S[], key: string): S | undefined {
-  let [from, to] = [0, shards.length];
-  while (from < to) {
-    const middle = (from + to) >>> 1;
-    if ((shards[middle]?.first ?? '') <= key) from = middle + 1;
-    else to = middle;
+export function findShardForKey<S extends HexKeyRange>(shards: readonly S[], key: string): S | undefined {
+  let [low, high] = [0, shards.length];
+  while (low < high) {
+    const middle = (low + high) >>> 1;
+    if ((shards[middle]?.first ?? '') <= key) low = middle + 1;
+    else high = middle;
   }
-  const shard = shards[from - 1];
+  const shard = shards[low - 1];
   return shard !== undefined && (shard.end === '' || key < shard.end) ? shard : undefined;
 }
 
-export const byFirst = (a: CutRange, b: CutRange): number => Number(a.first > b.first) - Number(a.first < b.first);
+export const compareByFirstKey = (a: HexKeyRange, b: HexKeyRange): number => Number(a.first > b.first) - Number(a.first < b.first);
 
-const isKey: Check = (key) =>
+const isKey: Validator = (key) =>
   typeof key === 'string' && key.length <= 2 * (LIMITS.keyBytesMax + 1) && /^(?:[0-9a-f]{2})*$/.test(key);
 
 /** Returns a validator for a sorted list of non-empty, non-overlapping ranges. */
-function areRanges(more: Readonly<Record<string, Check>>): Check {
-  const isList = isListOf(hasFields({ first: isKey, end: isKey, ...more }), LIMITS.readKeysMax);
-  const isInPlace = ({ first, end }: CutRange, i: number, all: readonly CutRange[]): boolean =>
-    end === '' ? i === all.length - 1 : first < end && end <= (all[i + 1]?.first ?? end);
-  return (value) => isList(value) && (value as CutRange[]).every(isInPlace);
+function isRangeList(extraFields: Readonly<Record<string, Validator>>): Validator {
+  const isList = isListOf(hasFields({ first: isKey, end: isKey, ...extraFields }), LIMITS.readKeysMax);
+  const isOrdered = ({ first, end }: HexKeyRange, i: number, ranges: readonly HexKeyRange[]): boolean =>
+    end === '' ? i === ranges.length - 1 : first < end && end <= (ranges[i + 1]?.first ?? end);
+  return (value) => isList(value) && (value as HexKeyRange[]).every(isOrdered);
 }
 
-const isCut = hasFields({ id: isCount, shards: areRanges({ group: isCount, node: isCount }) });
+const isSnapshot = hasFields({ id: isNonNegativeInteger, shards: isRangeList({ group: isNonNegativeInteger, node: isNonNegativeInteger }) });
 
-const FORMS = new Map<unknown, Check>([
-  ['open', hasFields({ ranges: areRanges({}), brief: isFlag })],
+const REQUEST_VALIDATORS = new Map<unknown, Validator>([
+  ['open', hasFields({ ranges: isRangeList({}), isShortLived: isBoolean })],
   ['look', hasFields({})],
-  ['drain', isCut],
-  ['close', hasFields({ id: isCount, brief: isFlag })],
-  ...['pin', 'confirm', 'keep', 'drop'].map((what) => [what, hasFields({ id: isCount })] as const),
+  ['drain', isSnapshot],
+  ['close', hasFields({ id: isNonNegativeInteger, isShortLived: isBoolean })],
+  ...['pin', 'confirm', 'keep', 'drop'].map((type) => [type, hasFields({ id: isNonNegativeInteger })] as const),
 ]);
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
-export function encodeCutRequest(request: CutRequest, group = DEFAULT_GROUP): Uint8Array {
-  return fitting(encodeJson(request, FRAME.cut, group, 0));
+export function encodeCrossShardSnapshotRequest(request: CrossShardSnapshotRequest, group = META_GROUP): Uint8Array {
+  return checkFrameSize(encodeJson(request, FRAME.crossShardSnapshot, group, 0));
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeCutRequest(body: Uint8Array): CutRequest {
+export function decodeCrossShardSnapshotRequest(body: Uint8Array): CrossShardSnapshotRequest {
   const request = decodeJson(body, LIMITS.clientFrameBytesMax);
-  if (FORMS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('invalid cross-shard snapshot request');
-  return requestOf(request as CutRequest);
+  if (REQUEST_VALIDATORS.get(Reflect.get(request, 'what'))?.(request) !== true) throw malformed('invalid cross-shard snapshot request');
+  return sanitizeRequest(request as CrossShardSnapshotRequest);
 }
 
 /** @throws ERAFT_FRAME_TOO_LARGE */
-export function encodeCut(cut: Cut, group: number, request: number): Uint8Array {
-  return fitting(encodeJson(cut, FRAME.cutReply, group, request));
+export function encodeCrossShardSnapshot(snapshot: CrossShardSnapshot, group: number, request: number): Uint8Array {
+  return checkFrameSize(encodeJson(snapshot, FRAME.crossShardSnapshotReply, group, request));
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeCut(body: Uint8Array): Cut {
-  const cut = decodeJson(body, LIMITS.clientFrameBytesMax);
-  const { makers } = cut as Cut;
-  if (!isCut(cut) || !isAbsentOr(isCount)(makers)) throw malformed('invalid cross-shard snapshot reply');
-  return { ...cutOf(cut as Cut), ...(makers !== undefined && { makers }) };
+export function decodeCrossShardSnapshot(body: Uint8Array): CrossShardSnapshot {
+  const snapshot = decodeJson(body, LIMITS.clientFrameBytesMax);
+  const { activeCoordinators } = snapshot as CrossShardSnapshot;
+  if (!isSnapshot(snapshot) || !isOptional(isNonNegativeInteger)(activeCoordinators)) throw malformed('invalid cross-shard snapshot reply');
+  return { ...sanitizeSnapshot(snapshot as CrossShardSnapshot), ...(activeCoordinators !== undefined && { activeCoordinators }) };
 }
 
 /** Copies only the validated fields, because parts of the request are retained and sent to other nodes. */
-function requestOf(asked: CutRequest): CutRequest {
-  switch (asked.what) {
+function sanitizeRequest(request: CrossShardSnapshotRequest): CrossShardSnapshotRequest {
+  switch (request.type) {
     case 'open':
-      return { what: 'open', ranges: asked.ranges.map(({ first, end }) => ({ first, end })), brief: asked.brief };
+      return { type: 'open', ranges: request.ranges.map(({ first, end }) => ({ first, end })), isShortLived: request.isShortLived };
     case 'close':
-      return { what: 'close', id: asked.id, brief: asked.brief };
+      return { type: 'close', id: request.id, isShortLived: request.isShortLived };
     case 'look':
-      return { what: 'look' };
+      return { type: 'look' };
     case 'drain':
-      return { what: 'drain', ...cutOf(asked) };
+      return { type: 'drain', ...sanitizeSnapshot(request) };
     default:
-      return { what: asked.what, id: asked.id };
+      return { type: request.type, id: request.id };
   }
 }
 
-function cutOf({ id, shards }: Cut): Cut {
+function sanitizeSnapshot({ id, shards }: CrossShardSnapshot): CrossShardSnapshot {
   return { id, shards: shards.map(({ group, node, first, end }) => ({ group, node, first, end })) };
 }
 
-function fitting(frame: Uint8Array): Uint8Array {
+function checkFrameSize(frame: Uint8Array): Uint8Array {
   const details = { bytes: frame.length, bytesMax: LIMITS.clientFrameBytesMax };
   if (details.bytes <= details.bytesMax) return frame;
-  const why = 'the shard boundaries of this cross-shard snapshot do not fit in one frame. Read fewer shards at a time';
-  throw new EraftError('ERAFT_FRAME_TOO_LARGE', why, details);
+  const message = 'the shard boundaries of this cross-shard snapshot do not fit in one frame. Read fewer shards at a time';
+  throw new EraftError('ERAFT_FRAME_TOO_LARGE', message, details);
 }

@@ -15,7 +15,7 @@ export const FRAME_HEADER_BYTES = 16;
 /**
  * The meta group, which holds all keys until the first split. Frames that do not address keys use this group id too.
  */
-export const DEFAULT_GROUP = 1;
+export const META_GROUP = 1;
 
 export const PROTOCOL_VERSION_MIN = 1;
 export const PROTOCOL_VERSION_MAX = 1;
@@ -27,7 +27,7 @@ export const FRAME = {
   read: 3, // ReadBatch
   scan: 4, // ScanRequest
   status: 5, // empty
-  closeView: 6, // CloseReadSnapshot
+  closeReadSnapshot: 6, // CloseReadSnapshot
   backup: 8, // BackupRequest
   compact: 9, // CompactRequest
   members: 10, // JsonBody
@@ -35,22 +35,22 @@ export const FRAME = {
   placement: 12, // JsonBody
   watch: 13, // ChangeRequest
   users: 14, // JsonBody
-  cut: 15, // JsonBody
+  crossShardSnapshot: 15, // JsonBody
   welcome: 129, // Welcome
-  written: 130, // ResultBatch
-  values: 131, // ReadResult
-  page: 132, // ScanPage
+  writeReply: 130, // ResultBatch
+  readReply: 131, // ReadResult
+  scanPage: 132, // ScanPage
   statusReply: 133, // StatusReply
-  viewClosed: 134, // empty
+  readSnapshotClosed: 134, // empty
   leader: 135, // Leader; unsolicited
-  backupPart: 136, // BackupReply
-  compacted: 137, // CompactReply
+  backupChunk: 136, // BackupReply
+  compactReply: 137, // CompactReply
   membersReply: 138, // JsonBody
   shardMap: 139, // ShardMap
   configuration: 140, // JsonBody
   changes: 141, // ChangePage
   usersReply: 142, // JsonBody
-  cutReply: 143, // JsonBody
+  crossShardSnapshotReply: 143, // JsonBody
   error: 255, // ErrorReply
 } as const;
 
@@ -83,23 +83,23 @@ export function readFrameHeader(frame: Uint8Array): FrameHeader {
 /** Writes the 16-byte header at `offset`. */
 export function writeFrameHeader(
   frame: Uint8Array,
-  at: number,
+  offset: number,
   kind: number,
   group: number,
   request: number,
   deadlineMs: number,
 ): void {
-  frame[at] = kind;
-  frame[at + 1] = 0;
-  frame[at + 2] = 0;
-  frame[at + 3] = 0;
-  putU32(frame, at + 4, group);
-  putU32(frame, at + 8, request);
-  putU32(frame, at + 12, deadlineMs);
+  frame[offset] = kind;
+  frame[offset + 1] = 0;
+  frame[offset + 2] = 0;
+  frame[offset + 3] = 0;
+  putU32(frame, offset + 4, group);
+  putU32(frame, offset + 8, request);
+  putU32(frame, offset + 12, deadlineMs);
 }
 
 /** Returns the request id without decoding the rest of the header. */
-export function requestOf(frame: Uint8Array): number {
+export function readRequestId(frame: Uint8Array): number {
   return u32At(frame, 8);
 }
 
@@ -107,16 +107,16 @@ export function requestOf(frame: Uint8Array): number {
  * Returns the group that follows the request's shard in the sender's shard map, which lets a node detect a stale route.
  * It is the shard's own group for the last shard, and zero if the sender did not set it.
  */
-export function neighbourOf(frame: Uint8Array): number {
+export function readNeighbor(frame: Uint8Array): number {
   return u32At(frame, 0) >>> 8;
 }
 
 /** Sets the header's neighbor field (see `readNeighbor`). Does nothing if the group id does not fit in three bytes. */
-export function stampNeighbour(frame: Uint8Array, neighbour: number): void {
-  if (neighbour > 0xff_ffff) return;
-  frame[1] = neighbour;
-  frame[2] = neighbour >>> 8;
-  frame[3] = neighbour >>> 16;
+export function stampNeighbor(frame: Uint8Array, neighbor: number): void {
+  if (neighbor > 0xff_ffff) return;
+  frame[1] = neighbor;
+  frame[2] = neighbor >>> 8;
+  frame[3] = neighbor >>> 16;
 }
 
 /** Returns the body of a frame without copying it. */
@@ -125,7 +125,7 @@ export function frameBody(frame: Uint8Array): Uint8Array {
 }
 
 /** Returns a new frame with a header and a copy of `body`. */
-export function frameOf(
+export function encodeFrame(
   kind: number,
   group: number,
   request: number,

@@ -5,7 +5,7 @@ import { BUILD } from '../base/version.js';
 import type { ConfState, ReplicaId } from '../raft/messages.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
-import { areChosenLimits, chosenOf, type ShardOrigin, SPLIT_CAUSES, type SplitLimits } from './splitting.js';
+import { isSplitLimitOverrides, pickSplitLimits, type ShardOrigin, SPLIT_CAUSES, type SplitLimits } from './splitting.js';
 import { malformed, TableReader } from './table.js';
 
 /** Role bits. In a joint configuration, a member that votes in both halves has both `voter` and `outgoing`. */
@@ -54,7 +54,7 @@ const VERSION_LENGTH_MAX = 64;
  * Returns the configuration of a new cluster. By default it has the lowest feature level that this build supports,
  * because some initial nodes may run an older version.
  */
-export function foundedBy(ids: readonly ReplicaId[], level: FeatureLevel = BUILD.levels[0]): GroupConf {
+export function initialConf(ids: readonly ReplicaId[], level: FeatureLevel = BUILD.levels[0]): GroupConf {
   const member: Member = { uid: null, role: ROLE.voter, address: '' };
   const members = new Map(ids.map((id) => [id, member]));
   return { members, nextId: 0, voters: Math.max(VOTERS_DEFAULT, ids.length), level, parent: 0 };
@@ -62,12 +62,12 @@ export function foundedBy(ids: readonly ReplicaId[], level: FeatureLevel = BUILD
 
 /** Returns the voters and learners in the form that the Raft core uses. */
 export function confStateOf({ members }: GroupConf): ConfState {
-  const having = (role: number): ReplicaId[] => [...members].filter(([, m]) => (m.role & role) !== 0).map(([id]) => id);
-  return { voters: having(ROLE.voter), outgoing: having(ROLE.outgoing), learners: having(ROLE.learner) };
+  const idsWithRole = (role: number): ReplicaId[] => [...members].filter(([, m]) => (m.role & role) !== 0).map(([id]) => id);
+  return { voters: idsWithRole(ROLE.voter), outgoing: idsWithRole(ROLE.outgoing), learners: idsWithRole(ROLE.learner) };
 }
 
 /** Returns `group` with the roles of the given Raft configuration. Members that have no role in it are dropped. */
-export function inRolesOf(group: GroupConf, { voters, outgoing, learners }: ConfState): GroupConf {
+export function withRoles(group: GroupConf, { voters, outgoing, learners }: ConfState): GroupConf {
   const roleOf = (id: ReplicaId): number =>
     (voters.includes(id) ? ROLE.voter : 0) +
     (outgoing.includes(id) ? ROLE.outgoing : 0) +
@@ -79,22 +79,22 @@ export function inRolesOf(group: GroupConf, { voters, outgoing, learners }: Conf
 /** Encodes the payload of a configuration entry. Equal configurations produce identical bytes. */
 export function encodeGroupConf(conf: GroupConf): Uint8Array {
   const { members, nextId, voters, level, parent, splitLimits = {}, origin } = conf;
-  const b = new Builder(256);
+  const builder = new Builder(256);
   const offsets = [...members]
     .sort(([idA], [idB]) => idA - idB)
     .map(([id, { uid, role, address }]) => {
-      const text = b.createString(address);
-      return MemberTable.createMember(b, BigInt(id), BigInt(`0x${uid ?? NO_UID}`), role, text);
+      const addressOffset = builder.createString(address);
+      return MemberTable.createMember(builder, BigInt(id), BigInt(`0x${uid ?? NO_UID}`), role, addressOffset);
     });
-  const since = b.createString(level.since);
-  const vector = ConfTable.createMembersVector(b, offsets);
+  const since = builder.createString(level.since);
+  const vector = ConfTable.createMembersVector(builder, offsets);
   const { size = 0, load = 0 } = splitLimits;
   const limits = [BigInt(size ?? NO_LIMIT), BigInt(load ?? NO_LIMIT)] as const;
-  const why = [origin?.from ?? 0, SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'), BigInt(origin?.limit ?? 0)] as const;
-  b.finish(
-    ConfTable.createConfState(b, vector, BigInt(nextId), voters, level.number, since, parent, ...limits, ...why),
+  const originFields = [origin?.from ?? 0, SPLIT_CAUSES.indexOf(origin?.by ?? 'hand'), BigInt(origin?.limit ?? 0)] as const;
+  builder.finish(
+    ConfTable.createConfState(builder, vector, BigInt(nextId), voters, level.number, since, parent, ...limits, ...originFields),
   );
-  return b.asUint8Array().slice();
+  return builder.asUint8Array().slice();
 }
 
 /**
@@ -102,41 +102,41 @@ export function encodeGroupConf(conf: GroupConf): Uint8Array {
  */
 export function decodeGroupConf(bytes: Uint8Array): GroupConf {
   try {
-    return read(bytes);
+    return parseGroupConf(bytes);
   } catch (error) {
     throw malformed(`cannot decode the group configuration: ${error instanceof Error ? error.message : String(error)}`);
   }
 }
 
-function read(bytes: Uint8Array): GroupConf {
+function parseGroupConf(bytes: Uint8Array): GroupConf {
   const table = new TableReader(bytes);
   const { start, count } = table.vector(0, 4);
   if (!(count > 0 && count <= MEMBERS_MAX)) throw malformed(`the group has ${count} members, expected 1 to ${MEMBERS_MAX}`);
   const members = new Map<ReplicaId, Member>();
-  let before = 0;
+  let previousId = 0;
   for (let i = 0; i < count; i++) {
     const member = new TableReader(bytes, start + 4 * i);
     const [id, role, address] = [member.u64(0), member.u8(2, ROLE.voter), member.string(3, ADDRESS_BYTES_MAX)];
-    if (!(id > before)) throw malformed('member ids are not in ascending order');
+    if (!(id > previousId)) throw malformed('member ids are not in ascending order');
     if (!ROLES.includes(role)) throw malformed(`member ${id} has invalid role ${role}`);
     const uid = member.hex(1);
     members.set(id, { uid: uid === NO_UID ? null : uid, role, address });
-    before = id;
+    previousId = id;
   }
   const [nextId, voters] = [table.u64(1), table.u8(2)];
-  if (nextId !== 0 && nextId <= before) throw malformed(`the next member id ${nextId} is not above the existing id ${before}`);
+  if (nextId !== 0 && nextId <= previousId) throw malformed(`the next member id ${nextId} is not above the existing id ${previousId}`);
   if (voters < 1 || voters > VOTERS_MAX) throw malformed(`invalid voter count ${voters}`);
-  const votes = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
-  if (!votes(ROLE.voter)) throw malformed('the group has no voter');
+  const hasRole = (role: number): boolean => [...members.values()].some((member) => (member.role & role) !== 0);
+  if (!hasRole(ROLE.voter)) throw malformed('the group has no voter');
   const level = { number: table.u32(3, 1), since: table.string(4, VERSION_LENGTH_MAX) };
   if (level.number < 1) throw malformed(`invalid feature level ${level.number}`);
-  return { members, nextId, voters, level, parent: table.u32(5), ...splitsIn(table) };
+  return { members, nextId, voters, level, parent: table.u32(5), ...readSplitFields(table) };
 }
 
-function splitsIn(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {
+function readSplitFields(table: TableReader): Pick<GroupConf, 'splitLimits' | 'origin'> {
   const [size, load] = [table.u64(6), table.u64(7)].map((limit) => (limit === NO_LIMIT ? null : limit || undefined));
-  const [splitLimits, from, by] = [chosenOf({ size, load }), table.u32(8), SPLIT_CAUSES[table.u8(9)]];
-  if (by === undefined || !areChosenLimits(splitLimits)) throw malformed('invalid split cause or split limits');
+  const [splitLimits, from, by] = [pickSplitLimits({ size, load }), table.u32(8), SPLIT_CAUSES[table.u8(9)]];
+  if (by === undefined || !isSplitLimitOverrides(splitLimits)) throw malformed('invalid split cause or split limits');
   return {
     ...(Object.keys(splitLimits).length > 0 && { splitLimits }),
     ...(from !== 0 && { origin: { from, by, limit: table.u64(10) } }),

@@ -1,24 +1,24 @@
 // Validators that check whether JSON from another process matches its declared type. Unlisted fields are ignored.
 
-export type Check = (value: unknown) => boolean;
+export type Validator = (value: unknown) => boolean;
 
-export const isCount: Check = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
-export const isFlag: Check = (value) => typeof value === 'boolean';
+export const isNonNegativeInteger: Validator = (value) => Number.isSafeInteger(value) && (value as number) >= 0;
+export const isBoolean: Validator = (value) => typeof value === 'boolean';
 
-export function isText(most = Number.POSITIVE_INFINITY): Check {
-  return (value) => typeof value === 'string' && value.length <= most;
+export function isString(lengthMax = Number.POSITIVE_INFINITY): Validator {
+  return (value) => typeof value === 'string' && value.length <= lengthMax;
 }
 
-export function isAbsentOr(check: Check): Check {
-  return (value) => value === undefined || check(value);
+export function isOptional(validator: Validator): Validator {
+  return (value) => value === undefined || validator(value);
 }
 
-export function isListOf(check: Check, most = Number.POSITIVE_INFINITY): Check {
-  return (value) => Array.isArray(value) && value.length <= most && value.every(check);
+export function isListOf(validator: Validator, lengthMax = Number.POSITIVE_INFINITY): Validator {
+  return (value) => Array.isArray(value) && value.length <= lengthMax && value.every(validator);
 }
 
-export function hasFields(form: Readonly<Record<string, Check>>): Check {
-  const checks = Object.entries(form);
+export function hasFields(fields: Readonly<Record<string, Validator>>): Validator {
+  const validators = Object.entries(fields);
   return (value) =>
-    typeof value === 'object' && value !== null && checks.every(([name, check]) => check(Reflect.get(value, name)));
+    typeof value === 'object' && value !== null && validators.every(([name, validator]) => validator(Reflect.get(value, name)));
 }

@@ -1,17 +1,17 @@
 // Codec for frames whose body is one JSON object. They carry infrequent requests that have many variants.
 import { Builder } from 'flatbuffers';
-import { frameOf } from './frame.js';
+import { encodeFrame } from './frame.js';
 import { Members } from './generated/client/members.js';
 import { malformed, TableReader } from './table.js';
 
 /** Encodes a whole frame whose body is `content`. */
 export function encodeJson(content: object, kind: number, group: number, request: number): Uint8Array {
-  const b = new Builder(512);
-  const json = b.createString(JSON.stringify(content));
-  Members.startMembers(b);
-  Members.addJson(b, json);
-  b.finish(Members.endMembers(b));
-  return frameOf(kind, group, request, 0, b.asUint8Array());
+  const builder = new Builder(512);
+  const json = builder.createString(JSON.stringify(content));
+  Members.startMembers(builder);
+  Members.addJson(builder, json);
+  builder.finish(Members.endMembers(builder));
+  return encodeFrame(kind, group, request, 0, builder.asUint8Array());
 }
 
 /** @throws ERAFT_BAD_REQUEST if the body is not a JSON object, or is longer than `bytesMax`. */

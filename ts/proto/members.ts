@@ -5,19 +5,19 @@ import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { FRAME } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
-import { hasFields, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
+import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
-import { areChosenLimits, chosenOf, type SplitLimits } from './splitting.js';
+import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './splitting.js';
 import { malformed } from './table.js';
 
 /** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
 export type ClusterKind = 'store' | 'engine';
 
 /** A change to the meta group's configuration. Every change is idempotent, so it can be retried. */
-export type Change =
+export type MembershipChange =
   /** Adds a node with the directory id `uid` and the peer address `address`. */
   | ({
-      readonly what: 'join';
+      readonly type: 'join';
       readonly uid: string;
       readonly address: string;
       /** The node id in the joining node's TLS certificate. The node joins with this id or not at all. */
@@ -30,19 +30,19 @@ export type Change =
       /** The kind of cluster that the node expects. Default: `'store'`. */
       readonly kind?: ClusterKind;
     } & BuildInfo)
-  | { readonly what: 'remove'; readonly id: number }
+  | { readonly type: 'remove'; readonly id: number }
   /** Replaces node `id` with node `by`. */
-  | { readonly what: 'replace'; readonly id: number; readonly by: number }
+  | { readonly type: 'replace'; readonly id: number; readonly by: number }
   /** Sets the target number of voters. */
-  | { readonly what: 'voters'; readonly count: number }
+  | { readonly type: 'voters'; readonly count: number }
   /** Sets the limits above which shards split automatically. An omitted limit is unchanged. */
-  | ({ readonly what: 'limits' } & Partial<SplitLimits>);
+  | ({ readonly type: 'limits' } & Partial<SplitLimits>);
 
 export type MembersRequest =
-  | Change
-  | { readonly what: 'list' }
+  | MembershipChange
+  | { readonly type: 'list' }
   /** Transfers leadership to node `id`. */
-  | { readonly what: 'lead'; readonly id: number };
+  | { readonly type: 'lead'; readonly id: number };
 
 /** A node of the cluster, as the leader sees it. */
 export interface NodeInfo {
@@ -68,7 +68,7 @@ export interface NodeInfo {
 export interface MembersReply {
   readonly cluster: string;
   /** The bootstrap id, as 32 hex digits. A joining node must present it in its peer handshake. */
-  readonly founders: string;
+  readonly bootstrapId: string;
   /** The log index of the configuration entry that defines these members. */
   readonly index: number;
   readonly nextId: number;
@@ -81,28 +81,28 @@ export interface MembersReply {
 }
 
 /** Matches host:port with a nonzero port. */
-const ADDRESS = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
-const VERSION = /^[\w.+-]{1,64}$/;
-const UID = /^[0-9a-f]{16}$/;
+const ADDRESS_PATTERN = /^(\[[0-9a-fA-F:.]{2,45}\]|[\w.-]{1,240}):(?!0+$)\d{1,5}$/;
+const VERSION_PATTERN = /^[\w.+-]{1,64}$/;
+const UID_PATTERN = /^[0-9a-f]{16}$/;
 const JSON_BYTES_MAX = 1024 * 1024;
 
 const isNode = hasFields({
-  id: isCount,
-  uid: (uid) => uid === null || (typeof uid === 'string' && UID.test(uid)),
-  role: isText(),
-  address: isText(),
-  peerAddress: isText(),
-  connected: isFlag,
-  leader: isFlag,
+  id: isNonNegativeInteger,
+  uid: (uid) => uid === null || (typeof uid === 'string' && UID_PATTERN.test(uid)),
+  role: isString(),
+  address: isString(),
+  peerAddress: isString(),
+  connected: isBoolean,
+  leader: isBoolean,
 });
 const isReply = hasFields({
-  cluster: isText(),
-  founders: isText(),
-  index: isCount,
-  nextId: isCount,
-  voters: isCount,
-  level: hasFields({ number: isCount, since: isText() }),
-  splitLimits: isAbsentOr(areChosenLimits),
+  cluster: isString(),
+  bootstrapId: isString(),
+  index: isNonNegativeInteger,
+  nextId: isNonNegativeInteger,
+  voters: isNonNegativeInteger,
+  level: hasFields({ number: isNonNegativeInteger, since: isString() }),
+  splitLimits: isOptional(isSplitLimitOverrides),
   nodes: isListOf(isNode),
 });
 
@@ -116,7 +116,7 @@ export function encodeMembersRequest(request: MembersRequest, token?: string): U
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function tokenOfMembersRequest(body: Uint8Array): string | undefined {
+export function decodeJoinToken(body: Uint8Array): string | undefined {
   const { token } = decodeJson(body, JSON_BYTES_MAX) as { readonly token?: unknown };
   return typeof token === 'string' ? token : undefined;
 }
@@ -127,37 +127,37 @@ export function encodeMembersReply(reply: MembersReply, group: number, request: 
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeMembersRequest(body: Uint8Array): MembersRequest {
-  const asked = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
-  const whole = (name: string, most: number): number => {
-    const value = asked[name];
-    if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= most) return value;
-    throw malformed(`${name} must be an integer from 1 to ${most}`);
+  const fields = decodeJson(body, JSON_BYTES_MAX) as Readonly<Record<string, unknown>>;
+  const readInteger = (name: string, max: number): number => {
+    const value = fields[name];
+    if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
+    throw malformed(`${name} must be an integer from 1 to ${max}`);
   };
-  switch (asked.what) {
+  switch (fields.what) {
     case 'list':
-      return { what: 'list' };
+      return { type: 'list' };
     case 'join':
       return {
-        what: 'join',
-        ...(asked.id === undefined ? {} : { id: whole('id', UINT32_MAX) }),
-        again: asked.again === true,
-        ...(asked.kind === 'engine' ? { kind: 'engine' } : {}),
-        uid: text(asked.uid, UID),
-        address: text(asked.address, ADDRESS),
-        version: text(asked.version, VERSION),
-        levelMin: whole('levelMin', UINT32_MAX),
-        levelMax: whole('levelMax', UINT32_MAX),
+        type: 'join',
+        ...(fields.id === undefined ? {} : { id: readInteger('id', UINT32_MAX) }),
+        again: fields.again === true,
+        ...(fields.kind === 'engine' ? { kind: 'engine' } : {}),
+        uid: matchString(fields.uid, UID_PATTERN),
+        address: matchString(fields.address, ADDRESS_PATTERN),
+        version: matchString(fields.version, VERSION_PATTERN),
+        levelMin: readInteger('levelMin', UINT32_MAX),
+        levelMax: readInteger('levelMax', UINT32_MAX),
       };
     case 'lead':
-      return { what: 'lead', id: whole('id', UINT32_MAX) };
+      return { type: 'lead', id: readInteger('id', UINT32_MAX) };
     case 'remove':
-      return { what: 'remove', id: whole('id', UINT32_MAX) };
+      return { type: 'remove', id: readInteger('id', UINT32_MAX) };
     case 'replace':
-      return { what: 'replace', id: whole('id', UINT32_MAX), by: whole('by', UINT32_MAX) };
+      return { type: 'replace', id: readInteger('id', UINT32_MAX), by: readInteger('by', UINT32_MAX) };
     case 'voters':
-      return { what: 'voters', count: whole('count', VOTERS_MAX) };
+      return { type: 'voters', count: readInteger('count', VOTERS_MAX) };
     case 'limits':
-      if (areChosenLimits(asked)) return { what: 'limits', ...chosenOf(asked) };
+      if (isSplitLimitOverrides(fields)) return { type: 'limits', ...pickSplitLimits(fields) };
       throw malformed('each split limit must be a positive integer or null');
     default:
       throw malformed('unknown membership request type');
@@ -171,7 +171,7 @@ export function decodeMembersReply(body: Uint8Array): MembersReply {
   throw malformed('invalid membership reply');
 }
 
-function text(value: unknown, form: RegExp): string {
-  if (typeof value === 'string' && form.test(value)) return value;
+function matchString(value: unknown, pattern: RegExp): string {
+  if (typeof value === 'string' && pattern.test(value)) return value;
   throw malformed('the join request has an invalid uid, address or version');
 }

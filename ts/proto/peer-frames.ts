@@ -23,22 +23,22 @@ const PEER_VERSION = 1;
 export const PEER_FRAME = {
   hello: 1,
   raft: 2,
-  forward: 3,
-  forwarded: 4,
+  forwardRequest: 3,
+  forwardReply: 4,
   snapshotOffer: 5,
-  snapshotWant: 6,
+  snapshotAck: 6,
   snapshotChunk: 7,
   refusal: 8,
-  question: 9,
-  answer: 10,
-  groupWords: 11,
+  joinRequest: 9,
+  joinReply: 10,
+  controlMessages: 11,
 } as const;
 
-const BODY_CRC_AT = 8;
-const NUMBER_AT = 16;
-const PREFIX_CRC_AT = 20;
+const BODY_CRC_OFFSET = 8;
+const SEQUENCE_OFFSET = 16;
+const PREFIX_CRC_OFFSET = 20;
 /** The frame kinds whose tails have their own checksums. */
-const CHECKED_TAILS: ReadonlySet<number> = new Set([PEER_FRAME.raft, PEER_FRAME.snapshotChunk]);
+const SELF_CHECKSUMMED_TAILS: ReadonlySet<number> = new Set([PEER_FRAME.raft, PEER_FRAME.snapshotChunk]);
 
 export interface PeerPrefix {
   readonly length: number;
@@ -46,7 +46,7 @@ export interface PeerPrefix {
   readonly bodyCrc: number;
   readonly kind: number;
   /** The frame's sequence number on its connection. */
-  readonly number: number;
+  readonly sequence: number;
 }
 
 /**
@@ -54,21 +54,21 @@ export interface PeerPrefix {
  *
  * @throws ERAFT_BAD_REQUEST
  */
-export function readPeerPrefix(bytes: Uint8Array, at: number, frameBytesMax: number): PeerPrefix {
-  const version = bytes[at + 13] ?? 0;
+export function readPeerPrefix(bytes: Uint8Array, offset: number, frameBytesMax: number): PeerPrefix {
+  const version = bytes[offset + 13] ?? 0;
   if (version !== PEER_VERSION) throw malformed(`unsupported frame version ${version}, expected ${PEER_VERSION}`);
-  if (crc32(bytes.subarray(at, at + PREFIX_CRC_AT)) !== u32At(bytes, at + PREFIX_CRC_AT)) {
+  if (crc32(bytes.subarray(offset, offset + PREFIX_CRC_OFFSET)) !== u32At(bytes, offset + PREFIX_CRC_OFFSET)) {
     throw malformed('frame prefix checksum mismatch');
   }
-  const length = u32At(bytes, at);
-  const headLength = u32At(bytes, at + 4);
-  const kind = bytes[at + 12] ?? 0;
-  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.groupWords) throw malformed(`unknown frame kind ${kind}`);
-  if (u16At(bytes, at + 14) !== 0) throw malformed('reserved bits are set in the frame prefix');
+  const length = u32At(bytes, offset);
+  const headLength = u32At(bytes, offset + 4);
+  const kind = bytes[offset + 12] ?? 0;
+  if (kind < PEER_FRAME.hello || kind > PEER_FRAME.controlMessages) throw malformed(`unknown frame kind ${kind}`);
+  if (u16At(bytes, offset + 14) !== 0) throw malformed('reserved bits are set in the frame prefix');
   if (length > frameBytesMax) throw malformed(`the frame has ${length} bytes; the limit is ${frameBytesMax}`);
   if (headLength > length) throw malformed(`the head length ${headLength} exceeds the frame length ${length}`);
-  const bodyCrc = u32At(bytes, at + BODY_CRC_AT);
-  return { length, headLength, bodyCrc, kind, number: u32At(bytes, at + NUMBER_AT) };
+  const bodyCrc = u32At(bytes, offset + BODY_CRC_OFFSET);
+  return { length, headLength, bodyCrc, kind, sequence: u32At(bytes, offset + SEQUENCE_OFFSET) };
 }
 
 /** @throws ERAFT_BAD_REQUEST if head and tail do not match the checksum in the prefix. */
@@ -78,7 +78,7 @@ export function checkPeerBody({ kind, bodyCrc }: PeerPrefix, head: Uint8Array, t
 
 function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
   const crc = crc32(head);
-  return tail.length === 0 || CHECKED_TAILS.has(kind) ? crc : crc32(tail, crc);
+  return tail.length === 0 || SELF_CHECKSUMMED_TAILS.has(kind) ? crc : crc32(tail, crc);
 }
 
 /**
@@ -90,22 +90,22 @@ function bodyCrcOf(kind: number, head: Uint8Array, tail: Uint8Array): number {
  */
 export function sealPeerFrame(frame: Uint8Array, kind: number, tail: Uint8Array | number): Uint8Array {
   const headLength = frame.length - PEER_PREFIX_BYTES;
-  const bytes = typeof tail === 'number' ? NOTHING : tail;
+  const bytes = typeof tail === 'number' ? NO_BYTES : tail;
   putU32(frame, 0, headLength + (typeof tail === 'number' ? tail : tail.length));
   putU32(frame, 4, headLength);
-  putU32(frame, BODY_CRC_AT, bodyCrcOf(kind, frame.subarray(PEER_PREFIX_BYTES), bytes));
+  putU32(frame, BODY_CRC_OFFSET, bodyCrcOf(kind, frame.subarray(PEER_PREFIX_BYTES), bytes));
   frame[12] = kind;
   frame[13] = PEER_VERSION;
   return frame;
 }
 
 /** Writes the sequence number and the prefix checksum into a sealed frame. */
-export function numberPeerFrame(sealed: Uint8Array, number: number): void {
-  putU32(sealed, NUMBER_AT, number);
-  putU32(sealed, PREFIX_CRC_AT, crc32(sealed.subarray(0, PREFIX_CRC_AT)));
+export function stampPeerFrameSequence(sealed: Uint8Array, sequence: number): void {
+  putU32(sealed, SEQUENCE_OFFSET, sequence);
+  putU32(sealed, PREFIX_CRC_OFFSET, crc32(sealed.subarray(0, PREFIX_CRC_OFFSET)));
 }
 
-const NOTHING = new Uint8Array(0);
+const NO_BYTES = new Uint8Array(0);
 
 /** An outgoing Raft message. `recordBytes` is the size of its records in the tail, which is zero except for appends. */
 export interface OutgoingMessage {
@@ -142,13 +142,13 @@ const TYPES = [
 const TYPE_NUMBER = new Map<string, number>(TYPES.map((type, i) => [type, i + 1]));
 /** Message flags. Bits 2 and 3 of a reply hold the sender's disk health. */
 const GRANTED = 1;
-const HANDED_OVER = 2;
+const IS_TRANSFER = 2;
 const HEALTH_SHIFT = 2;
 const FLAGS_MAX = 15;
 
 export const RAFT_MESSAGE_BYTES = 112;
 const RAFT_MESSAGES_MAX = 65_536; // per frame
-const VECTOR_AT = 32;
+const MESSAGES_OFFSET = 32;
 
 /**
  * Encodes the prefix and head of a RaftFrame, without the tail. This is a hot path, so the FlatBuffer is written
@@ -161,7 +161,7 @@ const VECTOR_AT = 32;
 export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnBytes {
   // Use Node's buffer pool, because a separate allocation would cost more than the encoding itself.
   const { buffer, byteOffset, length } = Buffer.allocUnsafe(
-    PEER_PREFIX_BYTES + VECTOR_AT + messages.length * RAFT_MESSAGE_BYTES,
+    PEER_PREFIX_BYTES + MESSAGES_OFFSET + messages.length * RAFT_MESSAGE_BYTES,
   );
   const frame = new Uint8Array(buffer, byteOffset, length).fill(0);
   const view = new DataView(buffer, byteOffset + PEER_PREFIX_BYTES, length - PEER_PREFIX_BYTES);
@@ -173,39 +173,39 @@ export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnBytes 
   view.setUint32(20, 8, true);
   view.setUint32(28, messages.length, true);
   let tailBytes = 0;
-  let at = VECTOR_AT;
+  let offset = MESSAGES_OFFSET;
   for (const outgoing of messages) {
-    writeMessage(view, at, outgoing);
+    writeMessage(view, offset, outgoing);
     tailBytes += outgoing.recordBytes;
-    at += RAFT_MESSAGE_BYTES;
+    offset += RAFT_MESSAGE_BYTES;
   }
   sealPeerFrame(frame, PEER_FRAME.raft, tailBytes);
   return frame;
 }
 
-function writeMessage(view: DataView, at: number, { group, message: m, recordBytes }: OutgoingMessage): void {
-  view.setUint8(at, TYPE_NUMBER.get(m.type) ?? 0);
-  view.setUint8(at + 1, flagsOf(m));
-  view.setUint32(at + 4, group, true);
-  writeI64(view, at + 8, m.from);
-  writeI64(view, at + 16, m.to);
-  writeI64(view, at + 24, m.term);
-  if ('session' in m) writeI64(view, at + 32, m.session);
-  if ('index' in m) writeI64(view, at + 40, m.index);
-  if ('logTerm' in m) writeI64(view, at + 48, m.logTerm);
-  if ('last' in m) writeI64(view, at + 56, m.last);
-  if ('commit' in m) writeI64(view, at + 64, m.commit);
-  if ('truncatable' in m) writeI64(view, at + 72, m.truncatable);
-  if ('round' in m) writeI64(view, at + 80, m.round);
-  if ('hintIndex' in m) writeI64(view, at + 88, m.hintIndex);
-  if ('hintTerm' in m) writeI64(view, at + 96, m.hintTerm);
-  view.setUint32(at + 104, recordBytes, true);
+function writeMessage(view: DataView, offset: number, { group, message, recordBytes }: OutgoingMessage): void {
+  view.setUint8(offset, TYPE_NUMBER.get(message.type) ?? 0);
+  view.setUint8(offset + 1, flagsOf(message));
+  view.setUint32(offset + 4, group, true);
+  writeI64(view, offset + 8, message.from);
+  writeI64(view, offset + 16, message.to);
+  writeI64(view, offset + 24, message.term);
+  if ('session' in message) writeI64(view, offset + 32, message.session);
+  if ('index' in message) writeI64(view, offset + 40, message.index);
+  if ('logTerm' in message) writeI64(view, offset + 48, message.logTerm);
+  if ('last' in message) writeI64(view, offset + 56, message.last);
+  if ('commit' in message) writeI64(view, offset + 64, message.commit);
+  if ('truncatable' in message) writeI64(view, offset + 72, message.truncatable);
+  if ('round' in message) writeI64(view, offset + 80, message.round);
+  if ('hintIndex' in message) writeI64(view, offset + 88, message.hintIndex);
+  if ('hintTerm' in message) writeI64(view, offset + 96, message.hintTerm);
+  view.setUint32(offset + 104, recordBytes, true);
 }
 
-function flagsOf(m: Message): number {
-  if ('handedOver' in m) return m.handedOver ? HANDED_OVER : 0;
-  const granted = 'granted' in m && m.granted ? GRANTED : 0;
-  return 'health' in m ? granted | (HEALTH.indexOf(m.health) << HEALTH_SHIFT) : granted;
+function flagsOf(message: Message): number {
+  if ('handedOver' in message) return message.handedOver ? IS_TRANSFER : 0;
+  const granted = 'granted' in message && message.granted ? GRANTED : 0;
+  return 'health' in message ? granted | (HEALTH.indexOf(message.health) << HEALTH_SHIFT) : granted;
 }
 
 /**
@@ -230,43 +230,43 @@ export function decodeRaftFrame(head: Uint8Array, tailLength: number): IncomingM
   return messages;
 }
 
-function readMessage(head: Uint8Array, at: number, start: number): IncomingMessage {
-  const type = TYPES[(head[at] ?? 0) - 1];
-  if (type === undefined) throw malformed(`unknown Raft message type ${head[at] ?? 0}`);
-  const flags = head[at + 1] ?? 0;
+function readMessage(head: Uint8Array, offset: number, start: number): IncomingMessage {
+  const type = TYPES[(head[offset] ?? 0) - 1];
+  if (type === undefined) throw malformed(`unknown Raft message type ${head[offset] ?? 0}`);
+  const flags = head[offset + 1] ?? 0;
   if (flags > FLAGS_MAX) throw malformed(`unknown Raft message flags ${flags}`);
   const entries: Entry[] = [];
-  const message = readBody(head, at, type, flags, entries);
+  const message = readBody(head, offset, type, flags, entries);
   if (message.from === 0 || message.to === 0) throw malformed('a Raft message has a zero sender or recipient id');
-  const recordBytes = u32At(head, at + 104);
+  const recordBytes = u32At(head, offset + 104);
   if (message.type === 'append') {
     if (message.last < message.index) throw malformed('the last index of an append is below its previous index');
     if (recordBytes > 0 !== message.last > message.index) throw malformed('the index range of an append does not match its records');
   } else if (recordBytes > 0) throw malformed(`a ${type} message must not carry log records`);
-  return { group: u32At(head, at + 4), message, entries, start, end: start + recordBytes };
+  return { group: u32At(head, offset + 4), message, entries, start, end: start + recordBytes };
 }
 
-function readBody(head: Uint8Array, at: number, type: Message['type'], flags: number, entries: Entry[]): Message {
+function readBody(head: Uint8Array, offset: number, type: Message['type'], flags: number, entries: Entry[]): Message {
   const granted = (flags & GRANTED) !== 0;
   const health = HEALTH[flags >> HEALTH_SHIFT] as Health;
-  const from = readU64(head, at + 8);
-  const to = readU64(head, at + 16);
-  const term = readU64(head, at + 24);
-  const session = readU64(head, at + 32);
-  const index = readU64(head, at + 40);
-  const logTerm = readU64(head, at + 48);
-  const commit = readU64(head, at + 64);
-  const truncatable = readU64(head, at + 72);
-  const round = readU64(head, at + 80);
+  const from = readU64(head, offset + 8);
+  const to = readU64(head, offset + 16);
+  const term = readU64(head, offset + 24);
+  const session = readU64(head, offset + 32);
+  const index = readU64(head, offset + 40);
+  const logTerm = readU64(head, offset + 48);
+  const commit = readU64(head, offset + 64);
+  const truncatable = readU64(head, offset + 72);
+  const round = readU64(head, offset + 80);
   switch (type) {
     case 'preVote':
     case 'vote':
-      return { type, from, to, term, index, logTerm, handedOver: (flags & HANDED_OVER) !== 0 };
+      return { type, from, to, term, index, logTerm, handedOver: (flags & IS_TRANSFER) !== 0 };
     case 'preVoteReply':
     case 'voteReply':
       return { type, from, to, term, granted };
     case 'append': {
-      const last = readU64(head, at + 56);
+      const last = readU64(head, offset + 56);
       return { type, from, to, term, session, commit, truncatable, round, index, logTerm, entries, last };
     }
     case 'heartbeat':
@@ -274,8 +274,8 @@ function readBody(head: Uint8Array, at: number, type: Message['type'], flags: nu
     case 'snapshot':
       return { type, from, to, term, session, commit, truncatable, round, index, logTerm };
     case 'appendReply': {
-      const hintIndex = readU64(head, at + 88);
-      const hintTerm = readU64(head, at + 96);
+      const hintIndex = readU64(head, offset + 88);
+      const hintTerm = readU64(head, offset + 96);
       return { type, from, to, term, session, granted, index, hintIndex, hintTerm, round, health };
     }
     case 'heartbeatReply':
@@ -290,7 +290,7 @@ function readBody(head: Uint8Array, at: number, type: Message['type'], flags: nu
  * response to an earlier process of this node matches no pending request. It is at most 2^52, which leaves half of the
  * safe integers to count through.
  */
-export function firstNumber(random: Random): number {
+export function randomInitialId(random: Random): number {
   return 1 + Math.floor(random() * 2 ** 52);
 }
 
@@ -333,7 +333,7 @@ export function decodeForward(head: Uint8Array): ForwardHead {
  *
  * @param kind - `PEER_FRAME.joinRequest` or `PEER_FRAME.joinReply`.
  */
-export function encodeGuestFrame(kind: number, frame: Uint8Array): Uint8Array {
+export function encodeJoinFrame(kind: number, frame: Uint8Array): Uint8Array {
   const sealed = new Uint8Array(PEER_PREFIX_BYTES + frame.length);
   sealed.set(frame, PEER_PREFIX_BYTES);
   return sealPeerFrame(sealed, kind, 0);

@@ -6,7 +6,7 @@ import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { u32At } from './integers.js';
 import { PEER_FRAME } from './peer-frames.js';
-import { framed } from './peer-table.js';
+import { finishPeerFrame } from './peer-table.js';
 import { malformed, TableReader } from './table.js';
 
 /** A directory id, as 16 hex digits. */
@@ -19,35 +19,35 @@ export interface PeerHello {
   /** The highest feature level that the sender supports. */
   readonly levelMax: number;
   /** A hash of the cluster's name and initial node ids. Only nodes with the same bootstrap id can form a cluster. */
-  readonly founders: string;
-  readonly replica: number;
+  readonly bootstrapId: string;
+  readonly node: number;
   readonly uid: Uid;
   /** The node id that the sender expects the receiver to have. */
   readonly to: number;
   readonly clientAddress: string;
   readonly peerAddress: string;
   /** True if the sender has never voted or acknowledged an entry. */
-  readonly blank: boolean;
+  readonly isUninitialized: boolean;
   /** The directory id that the sender has persisted for the receiver's node id. Null if there is none. */
   readonly knownUid: Uid | null;
   readonly frameBytesMax: number;
   /** The sender's current term in the meta group. */
   readonly term: number;
   /** True if the sender's log lost entries that it may have acknowledged. */
-  readonly damaged: boolean;
+  readonly isLogDamaged: boolean;
   /**
    * A random id of 16 hex digits that is new at every process start. A changed value means that the node has restarted.
    */
-  readonly boot: string;
+  readonly incarnation: string;
   /** The cluster id. Empty if the sender does not know it yet. */
   readonly cluster: string;
   /** The receiver's incarnations that the sender has persisted, oldest first. At most `KNOWN_INCARNATIONS_MAX`. */
-  readonly knownBoots: readonly string[];
+  readonly knownIncarnations: readonly string[];
   /**
    * Echoes the last of the `knownIncarnations` that the receiver reported, to confirm that the sender's data directory
    * went through it. Null if the receiver reported none, or the directory does not know it.
    */
-  readonly continues: string | null;
+  readonly confirmedIncarnation: string | null;
   /** The meta group's members, in the sender's committed and uncommitted configurations. */
   readonly members: readonly number[];
   /** A node whose id is lower and not in `members` was removed permanently. Zero if membership has never changed. */
@@ -60,23 +60,23 @@ export interface PeerHello {
 export interface PeerRefusal {
   readonly code: ErrorCode;
   /** The node whose directory id does not match the sender's record. Zero if the refusal has another reason. */
-  readonly about: number;
-  readonly why: string;
+  readonly subjectNode: number;
+  readonly reason: string;
 }
 
 export const PEER_HELLO_BYTES_MAX = 4096;
 const TEXT_BYTES_MAX = 1024;
 const UID_DIGITS = 16;
-export const KNOWN_BOOTS_MAX = TEXT_BYTES_MAX / UID_DIGITS;
+export const KNOWN_INCARNATIONS_MAX = TEXT_BYTES_MAX / UID_DIGITS;
 const NO_UID = '0'.repeat(16);
 
 /** Encodes a whole hello frame. */
 export function encodePeerHello(hello: PeerHello): Uint8Array {
   const builder = new Builder(512);
   const version = builder.createString(hello.version);
-  const founders = builder.createString(hello.founders);
+  const bootstrapId = builder.createString(hello.bootstrapId);
   const cluster = builder.createString(hello.cluster);
-  const knownBoots = builder.createString(hello.knownBoots.join(''));
+  const knownIncarnations = builder.createString(hello.knownIncarnations.join(''));
   const clientAddress = builder.createString(hello.clientAddress);
   const peerAddress = builder.createString(hello.peerAddress);
   const labels = builder.createString(JSON.stringify(hello.labels));
@@ -84,43 +84,43 @@ export function encodePeerHello(hello: PeerHello): Uint8Array {
   Hello.startHello(builder);
   Hello.addVersion(builder, version);
   Hello.addLevelMax(builder, hello.levelMax);
-  Hello.addFounders(builder, founders);
-  Hello.addReplica(builder, hello.replica);
+  Hello.addFounders(builder, bootstrapId);
+  Hello.addReplica(builder, hello.node);
   Hello.addUid(builder, BigInt(`0x${hello.uid}`));
   Hello.addTo(builder, hello.to);
   Hello.addClientAddress(builder, clientAddress);
   Hello.addPeerAddress(builder, peerAddress);
-  Hello.addBlank(builder, hello.blank);
+  Hello.addBlank(builder, hello.isUninitialized);
   Hello.addKnownUid(builder, BigInt(`0x${hello.knownUid ?? NO_UID}`));
   Hello.addFrameBytesMax(builder, hello.frameBytesMax);
   Hello.addTerm(builder, BigInt(hello.term));
-  Hello.addDamaged(builder, hello.damaged);
+  Hello.addDamaged(builder, hello.isLogDamaged);
   Hello.addCluster(builder, cluster);
-  Hello.addBoot(builder, BigInt(`0x${hello.boot}`));
-  Hello.addKnownBoots(builder, knownBoots);
-  Hello.addContinues(builder, BigInt(`0x${hello.continues ?? NO_UID}`));
+  Hello.addBoot(builder, BigInt(`0x${hello.incarnation}`));
+  Hello.addKnownBoots(builder, knownIncarnations);
+  Hello.addContinues(builder, BigInt(`0x${hello.confirmedIncarnation ?? NO_UID}`));
   Hello.addMembers(builder, members);
   Hello.addNextId(builder, hello.nextId);
   Hello.addLabels(builder, labels);
-  return framed(builder, Hello.endHello(builder), PEER_FRAME.hello);
+  return finishPeerFrame(builder, Hello.endHello(builder), PEER_FRAME.hello);
 }
 
 /** Encodes a whole refusal frame. */
-export function encodePeerRefusal({ code, about, why }: PeerRefusal): Uint8Array {
+export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): Uint8Array {
   const builder = new Builder(256);
-  const text = builder.createString(clipped(why));
+  const reasonOffset = builder.createString(truncateReason(reason));
   RefusalTable.startRefusal(builder);
   RefusalTable.addCode(builder, ERRORS[code].wire);
-  RefusalTable.addAbout(builder, about);
-  RefusalTable.addWhy(builder, text);
-  return framed(builder, RefusalTable.endRefusal(builder), PEER_FRAME.refusal);
+  RefusalTable.addAbout(builder, subjectNode);
+  RefusalTable.addWhy(builder, reasonOffset);
+  return finishPeerFrame(builder, RefusalTable.endRefusal(builder), PEER_FRAME.refusal);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePeerRefusal(head: Uint8Array): PeerRefusal {
   const table = new TableReader(head);
   const code = errorCodeOf(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
-  return { code, about: table.u32(1), why: table.string(2, TEXT_BYTES_MAX) };
+  return { code, subjectNode: table.u32(1), reason: table.string(2, TEXT_BYTES_MAX) };
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -129,35 +129,35 @@ export function decodePeerHello(head: Uint8Array): PeerHello {
   const hello: PeerHello = {
     version: table.string(0, TEXT_BYTES_MAX),
     levelMax: table.u32(1),
-    founders: table.string(2, TEXT_BYTES_MAX),
-    replica: table.u32(3),
+    bootstrapId: table.string(2, TEXT_BYTES_MAX),
+    node: table.u32(3),
     uid: table.hex(4),
     to: table.u32(5),
     clientAddress: table.string(6, TEXT_BYTES_MAX),
     peerAddress: table.string(7, TEXT_BYTES_MAX),
-    blank: table.u8(8) !== 0,
-    knownUid: uidOrNone(table, 9),
+    isUninitialized: table.u8(8) !== 0,
+    knownUid: readOptionalUid(table, 9),
     frameBytesMax: table.u32(10),
     term: table.u64(11),
-    damaged: table.u8(12) !== 0,
-    boot: table.hex(13),
+    isLogDamaged: table.u8(12) !== 0,
+    incarnation: table.hex(13),
     cluster: table.string(14, TEXT_BYTES_MAX),
-    knownBoots: uidsOf(table.string(15, TEXT_BYTES_MAX)),
-    continues: uidOrNone(table, 16),
-    members: idsOf(table, 17),
+    knownIncarnations: parseIncarnations(table.string(15, TEXT_BYTES_MAX)),
+    confirmedIncarnation: readOptionalUid(table, 16),
+    members: readNodeIds(table, 17),
     nextId: table.u32(18),
-    labels: labelsOf(table.string(19, TEXT_BYTES_MAX)),
+    labels: parseLabels(table.string(19, TEXT_BYTES_MAX)),
   };
-  if (hello.replica === 0 || hello.uid === NO_UID) throw malformed('the hello has a zero node id or directory id');
+  if (hello.node === 0 || hello.uid === NO_UID) throw malformed('the hello has a zero node id or directory id');
   return hello;
 }
 
-function uidOrNone(table: TableReader, slot: number): Uid | null {
+function readOptionalUid(table: TableReader, slot: number): Uid | null {
   const uid = table.hex(slot);
   return uid === NO_UID ? null : uid;
 }
 
-function labelsOf(json: string): Labels {
+function parseLabels(json: string): Labels {
   try {
     const labels = Object.entries(JSON.parse(json || '{}') as object);
     return Object.fromEntries(labels.filter(([, value]) => typeof value === 'string')) as Labels;
@@ -166,18 +166,18 @@ function labelsOf(json: string): Labels {
   }
 }
 
-function idsOf(table: TableReader, slot: number): number[] {
+function readNodeIds(table: TableReader, slot: number): number[] {
   const { start, count } = table.vector(slot, 4);
   return Array.from({ length: count }, (_, i) => u32At(table.bytes, start + 4 * i));
 }
 
-function uidsOf(text: string): Uid[] {
+function parseIncarnations(text: string): Uid[] {
   const uids = text.match(/[0-9a-f]{16}/g) ?? [];
   if (uids.length * UID_DIGITS !== text.length) throw malformed('the hello has an invalid list of incarnations');
   return uids;
 }
 
 /** Truncates a human-readable reason to the decoder's limit, allowing four UTF-8 bytes per character. */
-function clipped(text: string): string {
+function truncateReason(text: string): string {
   return text.slice(0, TEXT_BYTES_MAX / 4);
 }

@@ -2,7 +2,7 @@ import type { Builder } from 'flatbuffers';
 import { PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
 
 /** Finishes `builder` with the table `root`, and returns a sealed peer frame that has this table as its head. */
-export function framed(builder: Builder, root: number, kind: number, tailBytes = 0): Uint8Array {
+export function finishPeerFrame(builder: Builder, root: number, kind: number, tailBytes = 0): Uint8Array {
   builder.finish(root);
   const head = builder.asUint8Array();
   const frame = new Uint8Array(PEER_PREFIX_BYTES + head.length);

@@ -2,18 +2,18 @@
 // docs/protocol.md describes each field.
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
-import { DEFAULT_GROUP, FRAME } from './frame.js';
-import { hasFields, isAbsentOr, isCount, isFlag, isListOf, isText } from './json-forms.js';
+import { META_GROUP, FRAME } from './frame.js';
+import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-forms.js';
 import { decodeJson, encodeJson } from './json-frames.js';
-import { type Excess, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
+import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
 import { malformed } from './table.js';
 
 /**
  * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. An empty
  * `key` only checks whether a split would be allowed.
  */
-export interface Outgrown extends Excess {
-  readonly what: 'outgrown';
+export interface AutoSplitRequest extends ExceededLimit {
+  readonly type: 'outgrown';
   readonly start: string;
   readonly end: string;
   readonly key: string;
@@ -24,17 +24,17 @@ export interface Outgrown extends Excess {
  */
 export type PlacementRequest =
   /** Returns the current configuration, or the earlier one with the number `at`. */
-  | { readonly what: 'shards'; readonly at?: number | undefined }
+  | { readonly type: 'shards'; readonly at?: number | undefined }
   /** Splits a shard so that a new shard starts at `key`. */
-  | { readonly what: 'split'; readonly key: string }
-  | Outgrown
+  | { readonly type: 'split'; readonly key: string }
+  | AutoSplitRequest
   /** Moves a shard to these nodes and pins it there until a `release` request. */
-  | { readonly what: 'move'; readonly shard: number; readonly nodes: readonly number[] }
+  | { readonly type: 'move'; readonly shard: number; readonly nodes: readonly number[] }
   /** Makes this node the shard's preferred leader until a `release` request. */
-  | { readonly what: 'lead'; readonly shard: number; readonly node: number }
-  | { readonly what: 'release'; readonly shard: number }
+  | { readonly type: 'lead'; readonly shard: number; readonly node: number }
+  | { readonly type: 'release'; readonly shard: number }
   /** Sets the number of replicas per shard. */
-  | { readonly what: 'replicas'; readonly count: number };
+  | { readonly type: 'replicas'; readonly count: number };
 
 export interface ShardInfo {
   /** The shard's id, which is also the id of its Raft group. */
@@ -66,30 +66,30 @@ export interface Configuration {
 }
 
 const JSON_BYTES_MAX = 32 * 1024 * 1024;
-const KEY = /^[A-Za-z0-9+/]{0,5464}={0,2}$/;
+const BASE64_KEY_PATTERN = /^[A-Za-z0-9+/]{0,5464}={0,2}$/;
 const isKey = (key: unknown): key is string =>
-  typeof key === 'string' && KEY.test(key) && Buffer.from(key, 'base64').length <= LIMITS.keyBytesMax;
+  typeof key === 'string' && BASE64_KEY_PATTERN.test(key) && Buffer.from(key, 'base64').length <= LIMITS.keyBytesMax;
 const NODES_MAX = 31;
 
-const areNodes = isListOf(isCount);
+const isNodeList = isListOf(isNonNegativeInteger);
 const isShard = hasFields({
-  shard: isCount,
-  start: isText(),
-  end: isText(),
-  nodes: areNodes,
-  learners: areNodes,
-  leader: isCount,
-  bytes: isCount,
-  pinned: isFlag,
-  wanted: areNodes,
-  wantedLeader: isAbsentOr(isCount),
-  origin: isAbsentOr(isOrigin),
+  shard: isNonNegativeInteger,
+  start: isString(),
+  end: isString(),
+  nodes: isNodeList,
+  learners: isNodeList,
+  leader: isNonNegativeInteger,
+  bytes: isNonNegativeInteger,
+  pinned: isBoolean,
+  wanted: isNodeList,
+  wantedLeader: isOptional(isNonNegativeInteger),
+  origin: isOptional(isOrigin),
 });
-const isConfiguration = hasFields({ number: isCount, shards: isListOf(isShard) });
+const isConfiguration = hasFields({ number: isNonNegativeInteger, shards: isListOf(isShard) });
 
 /** Encodes a whole request frame. */
 export function encodePlacementRequest(request: PlacementRequest): Uint8Array {
-  return encodeJson(request, FRAME.placement, DEFAULT_GROUP, 0);
+  return encodeJson(request, FRAME.placement, META_GROUP, 0);
 }
 
 /** Encodes a whole reply frame. */
@@ -99,29 +99,29 @@ export function encodeConfiguration(configuration: Configuration, group: number,
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
-  const { what, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
+  const { what: type, at, key, shard, node, nodes, count, by, limit, start, end } = decodeJson(
     body,
     JSON_BYTES_MAX,
   ) as Readonly<Record<string, unknown>>;
-  switch (what) {
+  switch (type) {
     case 'shards':
-      return at === undefined ? { what } : { what, at: whole(at, Number.MAX_SAFE_INTEGER) };
+      return at === undefined ? { type } : { type, at: requireInteger(at, Number.MAX_SAFE_INTEGER) };
     case 'split':
-      if (isKey(key)) return { what, key };
+      if (isKey(key)) return { type, key };
       throw malformed('the split key is not valid base64 or is too long');
     case 'outgrown':
       if (!isKey(start) || !isKey(end) || !isKey(key)) throw malformed('a key of the split request is not valid base64 or is too long');
       if (by !== 'size' && by !== 'load') throw malformed('unknown split cause');
-      return { what, by, limit: whole(limit, SPLIT_LIMIT_MAX), start, end, key };
+      return { type, by, limit: requireInteger(limit, SPLIT_LIMIT_MAX), start, end, key };
     case 'move':
       if (!Array.isArray(nodes) || nodes.length === 0 || nodes.length > NODES_MAX) throw malformed(`nodes must be a list of 1 to ${NODES_MAX} node ids`);
-      return { what, shard: whole(shard, UINT32_MAX), nodes: nodes.map((node) => whole(node, UINT32_MAX)) };
+      return { type, shard: requireInteger(shard, UINT32_MAX), nodes: nodes.map((node) => requireInteger(node, UINT32_MAX)) };
     case 'lead':
-      return { what, shard: whole(shard, UINT32_MAX), node: whole(node, UINT32_MAX) };
+      return { type, shard: requireInteger(shard, UINT32_MAX), node: requireInteger(node, UINT32_MAX) };
     case 'release':
-      return { what, shard: whole(shard, UINT32_MAX) };
+      return { type, shard: requireInteger(shard, UINT32_MAX) };
     case 'replicas':
-      return { what, count: whole(count, NODES_MAX) };
+      return { type, count: requireInteger(count, NODES_MAX) };
     default:
       throw malformed('unknown placement request type');
   }
@@ -129,14 +129,14 @@ export function decodePlacementRequest(body: Uint8Array): PlacementRequest {
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeConfiguration(body: Uint8Array): Configuration {
-  const found = decodeJson(body, JSON_BYTES_MAX) as Configuration;
-  if (isConfiguration(found)) return found;
+  const configuration = decodeJson(body, JSON_BYTES_MAX) as Configuration;
+  if (isConfiguration(configuration)) return configuration;
   throw malformed('invalid shard configuration');
 }
 
-function whole(value: unknown, most: number): number {
-  if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= most) return value;
-  throw malformed(`expected an integer from 1 to ${most}`);
+function requireInteger(value: unknown, max: number): number {
+  if (typeof value === 'number' && Number.isSafeInteger(value) && value >= 1 && value <= max) return value;
+  throw malformed(`expected an integer from 1 to ${max}`);
 }
 
 /** Returns whether both lists have the same nodes, in any order. */

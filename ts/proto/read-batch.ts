@@ -14,39 +14,39 @@ import type { Bytes } from '../base/bytes.js';
 import { EntryReader } from './entries.js';
 import { FRAME_HEADER_BYTES } from './frame.js';
 import { u32At } from './integers.js';
-import { ByteScratch, WordScratch } from './scratch.js';
+import { ByteBuffer, Uint32Buffer } from './scratch.js';
 import { malformed, TableReader } from './table.js';
 
 /**
  * Read consistency levels. With `crossShardSnapshot`, the `minRevision` field holds the id of the snapshot to read
  * from.
  */
-export const CONSISTENCY = { linearizable: 0, stale: 1, cut: 2 } as const;
+export const CONSISTENCY = { linearizable: 0, stale: 1, crossShardSnapshot: 2 } as const;
 /**
  * Read flags. With `absenceTokens`, an absent key's revision is a token that changes when the key is written. With
  * `pointInTime`, even a stale read is rejected while a cross-shard transaction has locked one of its keys.
  */
-export const READ_FLAG = { noValues: 1, marks: 2, together: 4 } as const;
+export const READ_FLAG = { noValues: 1, absenceTokens: 2, pointInTime: 4 } as const;
 
-const LENGTHS_AT = 48;
-const TWO_32 = 0x1_0000_0000;
+const LENGTHS_OFFSET = 48;
+const TWO_POW_32 = 0x1_0000_0000;
 
 /** Accumulates the keys of point reads until they are encoded as a frame. */
-export class ReadScratch {
-  readonly #lengths = new WordScratch(64);
-  readonly #data = new ByteScratch(1024);
+export class ReadKeyBuffer {
+  readonly #lengths = new Uint32Buffer(64);
+  readonly #data = new ByteBuffer(1024);
 
-  get heldBytes(): number {
-    return this.#lengths.heldBytes + this.#data.heldBytes;
+  get allocatedBytes(): number {
+    return this.#lengths.allocatedBytes + this.#data.allocatedBytes;
   }
 
-  get keys(): number {
+  get keyCount(): number {
     return this.#lengths.length;
   }
 
   /** The size of a frame that holds all buffered keys. */
   get frameBytes(): number {
-    return FRAME_HEADER_BYTES + LENGTHS_AT + 4 * this.#lengths.length + 4 + this.#data.length;
+    return FRAME_HEADER_BYTES + LENGTHS_OFFSET + 4 * this.#lengths.length + 4 + this.#data.length;
   }
 
   get dataBytes(): number {
@@ -56,13 +56,13 @@ export class ReadScratch {
   /** Appends a copy of `key`, and returns its length in bytes. */
   add(key: Bytes): number {
     const bytes = this.#data.append(key);
-    const words = this.#lengths.room(1);
+    const words = this.#lengths.reserve(1);
     words[this.#lengths.length++] = bytes;
     return bytes;
   }
 
-  rollBack(keys: number, dataBytes: number): void {
-    this.#lengths.length = keys;
+  rollBack(keyCount: number, dataBytes: number): void {
+    this.#lengths.length = keyCount;
     this.#data.length = dataBytes;
   }
 
@@ -72,55 +72,55 @@ export class ReadScratch {
 
   /** Encodes all buffered keys as a read frame. The caller must still write the frame header. */
   frame(consistency: number, flags: number, minRevision: number): Buffer {
-    const keys = this.#lengths.length;
+    const keyCount = this.#lengths.length;
     const frame = Buffer.allocUnsafe(this.frameBytes);
     const body = FRAME_HEADER_BYTES;
-    const dataAt = LENGTHS_AT + 4 * keys;
-    frame.fill(0, 0, body + LENGTHS_AT);
+    const dataOffset = LENGTHS_OFFSET + 4 * keyCount;
+    frame.fill(0, 0, body + LENGTHS_OFFSET);
     frame.writeUInt32LE(20, body);
     // The vtable size, the table size, then the offsets of consistency, flags, min_revision, key lengths and data.
     const vtable = [14, 24, 20, 21, 4, 12, 16];
     for (let i = 0; i < vtable.length; i++) frame.writeUInt16LE(vtable[i] ?? 0, body + 4 + 2 * i);
     frame.writeInt32LE(16, body + 20);
-    frame.writeUInt32LE(minRevision % TWO_32, body + 24);
-    frame.writeUInt32LE(Math.floor(minRevision / TWO_32), body + 28);
-    frame.writeUInt32LE(LENGTHS_AT - 4 - 32, body + 32);
-    frame.writeUInt32LE(dataAt - 36, body + 36);
+    frame.writeUInt32LE(minRevision % TWO_POW_32, body + 24);
+    frame.writeUInt32LE(Math.floor(minRevision / TWO_POW_32), body + 28);
+    frame.writeUInt32LE(LENGTHS_OFFSET - 4 - 32, body + 32);
+    frame.writeUInt32LE(dataOffset - 36, body + 36);
     frame[body + 40] = consistency;
     frame[body + 41] = flags;
-    frame.writeUInt32LE(keys, body + 44);
-    this.#lengths.copyTo(frame, body + LENGTHS_AT, 0, keys);
-    frame.writeUInt32LE(this.#data.length, body + dataAt);
-    this.#data.copyTo(frame, body + dataAt + 4, 0, this.#data.length);
+    frame.writeUInt32LE(keyCount, body + 44);
+    this.#lengths.copyTo(frame, body + LENGTHS_OFFSET, 0, keyCount);
+    frame.writeUInt32LE(this.#data.length, body + dataOffset);
+    this.#data.copyTo(frame, body + dataOffset + 4, 0, this.#data.length);
     return frame;
   }
 }
 
 /** The fields that a node needs to schedule a ReadBatch. The keys themselves are decoded in Rust. */
-export interface ReadHead {
+export interface ReadSummary {
   readonly linearizable: boolean;
-  readonly ofCut: boolean;
+  readonly isFromCrossShardSnapshot: boolean;
   readonly noValues: boolean;
   /** The response must reflect every command up to this revision. */
   readonly minRevision: number;
-  readonly keys: number;
+  readonly keyCount: number;
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeReadHead(body: Uint8Array): ReadHead {
+export function decodeReadSummary(body: Uint8Array): ReadSummary {
   const table = new TableReader(body);
   const consistency = table.u8(0);
   const flags = table.u8(1);
-  if (consistency > CONSISTENCY.cut) throw malformed(`invalid consistency level ${consistency}`);
-  if (flags > (READ_FLAG.noValues | READ_FLAG.marks | READ_FLAG.together)) throw malformed(`unknown read flags ${flags}`);
-  const keys = table.vector(3, 4).count;
+  if (consistency > CONSISTENCY.crossShardSnapshot) throw malformed(`invalid consistency level ${consistency}`);
+  if (flags > (READ_FLAG.noValues | READ_FLAG.absenceTokens | READ_FLAG.pointInTime)) throw malformed(`unknown read flags ${flags}`);
+  const keyCount = table.vector(3, 4).count;
   table.vector(4, 1);
   return {
     linearizable: consistency === CONSISTENCY.linearizable,
-    ofCut: consistency === CONSISTENCY.cut,
+    isFromCrossShardSnapshot: consistency === CONSISTENCY.crossShardSnapshot,
     noValues: (flags & READ_FLAG.noValues) !== 0,
     minRevision: table.u64(2),
-    keys,
+    keyCount,
   };
 }
 
@@ -134,14 +134,14 @@ export function decodeReadKeys(body: Uint8Array): Uint8Array[] {
   const lengths = table.vector(3, 4);
   const data = table.vector(4, 1);
   const keys: Uint8Array[] = [];
-  let at = data.start;
+  let offset = data.start;
   for (let i = 0; i < lengths.count; i++) {
-    const end = at + u32At(table.bytes, lengths.start + 4 * i);
+    const end = offset + u32At(table.bytes, lengths.start + 4 * i);
     if (end > data.start + data.count) throw malformed('a key extends past the end of the data');
-    keys.push(body.subarray(at, end));
-    at = end;
+    keys.push(body.subarray(offset, end));
+    offset = end;
   }
-  if (at !== data.start + data.count) throw malformed('trailing data after the last key');
+  if (offset !== data.start + data.count) throw malformed('trailing data after the last key');
   return keys;
 }
 

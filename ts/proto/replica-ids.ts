@@ -1,6 +1,6 @@
 import type { ReplicaId } from '../raft/messages.js';
 
-const NODES = 2 ** 32;
+const NODE_ID_RANGE = 2 ** 32;
 
 /**
  * Returns the node id of a replica, which is the lower 32 bits of the replica id. The upper bits are an ordinal that
@@ -8,15 +8,15 @@ const NODES = 2 ** 32;
  * replica id, to which no earlier vote or acknowledgement applies.
  */
 export function nodeOf(replica: ReplicaId): number {
-  return replica % NODES;
+  return replica % NODE_ID_RANGE;
 }
 
 /** @param ordinal - Zero for the initial members of a group. Unique within the group for every later member. */
-export function replicaOn(node: number, count: number): ReplicaId {
-  return count * NODES + node;
+export function makeReplicaId(node: number, ordinal: number): ReplicaId {
+  return ordinal * NODE_ID_RANGE + node;
 }
 
 /** Returns the ordinal in the upper bits of a replica id. */
-export function countOf(replica: ReplicaId): number {
-  return Math.floor(replica / NODES);
+export function ordinalOf(replica: ReplicaId): number {
+  return Math.floor(replica / NODE_ID_RANGE);
 }

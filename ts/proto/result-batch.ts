@@ -2,26 +2,26 @@
 
 import type { OwnBytes } from '../base/bytes.js';
 import { u16At, u32At } from './integers.js';
-import { copyOf, malformed, readI64, readU64, type Span, TableReader } from './table.js';
+import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table.js';
 
 /** The status of a whole batch. proto/command.fbs describes each value. */
 export const BATCH_STATUS = {
   applied: 0,
   sessionUnknown: 1,
-  gap: 2,
-  forgotten: 3,
-  foreign: 4,
-  notHere: 5,
-  heldUp: 6,
+  sequenceGap: 2,
+  resultsDiscarded: 3,
+  wrongSecret: 4,
+  wrongShard: 5,
+  blocked: 6,
 } as const;
 
 /** The status of one command in an applied batch. */
-export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, tooMuchWork: 4 } as const;
+export const COMMAND_STATUS = { ok: 0, conditionFailed: 1, notANumber: 2, overLimit: 3, retryLater: 4 } as const;
 
 const RESULT_BYTES = 24;
 const PRESENT = 1;
-const OF_CONDITION = 2;
-const LEFT_OUT = 4;
+const IS_CONDITION = 2;
+const VALUE_OMITTED = 4;
 
 /**
  * A cursor over the results of a ResultBatch. Call `next()` before reading the fields of a result.
@@ -43,8 +43,8 @@ export class ResultReader {
   readonly #table: TableReader;
   readonly #results: Span;
   #next = 0;
-  #at = 0;
-  #dataAt: number;
+  #resultOffset = 0;
+  #dataOffset: number;
 
   /** @throws ERAFT_BAD_REQUEST */
   constructor(body: Uint8Array) {
@@ -56,10 +56,10 @@ export class ResultReader {
     this.lastSequence = table.u64(3);
     this.#results = table.vector(4, RESULT_BYTES);
     const data = table.vector(5, 1);
-    this.#dataAt = data.start;
+    this.#dataOffset = data.start;
     this.hasResults = this.#results.count > 0;
-    if (this.status > BATCH_STATUS.heldUp) throw malformed(`unknown batch status ${this.status}`);
-    this.#check(data.count);
+    if (this.status > BATCH_STATUS.blocked) throw malformed(`unknown batch status ${this.status}`);
+    this.#validate(data.count);
   }
 
   /**
@@ -72,29 +72,29 @@ export class ResultReader {
   }
 
   /** Checks that the counts, flags and lengths are consistent. */
-  #check(dataBytes: number): void {
+  #validate(dataBytes: number): void {
     const body = this.#table.bytes;
-    let conditions = 0; // failed conditions that the preceding transaction result announced
+    let pendingConditions = 0; // failed conditions that the preceding transaction result announced
     let commands = 0;
     let bytes = 0;
     for (let i = 0; i < this.#results.count; i++) {
-      const at = this.#results.start + i * RESULT_BYTES;
-      const flags = body[at + 1] ?? 0;
-      const valueBytes = u32At(body, at + 4);
-      if ((body[at] ?? 0) > COMMAND_STATUS.tooMuchWork) throw malformed('unknown command status');
+      const offset = this.#results.start + i * RESULT_BYTES;
+      const flags = body[offset + 1] ?? 0;
+      const valueBytes = u32At(body, offset + 4);
+      if ((body[offset] ?? 0) > COMMAND_STATUS.retryLater) throw malformed('unknown command status');
       if ((flags & PRESENT) === 0 && valueBytes !== 0) throw malformed('an absent entry has a value');
-      if ((flags & OF_CONDITION) !== 0) {
-        if (conditions-- === 0) throw malformed('a failed condition does not follow a transaction result');
+      if ((flags & IS_CONDITION) !== 0) {
+        if (pendingConditions-- === 0) throw malformed('a failed condition does not follow a transaction result');
       } else {
-        if (conditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
-        if ((body[at] ?? 0) === COMMAND_STATUS.conditionFailed) conditions = u16At(body, at + 2);
+        if (pendingConditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
+        if ((body[offset] ?? 0) === COMMAND_STATUS.conditionFailed) pendingConditions = u16At(body, offset + 2);
         commands++;
       }
-      if ((flags & LEFT_OUT) === 0) bytes += valueBytes;
-      readU64(body, at + 8);
-      readI64(body, at + 16);
+      if ((flags & VALUE_OMITTED) === 0) bytes += valueBytes;
+      readU64(body, offset + 8);
+      readI64(body, offset + 16);
     }
-    if (conditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
+    if (pendingConditions !== 0) throw malformed('a transaction result lacks some of its failed conditions');
     if (this.hasResults && commands !== this.count) throw malformed('the number of results does not match the command count');
     if (bytes !== dataBytes) throw malformed('the value lengths do not match the data length');
   }
@@ -102,48 +102,48 @@ export class ResultReader {
   /** Advances to the next result. Returns false if there is none. */
   next(): boolean {
     if (this.#next === this.#results.count) return false;
-    if (this.#next > 0 && !this.leftOut) this.#dataAt += this.valueBytes;
-    this.#at = this.#results.start + this.#next * RESULT_BYTES;
+    if (this.#next > 0 && !this.isValueOmitted) this.#dataOffset += this.valueBytes;
+    this.#resultOffset = this.#results.start + this.#next * RESULT_BYTES;
     this.#next++;
     return true;
   }
 
   get commandStatus(): number {
-    return this.#table.bytes[this.#at] ?? 0;
+    return this.#table.bytes[this.#resultOffset] ?? 0;
   }
 
   /** True if the result includes an entry. */
   get present(): boolean {
-    return ((this.#table.bytes[this.#at + 1] ?? 0) & PRESENT) !== 0;
+    return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & PRESENT) !== 0;
   }
 
   /** True if the entry's value was omitted because the response would have been too large. */
-  get leftOut(): boolean {
-    return ((this.#table.bytes[this.#at + 1] ?? 0) & LEFT_OUT) !== 0;
+  get isValueOmitted(): boolean {
+    return ((this.#table.bytes[this.#resultOffset + 1] ?? 0) & VALUE_OMITTED) !== 0;
   }
 
   /** The length of the entry's value. */
   get valueBytes(): number {
-    return u32At(this.#table.bytes, this.#at + 4);
+    return u32At(this.#table.bytes, this.#resultOffset + 4);
   }
 
   /** For a failed transaction, the number of failed conditions that follow. For a failed condition, its index. */
   get conditionCount(): number {
-    return u16At(this.#table.bytes, this.#at + 2);
+    return u16At(this.#table.bytes, this.#resultOffset + 2);
   }
 
   /** The revision of the entry. */
   get revision(): number {
-    return readU64(this.#table.bytes, this.#at + 8);
+    return readU64(this.#table.bytes, this.#resultOffset + 8);
   }
 
   /** The numeric result, whose meaning depends on the command (see CommandResult in proto/command.fbs). */
   get number(): number {
-    return readI64(this.#table.bytes, this.#at + 16);
+    return readI64(this.#table.bytes, this.#resultOffset + 16);
   }
 
   /** Returns a copy of the entry's value, which is empty if the value was omitted. */
   copyValue(): OwnBytes {
-    return copyOf(this.#table.bytes, this.#dataAt, this.leftOut ? 0 : this.valueBytes);
+    return copySlice(this.#table.bytes, this.#dataOffset, this.isValueOmitted ? 0 : this.valueBytes);
   }
 }

@@ -1,7 +1,7 @@
 // Codecs for ScanRequest and ScanPage, with which a client reads a key range page by page.
 import { Builder } from 'flatbuffers';
 import { EntryReader } from './entries.js';
-import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
+import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import { ScanRequest as Wire } from './generated/command/scan-request.js';
 import { CONSISTENCY } from './read-batch.js';
 import { malformed, TableReader } from './table.js';
@@ -29,21 +29,21 @@ export interface ScanRequest {
 
 /** Encodes a scan frame. The caller must still set the request id and the deadline in its header. */
 export function encodeScanRequest(request: ScanRequest): Uint8Array {
-  const b = new Builder(256);
-  const first = Wire.createFirstVector(b, request.first);
-  const end = Wire.createEndVector(b, request.end);
-  Wire.startScanRequest(b);
-  Wire.addConsistency(b, request.linearizable ? CONSISTENCY.linearizable : CONSISTENCY.stale);
-  Wire.addMinRevision(b, BigInt(request.minRevision));
-  Wire.addFirst(b, first);
-  Wire.addEnd(b, end);
-  Wire.addReverse(b, request.reverse);
-  Wire.addKeysOnly(b, request.keysOnly);
-  Wire.addLimit(b, request.limit);
-  Wire.addPageBytes(b, request.pageBytes);
-  Wire.addSnapshot(b, BigInt(request.snapshot));
-  b.finish(Wire.endScanRequest(b));
-  return frameOf(FRAME.scan, DEFAULT_GROUP, 0, 0, b.asUint8Array());
+  const builder = new Builder(256);
+  const first = Wire.createFirstVector(builder, request.first);
+  const end = Wire.createEndVector(builder, request.end);
+  Wire.startScanRequest(builder);
+  Wire.addConsistency(builder, request.linearizable ? CONSISTENCY.linearizable : CONSISTENCY.stale);
+  Wire.addMinRevision(builder, BigInt(request.minRevision));
+  Wire.addFirst(builder, first);
+  Wire.addEnd(builder, end);
+  Wire.addReverse(builder, request.reverse);
+  Wire.addKeysOnly(builder, request.keysOnly);
+  Wire.addLimit(builder, request.limit);
+  Wire.addPageBytes(builder, request.pageBytes);
+  Wire.addSnapshot(builder, BigInt(request.snapshot));
+  builder.finish(Wire.endScanRequest(builder));
+  return encodeFrame(FRAME.scan, META_GROUP, 0, 0, builder.asUint8Array());
 }
 
 /**

@@ -2,7 +2,7 @@
 import type { Bytes } from '../base/bytes.js';
 
 /** A growable byte buffer. It is reused, so appending allocates nothing once the buffer is large enough. */
-export class ByteScratch {
+export class ByteBuffer {
   #buffer: Buffer;
   length = 0;
 
@@ -10,16 +10,16 @@ export class ByteScratch {
     this.#buffer = Buffer.allocUnsafeSlow(bytes);
   }
 
-  get heldBytes(): number {
+  get allocatedBytes(): number {
     return this.#buffer.length;
   }
 
   /** Appends `value` and returns the number of bytes written. A string must be well-formed (see `assertBytes`). */
   append(value: Bytes): number {
     // A UTF-16 unit takes at most three bytes of UTF-8.
-    const most = typeof value === 'string' ? value.length * 3 : value.length;
-    if (this.length + most > this.#buffer.length) this.#grow(this.length + most);
-    let written = most;
+    const bytesMax = typeof value === 'string' ? value.length * 3 : value.length;
+    if (this.length + bytesMax > this.#buffer.length) this.#grow(this.length + bytesMax);
+    let written = bytesMax;
     if (typeof value === 'string') written = this.#buffer.write(value, this.length, 'utf8');
     else this.#buffer.set(value, this.length);
     this.length += written;
@@ -27,25 +27,25 @@ export class ByteScratch {
   }
 
   /** Copies the bytes in [start, end) to `target` at `offset`, and returns the offset after them. */
-  copyTo(target: Uint8Array, at: number, start: number, end: number): number {
+  copyTo(target: Uint8Array, offset: number, start: number, end: number): number {
     if (end - start < 128) {
       const source = this.#buffer;
-      for (let from = start, to = at; from < end; from++, to++) target[to] = source[from] ?? 0;
+      for (let from = start, to = offset; from < end; from++, to++) target[to] = source[from] ?? 0;
     } else {
-      this.#buffer.copy(target, at, start, end);
+      this.#buffer.copy(target, offset, start, end);
     }
-    return at + end - start;
+    return offset + end - start;
   }
 
-  #grow(least: number): void {
-    const bigger = Buffer.allocUnsafeSlow(Math.max(least, this.#buffer.length * 2));
-    this.#buffer.copy(bigger, 0, 0, this.length);
-    this.#buffer = bigger;
+  #grow(capacityMin: number): void {
+    const grown = Buffer.allocUnsafeSlow(Math.max(capacityMin, this.#buffer.length * 2));
+    this.#buffer.copy(grown, 0, 0, this.length);
+    this.#buffer = grown;
   }
 }
 
 /** A growable buffer of 32-bit words, which are copied out as little-endian bytes. */
-export class WordScratch {
+export class Uint32Buffer {
   #words: Uint32Array;
   length = 0;
 
@@ -53,7 +53,7 @@ export class WordScratch {
     this.#words = new Uint32Array(words);
   }
 
-  get heldBytes(): number {
+  get allocatedBytes(): number {
     return this.#words.byteLength;
   }
 
@@ -61,46 +61,46 @@ export class WordScratch {
    * Makes space for `count` more words, and returns the backing array, which is valid until the next call. The caller
    * writes at index `length` and then increases `length`.
    */
-  room(count: number): Uint32Array {
+  reserve(count: number): Uint32Array {
     if (this.length + count > this.#words.length) {
-      const bigger = new Uint32Array(Math.max(this.length + count, this.#words.length * 2));
-      bigger.set(this.#words.subarray(0, this.length));
-      this.#words = bigger;
+      const grown = new Uint32Array(Math.max(this.length + count, this.#words.length * 2));
+      grown.set(this.#words.subarray(0, this.length));
+      this.#words = grown;
     }
     return this.#words;
   }
 
   /** Copies the words in [start, end) to `target` at `offset`, and returns the offset after them. */
-  copyTo(target: Uint8Array, at: number, start: number, end: number): number {
+  copyTo(target: Uint8Array, offset: number, start: number, end: number): number {
     const bytes = (end - start) * 4;
-    target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), at);
-    return at + bytes;
+    target.set(new Uint8Array(this.#words.buffer, start * 4, bytes), offset);
+    return offset + bytes;
   }
 }
 
-const SPARE_BYTES_MAX = 4 * 1024 * 1024;
+const POOL_BYTES_MAX = 4 * 1024 * 1024;
 
 /** A pool of reusable buffers. A client needs one buffer for each shard that it addresses in a turn. */
-export class Spares<S extends { readonly heldBytes: number; clear(): void }> {
-  readonly #make: () => S;
-  readonly #all: S[] = [];
-  #bytes = 0;
+export class BufferPool<S extends { readonly allocatedBytes: number; clear(): void }> {
+  readonly #create: () => S;
+  readonly #free: S[] = [];
+  #pooledBytes = 0;
 
-  constructor(make: () => S) {
-    this.#make = make;
+  constructor(create: () => S) {
+    this.#create = create;
   }
 
-  take(): S {
-    const scratch = this.#all.pop();
-    this.#bytes -= scratch?.heldBytes ?? 0;
-    return scratch ?? this.#make();
+  acquire(): S {
+    const buffer = this.#free.pop();
+    this.#pooledBytes -= buffer?.allocatedBytes ?? 0;
+    return buffer ?? this.#create();
   }
 
-  giveBack(scratch: S): void {
-    if (this.#bytes > SPARE_BYTES_MAX) return;
-    scratch.clear();
-    this.#bytes += scratch.heldBytes;
-    this.#all.push(scratch);
+  release(buffer: S): void {
+    if (this.#pooledBytes > POOL_BYTES_MAX) return;
+    buffer.clear();
+    this.#pooledBytes += buffer.allocatedBytes;
+    this.#free.push(buffer);
   }
 }
 

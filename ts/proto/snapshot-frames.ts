@@ -3,13 +3,13 @@
 import { Builder } from 'flatbuffers';
 import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js';
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
-import { SnapshotWant as WantTable } from './generated/peer/snapshot-want.js';
+import { SnapshotWant as AckTable } from './generated/peer/snapshot-want.js';
 import { PEER_FRAME } from './peer-frames.js';
-import { framed } from './peer-table.js';
+import { finishPeerFrame } from './peer-table.js';
 import { malformed, TableReader } from './table.js';
 
 const TEXT_BYTES_MAX = 1024;
-const ID = /^[0-9a-f]{32}$/;
+const SNAPSHOT_ID_PATTERN = /^[0-9a-f]{32}$/;
 
 /** Offers a snapshot to a follower. */
 export interface SnapshotOffer {
@@ -28,39 +28,39 @@ export interface SnapshotOffer {
 }
 
 /** The follower's response to an offer or a chunk. */
-export interface SnapshotWant {
+export interface SnapshotAck {
   readonly group: number;
   readonly transfer: number;
   /**
    * The next chunk that the follower needs. It equals the chunk count once the snapshot is complete, verified and
    * durable.
    */
-  readonly next: number;
+  readonly nextChunk: number;
   /** Empty to continue. Otherwise an error code and a reason, which end the transfer. */
-  readonly refused: string;
+  readonly rejection: string;
 }
 
 /** Identifies a chunk. The chunk's bytes are the tail of the frame. */
 export interface SnapshotChunk {
   readonly group: number;
   readonly transfer: number;
-  readonly number: number;
+  readonly chunkIndex: number;
 }
 
 /** Encodes a whole offer frame. */
-export function encodeSnapshotOffer(o: SnapshotOffer): Uint8Array {
+export function encodeSnapshotOffer(offer: SnapshotOffer): Uint8Array {
   const builder = new Builder(128);
-  const id = builder.createString(o.id);
+  const id = builder.createString(offer.id);
   OfferTable.startSnapshotOffer(builder);
-  OfferTable.addTransfer(builder, BigInt(o.transfer));
-  OfferTable.addGroup(builder, o.group);
-  OfferTable.addTerm(builder, BigInt(o.term));
-  OfferTable.addIndex(builder, BigInt(o.index));
-  OfferTable.addLogTerm(builder, BigInt(o.logTerm));
+  OfferTable.addTransfer(builder, BigInt(offer.transfer));
+  OfferTable.addGroup(builder, offer.group);
+  OfferTable.addTerm(builder, BigInt(offer.term));
+  OfferTable.addIndex(builder, BigInt(offer.index));
+  OfferTable.addLogTerm(builder, BigInt(offer.logTerm));
   OfferTable.addId(builder, id);
-  OfferTable.addChunks(builder, o.chunks);
-  OfferTable.addBytes(builder, BigInt(o.bytes));
-  return framed(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer, 0);
+  OfferTable.addChunks(builder, offer.chunks);
+  OfferTable.addBytes(builder, BigInt(offer.bytes));
+  return finishPeerFrame(builder, OfferTable.endSnapshotOffer(builder), PEER_FRAME.snapshotOffer, 0);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
@@ -76,49 +76,49 @@ export function decodeSnapshotOffer(head: Uint8Array): SnapshotOffer {
     chunks: table.u32(6),
     bytes: table.u64(7),
   };
-  const possible = offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && ID.test(offer.id);
-  if (!possible) throw malformed('invalid snapshot offer');
+  const isValid = offer.index > 0 && offer.logTerm <= offer.term && offer.chunks >= 2 && SNAPSHOT_ID_PATTERN.test(offer.id);
+  if (!isValid) throw malformed('invalid snapshot offer');
   return offer;
 }
 
 /** Encodes a whole acknowledgement frame. */
-export function encodeSnapshotWant({ group, transfer, next, refused }: SnapshotWant): Uint8Array {
+export function encodeSnapshotAck({ group, transfer, nextChunk, rejection }: SnapshotAck): Uint8Array {
   const builder = new Builder(128);
-  const why = builder.createString(refused.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
-  WantTable.startSnapshotWant(builder);
-  WantTable.addTransfer(builder, BigInt(transfer));
-  WantTable.addNext(builder, next);
-  WantTable.addRefused(builder, why);
-  WantTable.addGroup(builder, group);
-  return framed(builder, WantTable.endSnapshotWant(builder), PEER_FRAME.snapshotWant, 0);
+  const rejectionOffset = builder.createString(rejection.slice(0, TEXT_BYTES_MAX / 4)); // at most 4 bytes per character
+  AckTable.startSnapshotWant(builder);
+  AckTable.addTransfer(builder, BigInt(transfer));
+  AckTable.addNext(builder, nextChunk);
+  AckTable.addRefused(builder, rejectionOffset);
+  AckTable.addGroup(builder, group);
+  return finishPeerFrame(builder, AckTable.endSnapshotWant(builder), PEER_FRAME.snapshotAck, 0);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function decodeSnapshotWant(head: Uint8Array): SnapshotWant {
+export function decodeSnapshotAck(head: Uint8Array): SnapshotAck {
   const table = new TableReader(head);
-  return { transfer: table.u64(0), next: table.u32(1), refused: table.string(2, TEXT_BYTES_MAX), group: table.u32(3) };
+  return { transfer: table.u64(0), nextChunk: table.u32(1), rejection: table.string(2, TEXT_BYTES_MAX), group: table.u32(3) };
 }
 
 /** Encodes the prefix and head of a chunk frame. The caller sends the chunk as the tail. */
-export function encodeSnapshotChunk({ group, transfer, number }: SnapshotChunk, tailBytes: number): Uint8Array {
+export function encodeSnapshotChunk({ group, transfer, chunkIndex }: SnapshotChunk, tailBytes: number): Uint8Array {
   const builder = new Builder(64);
   ChunkTable.startSnapshotChunk(builder);
   ChunkTable.addTransfer(builder, BigInt(transfer));
-  ChunkTable.addNumber(builder, number);
+  ChunkTable.addNumber(builder, chunkIndex);
   ChunkTable.addGroup(builder, group);
-  return framed(builder, ChunkTable.endSnapshotChunk(builder), PEER_FRAME.snapshotChunk, tailBytes);
+  return finishPeerFrame(builder, ChunkTable.endSnapshotChunk(builder), PEER_FRAME.snapshotChunk, tailBytes);
 }
 
 /** @throws ERAFT_BAD_REQUEST */
 export function decodeSnapshotChunk(head: Uint8Array): SnapshotChunk {
   const table = new TableReader(head);
-  return { transfer: table.u64(0), number: table.u32(1), group: table.u32(2) };
+  return { transfer: table.u64(0), chunkIndex: table.u32(1), group: table.u32(2) };
 }
 
 /** A decoded snapshot frame of any kind. */
 export type SnapshotFrame =
   | { readonly offer: SnapshotOffer }
-  | { readonly want: SnapshotWant }
+  | { readonly ack: SnapshotAck }
   | { readonly chunk: SnapshotChunk };
 
 /**
@@ -135,6 +135,6 @@ export function decodeSnapshotFrame(kind: number, head: Uint8Array): SnapshotFra
     const chunk = decodeSnapshotChunk(head);
     return { group: chunk.group, chunk };
   }
-  const want = decodeSnapshotWant(head);
-  return { group: want.group, want };
+  const ack = decodeSnapshotAck(head);
+  return { group: ack.group, ack };
 }

@@ -18,17 +18,17 @@ export interface Split {
 }
 
 const VERSION = 1;
-const HEAD_BYTES = 16;
+const HEADER_BYTES = 16;
 
 export function encodeSplit({ group, key, conf }: Split): Uint8Array {
-  const bytes = new Uint8Array(HEAD_BYTES + key.length + conf.length);
+  const bytes = new Uint8Array(HEADER_BYTES + key.length + conf.length);
   const view = new DataView(bytes.buffer);
   bytes[0] = VERSION;
   view.setUint32(4, group, true);
   view.setUint32(8, key.length, true);
   view.setUint32(12, conf.length, true);
-  bytes.set(key, HEAD_BYTES);
-  bytes.set(conf, HEAD_BYTES + key.length);
+  bytes.set(key, HEADER_BYTES);
+  bytes.set(conf, HEADER_BYTES + key.length);
   return bytes;
 }
 
@@ -38,11 +38,11 @@ export function encodeSplit({ group, key, conf }: Split): Uint8Array {
  * @throws ERAFT_BAD_REQUEST if the payload is invalid or has an unsupported version.
  */
 export function decodeSplit(payload: Uint8Array): Split {
-  if (payload.length < HEAD_BYTES) throw malformed('truncated split entry');
+  if (payload.length < HEADER_BYTES) throw malformed('truncated split entry');
   const view = new DataView(payload.buffer, payload.byteOffset, payload.length);
-  const [group, keyBytes, confBytes] = [4, 8, 12].map((at) => view.getUint32(at, true)) as [number, number, number];
-  const keyEnd = HEAD_BYTES + keyBytes;
-  const sound = view.getUint32(0, true) === VERSION && group !== 0 && payload.length === keyEnd + confBytes;
-  if (!sound) throw malformed('the split entry has an invalid version, group id or length');
-  return { group, key: payload.subarray(HEAD_BYTES, keyEnd), conf: payload.subarray(keyEnd) };
+  const [group, keyBytes, confBytes] = [4, 8, 12].map((offset) => view.getUint32(offset, true)) as [number, number, number];
+  const keyEnd = HEADER_BYTES + keyBytes;
+  const isValid = view.getUint32(0, true) === VERSION && group !== 0 && payload.length === keyEnd + confBytes;
+  if (!isValid) throw malformed('the split entry has an invalid version, group id or length');
+  return { group, key: payload.subarray(HEADER_BYTES, keyEnd), conf: payload.subarray(keyEnd) };
 }

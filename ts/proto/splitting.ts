@@ -1,6 +1,6 @@
 // Types and validators for automatic shard splits: the limits that trigger them, and how they are reported.
 import { UINT32_MAX } from '../base/limits.js';
-import { type Check, hasFields, isCount } from './json-forms.js';
+import { type Validator, hasFields, isNonNegativeInteger } from './json-forms.js';
 
 /** The limits above which a shard splits automatically. */
 export interface SplitLimits {
@@ -10,7 +10,7 @@ export interface SplitLimits {
   readonly load: number | null;
 }
 
-const SPLIT_LIMITS: SplitLimits = { size: 8 * 2 ** 30, load: 50_000 };
+const DEFAULT_SPLIT_LIMITS: SplitLimits = { size: 8 * 2 ** 30, load: 50_000 };
 /**
  * The lowest limits that a user may set. Shards are never merged, so a value with a forgotten unit must not create
  * thousands of them. Tests use lower limits.
@@ -19,7 +19,7 @@ export const SPLIT_LIMITS_MIN = { size: 2 ** 20, load: 100 } as const;
 export const SPLIT_LIMIT_MAX = 2 ** 50;
 
 /** A split limit that a shard has exceeded. */
-export interface Excess {
+export interface ExceededLimit {
   /** Which limit was exceeded. */
   readonly by: keyof SplitLimits;
   readonly limit: number;
@@ -36,33 +36,33 @@ export interface ShardOrigin {
 }
 
 /** A shard that exceeds a split limit but cannot be split. */
-export interface Unsplit extends Excess {
+export interface BlockedSplit extends ExceededLimit {
   /** The id of the shard. */
   readonly shard: number;
   /** A human-readable explanation. It never contains a key. */
-  readonly why: string;
+  readonly reason: string;
 }
 
 /** The index of each cause is its number in an encoded ConfState. */
 export const SPLIT_CAUSES: readonly ShardOrigin['by'][] = ['hand', 'size', 'load'];
 
 /** Validates the numeric value of a size or load limit. */
-export const isLimit: Check = (value) => isCount(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
-const isChoice: Check = (value) => value === undefined || value === null || isLimit(value);
-export const areChosenLimits = hasFields({ size: isChoice, load: isChoice });
+export const isSplitLimit: Validator = (value) => isNonNegativeInteger(value) && value !== 0 && (value as number) <= SPLIT_LIMIT_MAX;
+const isOptionalLimit: Validator = (value) => value === undefined || value === null || isSplitLimit(value);
+export const isSplitLimitOverrides = hasFields({ size: isOptionalLimit, load: isOptionalLimit });
 export const isOrigin = hasFields({
-  from: (from) => isCount(from) && from !== 0 && (from as number) <= UINT32_MAX,
+  from: (from) => isNonNegativeInteger(from) && from !== 0 && (from as number) <= UINT32_MAX,
   by: (by) => SPLIT_CAUSES.some((cause) => cause === by),
-  limit: isCount,
+  limit: isNonNegativeInteger,
 });
 
 /** Returns the default limits with `overrides` applied. */
-export function splitLimitsOf(chosen: Partial<SplitLimits> = {}): SplitLimits {
-  return { ...SPLIT_LIMITS, ...chosen };
+export function effectiveSplitLimits(overrides: Partial<SplitLimits> = {}): SplitLimits {
+  return { ...DEFAULT_SPLIT_LIMITS, ...overrides };
 }
 
 /** Returns only `size` and `load`, and omits either if it is undefined. */
-export function chosenOf({
+export function pickSplitLimits({
   size,
   load,
 }: { readonly [by in keyof SplitLimits]?: number | null | undefined }): Partial<SplitLimits> {

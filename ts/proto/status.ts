@@ -2,7 +2,7 @@
 
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
-import type { ShardOrigin, SplitLimits, Unsplit } from './splitting.js';
+import type { ShardOrigin, SplitLimits, BlockedSplit } from './splitting.js';
 import { malformed } from './table.js';
 import type { Vitals } from './vitals.js';
 
@@ -16,7 +16,7 @@ import type { Vitals } from './vitals.js';
  * - `failed`: it has stopped after a fatal error.
  * - `unreachable`: it did not respond to the node that collected the status.
  */
-export type ReplicaRole =
+export type NodeRole =
   | 'leader'
   | 'follower'
   | 'candidate'
@@ -44,13 +44,13 @@ export interface PeerStatus {
   /** The highest log index that is known to be durable on the peer. Only a leader reports it. */
   readonly match?: number;
   /** How the leader replicates to the peer: `'probe'`, `'replicate'` or `'snapshot'`. Only a leader reports it. */
-  readonly sending?: string;
+  readonly replicationState?: string;
   /** True if the peer lags so far that the leader no longer retains log entries for it. Only a leader reports it. */
-  readonly outrun?: boolean;
+  readonly beyondRetention?: boolean;
 }
 
 /** The status of one node. Optional fields are absent if they could not be determined, as for an unreachable node. */
-export interface ReplicaStatus {
+export interface NodeStatus {
   /** The node id. */
   readonly id: number;
   /** The node's client address, as host:port. */
@@ -58,7 +58,7 @@ export interface ReplicaStatus {
   /** Whether the node responded to the node that collected the status. */
   readonly reachable: boolean;
   /** The node's role in the meta group, or the reason why it has none. */
-  readonly role: ReplicaRole;
+  readonly role: NodeRole;
   /** The node's current Raft term in the meta group. */
   readonly term?: number;
   /** The highest index of the meta group's log that the node knows to be committed. */
@@ -87,12 +87,12 @@ export interface ReplicaStatus {
    */
   readonly shardsBehind?: number;
   /** The shards that this node leads and that exceed a split limit but cannot be split. At most 32 are listed. */
-  readonly unsplit?: readonly Unsplit[];
+  readonly blockedSplits?: readonly BlockedSplit[];
   /**
    * The shards that this node leads and in which a cross-shard transaction has held locks for several seconds.
    * `coordinator` is the shard that must decide the transaction.
    */
-  readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
+  readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
   /** The node's eraft version. */
   readonly version?: string;
   /** The highest feature level that the node supports. */
@@ -115,7 +115,7 @@ export interface ReplicaStatus {
    */
   readonly clockAheadMs?: number;
   /** Newer versions of eraft may report additional fields. */
-  readonly [more: string]: unknown;
+  readonly [field: string]: unknown;
 }
 
 /** One shard, as it appears in the cluster status and in the response to `GET /v1/cluster/shards`. */
@@ -163,7 +163,7 @@ export interface ClusterStatus {
   /** The active feature level, as the responding node knows it. See docs/upgrades.md. */
   readonly featureLevel?: number;
   /** The status of every node, including unreachable ones. */
-  readonly replicas: readonly ReplicaStatus[];
+  readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote in the meta group. */
   readonly learners?: readonly number[];
   /** The shards in key order. Absent before the first split. The list is truncated if there are very many shards. */
@@ -194,11 +194,11 @@ function isClusterStatus(value: unknown): value is ClusterStatus {
   if (!isObject(value)) return false;
   const leader = value.leader;
   if (typeof value.clusterId !== 'string' || !(leader === null || typeof leader === 'number')) return false;
-  const replicas = value.replicas;
-  return Array.isArray(replicas) && replicas.every(isReplicaStatus);
+  const nodes = value.replicas;
+  return Array.isArray(nodes) && nodes.every(isNodeStatus);
 }
 
-function isReplicaStatus(value: unknown): value is ReplicaStatus {
+function isNodeStatus(value: unknown): value is NodeStatus {
   return (
     isObject(value) &&
     typeof value.id === 'number' &&

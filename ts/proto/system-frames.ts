@@ -1,7 +1,7 @@
 // Encodes requests for system keys, whose keys and values are strings. The meta group holds system keys after the first
 // split. Only the `users` key also exists before it.
 import { Builder } from 'flatbuffers';
-import { DEFAULT_GROUP, FRAME, frameOf } from './frame.js';
+import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
 import { ScanRequest } from './generated/command/scan-request.js';
@@ -28,7 +28,7 @@ export function isSystemRequest(kind: number, body: Uint8Array): boolean {
   return slot !== undefined && new TableReader(body).u8(slot) !== 0;
 }
 
-interface Part {
+interface RawCommand {
   readonly kind: number;
   readonly key: string;
   readonly value: string;
@@ -39,44 +39,44 @@ interface Part {
  * Encodes a write frame. If `requiredAbsentKey` is given, the commands form one transaction, which fails if that key
  * exists. Otherwise they are separate commands, each with its own result.
  */
-export function encodeSystemWrite(commands: readonly SystemCommand[], absent = ''): Uint8Array {
-  const parts = commands.map(partOf);
-  if (absent === '') return framed(parts, 0);
-  return framed([{ kind: KIND.absent, key: absent, value: '', number: 0 }, ...parts], parts.length + 1);
+export function encodeSystemWrite(commands: readonly SystemCommand[], requiredAbsentKey = ''): Uint8Array {
+  const rawCommands = commands.map(toRawCommand);
+  if (requiredAbsentKey === '') return encodeBatch(rawCommands, 0);
+  return encodeBatch([{ kind: KIND.absent, key: requiredAbsentKey, value: '', number: 0 }, ...rawCommands], rawCommands.length + 1);
 }
 
 /** Encodes a frame that requests one page of the system keys in [first, end). */
 export function encodeSystemScan(first: string, end: string, limit: number, reverse = false): Uint8Array {
-  return scanOf(first, end, limit, reverse, false);
+  return encodeScan(first, end, limit, reverse, false);
 }
 
 /** Encodes a frame that reads the `users` key. The page is empty if the key does not exist. */
 export function encodeUsersScan(keysOnly: boolean): Uint8Array {
-  return scanOf('users', '', 1, false, keysOnly);
+  return encodeScan('users', '', 1, false, keysOnly);
 }
 
 /** Encodes a frame that replaces the value of the `users` key, provided that it still has this revision. */
 export function encodeUsersWrite(revision: number, value: string): Uint8Array {
-  return framed([{ kind: KIND.users, key: '', value, number: revision }], 0);
+  return encodeBatch([{ kind: KIND.users, key: '', value, number: revision }], 0);
 }
 
-function scanOf(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
-  const b = new Builder(256);
-  const firstAt = ScanRequest.createFirstVector(b, Buffer.from(first));
-  const endAt = ScanRequest.createEndVector(b, Buffer.from(end));
-  ScanRequest.startScanRequest(b);
-  ScanRequest.addFirst(b, firstAt);
-  ScanRequest.addEnd(b, endAt);
-  ScanRequest.addReverse(b, reverse);
-  ScanRequest.addKeysOnly(b, keysOnly);
-  ScanRequest.addLimit(b, limit);
-  ScanRequest.addPageBytes(b, PAGE_BYTES);
-  ScanRequest.addSystem(b, true);
-  b.finish(ScanRequest.endScanRequest(b));
-  return frameOf(FRAME.scan, DEFAULT_GROUP, 0, 0, b.asUint8Array());
+function encodeScan(first: string, end: string, limit: number, reverse: boolean, keysOnly: boolean): Uint8Array {
+  const builder = new Builder(256);
+  const firstOffset = ScanRequest.createFirstVector(builder, Buffer.from(first));
+  const endOffset = ScanRequest.createEndVector(builder, Buffer.from(end));
+  ScanRequest.startScanRequest(builder);
+  ScanRequest.addFirst(builder, firstOffset);
+  ScanRequest.addEnd(builder, endOffset);
+  ScanRequest.addReverse(builder, reverse);
+  ScanRequest.addKeysOnly(builder, keysOnly);
+  ScanRequest.addLimit(builder, limit);
+  ScanRequest.addPageBytes(builder, PAGE_BYTES);
+  ScanRequest.addSystem(builder, true);
+  builder.finish(ScanRequest.endScanRequest(builder));
+  return encodeFrame(FRAME.scan, META_GROUP, 0, 0, builder.asUint8Array());
 }
 
-function partOf(command: SystemCommand): Part {
+function toRawCommand(command: SystemCommand): RawCommand {
   if ('put' in command) return { kind: KIND.put, key: command.put, value: command.value, number: 0 };
   if ('delete' in command) return { kind: KIND.delete, key: command.delete, value: '', number: 0 };
   return { kind: KIND.increment, key: command.increment, value: '', number: 1 };
@@ -85,20 +85,20 @@ function partOf(command: SystemCommand): Part {
 /**
  * @param subCommandCount - If it is positive, the commands are wrapped in one transaction with this many sub-commands.
  */
-function framed(parts: readonly Part[], transacted: number): Uint8Array {
-  const b = new Builder(1024);
-  const data = CommandBatch.createDataVector(b, Buffer.from(parts.map(({ key, value }) => key + value).join('')));
-  CommandBatch.startCommandsVector(b, parts.length + (transacted > 0 ? 1 : 0));
-  for (const { kind, key, value, number } of parts.toReversed()) {
+function encodeBatch(rawCommands: readonly RawCommand[], subCommandCount: number): Uint8Array {
+  const builder = new Builder(1024);
+  const data = CommandBatch.createDataVector(builder, Buffer.from(rawCommands.map(({ key, value }) => key + value).join('')));
+  CommandBatch.startCommandsVector(builder, rawCommands.length + (subCommandCount > 0 ? 1 : 0));
+  for (const { kind, key, value, number } of rawCommands.toReversed()) {
     const lengths = [Buffer.byteLength(key), Buffer.byteLength(value)] as const;
-    CommandHeader.createCommandHeader(b, kind, 0, 0, ...lengths, 0, BigInt(number));
+    CommandHeader.createCommandHeader(builder, kind, 0, 0, ...lengths, 0, BigInt(number));
   }
-  if (transacted > 0) CommandHeader.createCommandHeader(b, KIND.transact, 0, transacted, 0, 0, 0, 0n);
-  const commands = b.endVector();
-  CommandBatch.startCommandBatch(b);
-  CommandBatch.addCommands(b, commands);
-  CommandBatch.addData(b, data);
-  CommandBatch.addSystem(b, true);
-  b.finish(CommandBatch.endCommandBatch(b));
-  return frameOf(FRAME.write, DEFAULT_GROUP, 0, 0, b.asUint8Array());
+  if (subCommandCount > 0) CommandHeader.createCommandHeader(builder, KIND.transact, 0, subCommandCount, 0, 0, 0, 0n);
+  const commands = builder.endVector();
+  CommandBatch.startCommandBatch(builder);
+  CommandBatch.addCommands(builder, commands);
+  CommandBatch.addData(builder, data);
+  CommandBatch.addSystem(builder, true);
+  builder.finish(CommandBatch.endCommandBatch(builder));
+  return encodeFrame(FRAME.write, META_GROUP, 0, 0, builder.asUint8Array());
 }

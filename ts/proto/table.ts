@@ -8,12 +8,12 @@ import type { OwnBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { i32At, u16At, u32At } from './integers.js';
 
-const TWO_32 = 0x1_0000_0000;
-const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const TWO_POW_32 = 0x1_0000_0000;
+const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 
 /** Returns the error for a frame that violates docs/protocol.md. */
-export function malformed(what: string): EraftError {
-  return new EraftError('ERAFT_BAD_REQUEST', `malformed frame: ${what}`);
+export function malformed(reason: string): EraftError {
+  return new EraftError('ERAFT_BAD_REQUEST', `malformed frame: ${reason}`);
 }
 
 /** The location of a vector's elements: the byte offset of the first one, and their number. */
@@ -22,7 +22,7 @@ export interface Span {
   readonly count: number;
 }
 
-const NOTHING: Span = { start: 0, count: 0 };
+const EMPTY_SPAN: Span = { start: 0, count: 0 };
 
 /**
  * Reads the fields of one table by slot number. Every access is checked against the bounds of the table and the buffer.
@@ -40,12 +40,12 @@ export class TableReader {
    * @param referenceOffset - The position of the u32 offset that points to the table: zero for the root table, or the
    *   position of a vector element.
    */
-  constructor(bytes: Uint8Array, from = 0) {
+  constructor(bytes: Uint8Array, referenceOffset = 0) {
     this.bytes = bytes;
     const end = bytes.length;
     if (end < 8) throw malformed('too short for a FlatBuffers table');
-    const table = from + u32At(this.bytes, from);
-    if (table < from + 4 || table > end - 4) throw malformed('the table offset is out of bounds');
+    const table = referenceOffset + u32At(this.bytes, referenceOffset);
+    if (table < referenceOffset + 4 || table > end - 4) throw malformed('the table offset is out of bounds');
     const vtable = table - i32At(this.bytes, table);
     if (vtable < 0 || vtable > end - 4) throw malformed('the vtable offset is out of bounds');
     this.#vtableBytes = u16At(this.bytes, vtable);
@@ -59,7 +59,7 @@ export class TableReader {
   }
 
   /** Returns the position of field `slot` in the buffer, or zero if the field is absent. Slots count from 0. */
-  #field(slot: number, size: number): number {
+  #fieldOffset(slot: number, size: number): number {
     const entry = 4 + 2 * slot;
     if (entry + 2 > this.#vtableBytes) return 0;
     const offset = u16At(this.bytes, this.#vtable + entry);
@@ -69,9 +69,9 @@ export class TableReader {
   }
 
   /** @param defaultValue - The field's default in the schema. */
-  u8(slot: number, absent = 0): number {
-    const at = this.#field(slot, 1);
-    return at === 0 ? absent : (this.bytes[at] ?? 0);
+  u8(slot: number, defaultValue = 0): number {
+    const position = this.#fieldOffset(slot, 1);
+    return position === 0 ? defaultValue : (this.bytes[position] ?? 0);
   }
 
   bool(slot: number): boolean {
@@ -79,41 +79,41 @@ export class TableReader {
   }
 
   u16(slot: number): number {
-    const at = this.#field(slot, 2);
-    return at === 0 ? 0 : u16At(this.bytes, at);
+    const position = this.#fieldOffset(slot, 2);
+    return position === 0 ? 0 : u16At(this.bytes, position);
   }
 
-  u32(slot: number, absent = 0): number {
-    const at = this.#field(slot, 4);
-    return at === 0 ? absent : u32At(this.bytes, at);
+  u32(slot: number, defaultValue = 0): number {
+    const position = this.#fieldOffset(slot, 4);
+    return position === 0 ? defaultValue : u32At(this.bytes, position);
   }
 
   u64(slot: number): number {
-    const at = this.#field(slot, 8);
-    return at === 0 ? 0 : readU64(this.bytes, at);
+    const position = this.#fieldOffset(slot, 8);
+    return position === 0 ? 0 : readU64(this.bytes, position);
   }
 
   /** Reads a 64-bit field as two 32-bit halves, for bit sets that may exceed the safe integers. */
   u64Halves(slot: number): readonly [low: number, high: number] {
-    const at = this.#field(slot, 8);
-    return at === 0 ? [0, 0] : [u32At(this.bytes, at), u32At(this.bytes, at + 4)];
+    const position = this.#fieldOffset(slot, 8);
+    return position === 0 ? [0, 0] : [u32At(this.bytes, position), u32At(this.bytes, position + 4)];
   }
 
   /** Reads a 64-bit id as 16 hex digits. */
   hex(slot: number): string {
     const [low, high] = this.u64Halves(slot);
-    return (BigInt(high) * BigInt(TWO_32) + BigInt(low)).toString(16).padStart(16, '0');
+    return (BigInt(high) * BigInt(TWO_POW_32) + BigInt(low)).toString(16).padStart(16, '0');
   }
 
   /** Locates a vector whose elements have `size` bytes each, and checks that it lies within the buffer. */
   vector(slot: number, size: number): Span {
-    const at = this.#field(slot, 4);
-    if (at === 0) return NOTHING;
-    const place = at + u32At(this.bytes, at);
-    if (place <= at || place > this.bytes.length - 4) throw malformed('the vector offset is out of bounds');
-    const count = u32At(this.bytes, place);
-    if (count * size > this.bytes.length - place - 4) throw malformed('a vector extends past the end of the frame');
-    return { start: place + 4, count };
+    const position = this.#fieldOffset(slot, 4);
+    if (position === 0) return EMPTY_SPAN;
+    const vectorOffset = position + u32At(this.bytes, position);
+    if (vectorOffset <= position || vectorOffset > this.bytes.length - 4) throw malformed('the vector offset is out of bounds');
+    const count = u32At(this.bytes, vectorOffset);
+    if (count * size > this.bytes.length - vectorOffset - 4) throw malformed('a vector extends past the end of the frame');
+    return { start: vectorOffset + 4, count };
   }
 
   /** Reads a UTF-8 string, and rejects it if it is longer than `bytesMax`. */
@@ -121,7 +121,7 @@ export class TableReader {
     const { start, count } = this.vector(slot, 1);
     if (count > bytesMax) throw malformed(`a string has ${count} bytes; the limit is ${bytesMax}`);
     try {
-      return STRICT_TEXT.decode(this.bytes.subarray(start, start + count));
+      return STRICT_UTF8.decode(this.bytes.subarray(start, start + count));
     } catch {
       throw malformed('a string is not valid UTF-8');
     }
@@ -129,28 +129,28 @@ export class TableReader {
 }
 
 /** @throws ERAFT_BAD_REQUEST if the value is 2^53 or more, which no eraft counter reaches. */
-export function readU64(bytes: Uint8Array, at: number): number {
-  const value = u32At(bytes, at) + u32At(bytes, at + 4) * TWO_32;
+export function readU64(bytes: Uint8Array, position: number): number {
+  const value = u32At(bytes, position) + u32At(bytes, position + 4) * TWO_POW_32;
   if (value > Number.MAX_SAFE_INTEGER) throw malformed('an integer exceeds the safe range of 2^53 - 1');
   return value;
 }
 
 /** @throws ERAFT_BAD_REQUEST if the value is not a safe integer. */
-export function readI64(bytes: Uint8Array, at: number): number {
-  const value = u32At(bytes, at) + i32At(bytes, at + 4) * TWO_32;
+export function readI64(bytes: Uint8Array, position: number): number {
+  const value = u32At(bytes, position) + i32At(bytes, position + 4) * TWO_POW_32;
   if (!Number.isSafeInteger(value)) throw malformed('an integer exceeds the safe range of 2^53 - 1');
   return value;
 }
 
 /** Writes a safe integer, which may be negative, as 64-bit two's complement. */
-export function writeI64(view: DataView, at: number, value: number): void {
-  const high = Math.floor(value / TWO_32);
-  view.setUint32(at, value - high * TWO_32, true);
-  view.setInt32(at + 4, high, true);
+export function writeI64(view: DataView, position: number, value: number): void {
+  const high = Math.floor(value / TWO_POW_32);
+  view.setUint32(position, value - high * TWO_POW_32, true);
+  view.setInt32(position + 4, high, true);
 }
 
 /** Copies `length` bytes into a plain Uint8Array that owns its memory, even if `bytes` is a Buffer. */
-export function copyOf(bytes: Uint8Array, start: number, length: number): OwnBytes {
+export function copySlice(bytes: Uint8Array, start: number, length: number): OwnBytes {
   const copy = new Uint8Array(length);
   if (length > 0) copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length));
   return copy;

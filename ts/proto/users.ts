@@ -85,17 +85,17 @@ export interface TokenTimes {
 }
 
 export type UserChange = { readonly name: string } & (
-  | { readonly what: 'add' | 'update'; readonly rights: Partial<Rights> }
-  | { readonly what: 'remove' }
-  | ({ readonly what: 'issue'; readonly hash: string } & TokenTimes)
-  | { readonly what: 'revoke'; readonly id: string }
+  | { readonly type: 'add' | 'update'; readonly rights: Partial<Rights> }
+  | { readonly type: 'remove' }
+  | ({ readonly type: 'issue'; readonly hash: string } & TokenTimes)
+  | { readonly type: 'revoke'; readonly id: string }
 );
 
 export type UsersRequest =
   /** `change` is a random id that the client chooses, so that a retried request is applied only once. */
   | (UserChange & { readonly change: string })
   /** `refresh` makes the node load the latest users from the leader before it responds. */
-  | { readonly what: 'list' | 'whoami' | 'refresh' };
+  | { readonly type: 'list' | 'whoami' | 'refresh' };
 
 export const NO_RIGHTS: Rights = { read: [], write: [], monitor: false, admin: false, certificate: false, limits: {} };
 export const USERS_REQUEST_BYTES_MAX = 128 * KiB;
@@ -107,15 +107,15 @@ const PREFIX_BYTES_MAX = 256;
 const LIMIT_NAMES = ['requestsPerSecond', 'bytesPerSecond', 'connections', 'watches'];
 
 /** Hashes a token for storage. Tokens are long and random, so a fast hash without a salt is sufficient. */
-export function hashOfToken(token: string): string {
+export function hashToken(token: string): string {
   return createHash('sha256').update(token).digest('hex');
 }
 
-export function idOfHash(hash: string): string {
+export function tokenIdFromHash(hash: string): string {
   return hash.slice(0, 12);
 }
 
-export function bytesOfPrefix(prefix: JsonBytes): Buffer {
+export function prefixToBytes(prefix: JsonBytes): Buffer {
   return typeof prefix === 'string' ? Buffer.from(prefix) : Buffer.from(prefix.base64, 'base64');
 }
 
@@ -125,58 +125,58 @@ export function bytesOfPrefix(prefix: JsonBytes): Buffer {
  * @throws ERAFT_BAD_REQUEST
  */
 export function decodeUsersRequest(body: Uint8Array): UsersRequest {
-  const asked = fieldsOf(decodeJson(body, USERS_REQUEST_BYTES_MAX), 'the request');
-  const { what } = asked;
-  if (what === 'list' || what === 'whoami' || what === 'refresh') return { what };
-  const name = checkedName(asked.name);
-  const change = digits(asked.change, 16, 'change');
-  switch (what) {
+  const fields = requireObject(decodeJson(body, USERS_REQUEST_BYTES_MAX), 'the request');
+  const { what: type } = fields;
+  if (type === 'list' || type === 'whoami' || type === 'refresh') return { type };
+  const name = validateUserName(fields.name);
+  const change = requireHex(fields.change, 16, 'change');
+  switch (type) {
     case 'add':
     case 'update':
-      return { what, name, change, rights: checkedRights(asked.rights) };
+      return { type, name, change, rights: validateRights(fields.rights) };
     case 'remove':
-      return { what, name, change };
+      return { type, name, change };
     case 'issue': {
-      const ttlMs = whole(asked.ttlMs, 1, TOKEN_MS_MAX, 'ttlMs');
-      const retireMs = whole(asked.retireMs, 0, TOKEN_MS_MAX, 'retireMs');
-      return { what, name, change, hash: digits(asked.hash, 64, 'hash'), ttlMs, retireMs };
+      const ttlMs = optionalInteger(fields.ttlMs, 1, TOKEN_MS_MAX, 'ttlMs');
+      const retireMs = optionalInteger(fields.retireMs, 0, TOKEN_MS_MAX, 'retireMs');
+      return { type, name, change, hash: requireHex(fields.hash, 64, 'hash'), ttlMs, retireMs };
     }
     case 'revoke':
-      return { what, name, change, id: digits(asked.id, 12, 'the token id') };
+      return { type, name, change, id: requireHex(fields.id, 12, 'the token id') };
     default:
-      return refuse('unknown user request type');
+      return throwBadRequest('unknown user request type');
   }
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function checkedName(name: unknown): string {
+export function validateUserName(name: unknown): string {
   if (typeof name === 'string' && /^(?!eraft_.{43})[a-z\d][\w.@-]{0,63}$/i.test(name)) return name;
-  return refuse('a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token');
+  return throwBadRequest('a user name must have 1 to 64 letters, digits or _.@- characters, start with a letter or digit, and not be a token');
 }
 
 /** @throws ERAFT_BAD_REQUEST */
-export function checkedRights(given: unknown): Partial<Rights> {
-  const rights = fieldsOf(given, 'the rights');
+export function validateRights(input: unknown): Partial<Rights> {
+  const rights = requireObject(input, 'the rights');
   for (const [name, value] of Object.entries(rights)) {
-    if (!Object.hasOwn(NO_RIGHTS, name)) refuse(`unknown permission; the valid ones are ${Object.keys(NO_RIGHTS).join(', ')}`);
-    if (name === 'limits') checkLimits(value);
-    else if (name === 'read' || name === 'write') checkPrefixes(value, name);
-    else if (typeof value !== 'boolean') refuse(`${name} must be true or false`);
+    if (!Object.hasOwn(NO_RIGHTS, name)) throwBadRequest(`unknown permission; the valid ones are ${Object.keys(NO_RIGHTS).join(', ')}`);
+    if (name === 'limits') validateLimits(value);
+    else if (name === 'read' || name === 'write') validatePrefixes(value, name);
+    else if (typeof value !== 'boolean') throwBadRequest(`${name} must be true or false`);
   }
   return rights;
 }
 
-function checkLimits(given: unknown): void {
-  for (const [name, value] of Object.entries(fieldsOf(given, 'limits'))) {
-    if (!LIMIT_NAMES.includes(name)) refuse(`unknown user limit; the valid ones are ${LIMIT_NAMES.join(', ')}`);
-    whole(value, 1, Number.MAX_SAFE_INTEGER, name);
+function validateLimits(input: unknown): void {
+  for (const [name, value] of Object.entries(requireObject(input, 'limits'))) {
+    if (!LIMIT_NAMES.includes(name)) throwBadRequest(`unknown user limit; the valid ones are ${LIMIT_NAMES.join(', ')}`);
+    optionalInteger(value, 1, Number.MAX_SAFE_INTEGER, name);
   }
 }
 
-function checkPrefixes(list: unknown, name: string): void {
-  const fits = (prefix: unknown): boolean => isJsonBytes(prefix) && bytesOfPrefix(prefix).length <= PREFIX_BYTES_MAX;
-  if (Array.isArray(list) && list.length <= PREFIXES_MAX && list.every(fits)) return;
-  refuse(
+function validatePrefixes(list: unknown, name: string): void {
+  const isValidPrefix = (prefix: unknown): boolean => isJsonBytes(prefix) && prefixToBytes(prefix).length <= PREFIX_BYTES_MAX;
+  if (Array.isArray(list) && list.length <= PREFIXES_MAX && list.every(isValidPrefix)) return;
+  throwBadRequest(
     `${name} must be a list of at most ${PREFIXES_MAX} prefixes, each a string or { base64 } of at most ${PREFIX_BYTES_MAX} bytes`,
   );
 }
@@ -184,27 +184,27 @@ function checkPrefixes(list: unknown, name: string): void {
 /** Accepts only canonical base64. Invalid base64 could decode to an empty prefix, which matches all keys. */
 function isJsonBytes(value: unknown): value is JsonBytes {
   if (typeof value === 'string') return isWellFormed(value);
-  const { base64, ...rest } = fieldsOf(value, 'a prefix that is not a string');
-  if (typeof base64 !== 'string' || Object.keys(rest).length > 0) return false;
+  const { base64, ...otherFields } = requireObject(value, 'a prefix that is not a string');
+  if (typeof base64 !== 'string' || Object.keys(otherFields).length > 0) return false;
   return Buffer.from(base64, 'base64').toString('base64') === base64;
 }
 
-function fieldsOf(value: unknown, what: string): Readonly<Record<string, unknown>> {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) refuse(`${what} must be an object`);
+function requireObject(value: unknown, label: string): Readonly<Record<string, unknown>> {
+  if (typeof value !== 'object' || value === null || Array.isArray(value)) throwBadRequest(`${label} must be an object`);
   return value as Record<string, unknown>;
 }
 
-function whole(value: unknown, least: number, most: number, name: string): number | undefined {
+function optionalInteger(value: unknown, min: number, max: number, name: string): number | undefined {
   if (value === undefined) return undefined;
-  if (typeof value === 'number' && Number.isInteger(value) && value >= least && value <= most) return value;
-  return refuse(`${name} must be an integer from ${least} to ${most}`);
+  if (typeof value === 'number' && Number.isInteger(value) && value >= min && value <= max) return value;
+  return throwBadRequest(`${name} must be an integer from ${min} to ${max}`);
 }
 
-function digits(value: unknown, count: number, name: string): string {
+function requireHex(value: unknown, count: number, name: string): string {
   if (typeof value === 'string' && value.length === count && /^[\da-f]+$/.test(value)) return value;
-  return refuse(`${name} must be ${count} hexadecimal digits`);
+  return throwBadRequest(`${name} must be ${count} hexadecimal digits`);
 }
 
-function refuse(why: string): never {
-  throw new EraftError('ERAFT_BAD_REQUEST', why);
+function throwBadRequest(message: string): never {
+  throw new EraftError('ERAFT_BAD_REQUEST', message);
 }

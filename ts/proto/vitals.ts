@@ -1,7 +1,7 @@
 // The health measurements in the `vitals` field of a node's status. docs/doctor.md describes each field.
 
 /** A follower that lacks committed entries, as its leader sees it. */
-export interface Lag {
+export interface FollowerLag {
   /** The id of the shard. */
   readonly shard: number;
   /** The id of the follower's node. */
@@ -43,7 +43,7 @@ export interface Vitals {
   /** True if the status field `problem` only reports the progress of an incoming snapshot. */
   readonly receiving: boolean;
   /** The lagging followers in the groups that this node leads, worst first. At most 64 are listed. */
-  readonly lags: readonly Lag[];
+  readonly lags: readonly FollowerLag[];
   /** The number of open file descriptors, and their limit. Absent if the operating system does not report them. */
   readonly files?: { readonly open: number; readonly max: number } | undefined;
   /** The free and total bytes of the data directory's file system. Absent if they are unavailable. */

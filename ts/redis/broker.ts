@@ -4,7 +4,7 @@ import { equalBytes } from '../base/bytes.js';
 import type { Logger } from '../base/logger.js';
 import type { RawChange } from '../client/watches/history.js';
 import { CHANGE } from '../proto/change-frames.js';
-import { FIRST_KEY } from '../proto/command-batch.js';
+import { SMALLEST_KEY } from '../proto/command-batch.js';
 import { Feed } from './feed.js';
 import { matches, prefixOf } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGES, KeyspaceEvents } from './keyspace-events.js';
@@ -198,7 +198,7 @@ export class Broker {
    * comparable.
    */
   #revisionOf({ key, revision }: RawChange): number | undefined {
-    return this.#store.parts.shardMap.onlyShard !== undefined || equalBytes(key, FIRST_KEY) ? revision : undefined;
+    return this.#store.parts.shardMap.onlyShard !== undefined || equalBytes(key, SMALLEST_KEY) ? revision : undefined;
   }
 
   /** Disconnects the feed's subscribers, which is how Redis clients learn that they may have missed messages. */

@@ -9,7 +9,7 @@ import { createCommand } from '../client/options.js';
 import type { TypedHandleDeps } from '../client/view.js';
 import { appliedWithoutResult, assertCommandOk, WriteCall, type ResultDecoder } from '../client/writes/call.js';
 import type { Fence } from '../kv/access/access.js';
-import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, FIRST_KEY } from '../proto/command-batch.js';
+import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../proto/command-batch.js';
 import { type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
 
@@ -52,7 +52,7 @@ export class Result {
    * An undeclared key in another shard that a script tried to access, or undefined. If it is set, nothing was changed.
    */
   get missingKey(): Buffer | undefined {
-    return this.#ending === ENDING.keyMissing ? Buffer.from(this.#bytes ?? FIRST_KEY) : undefined;
+    return this.#ending === ENDING.keyMissing ? Buffer.from(this.#bytes ?? SMALLEST_KEY) : undefined;
   }
 
   /** True if the replies were omitted, because the results of the whole batch must fit into one frame. */
@@ -81,7 +81,7 @@ const SHAPE: ResultDecoder = {
   isBlind: false,
   decode(_call, result, revision) {
     assertCommandOk(result, 'the command');
-    return new Result(revision, result.revision, result.leftOut ? undefined : result.copyValue());
+    return new Result(revision, result.revision, result.isValueOmitted ? undefined : result.copyValue());
   },
 };
 
@@ -165,10 +165,10 @@ function encode(
   const parts: Command[] = [];
   for (const [key, stamp] of watched) parts.push(createCommand(COMMAND.unchanged, fromLatin1(key), fromLatin1(stamp)));
   const value = listOf((fence ? [fence.read, fence.write, ...commands] : commands).map(listOf));
-  const [key = parts[0]?.key ?? FIRST_KEY, ...others] = [...found, ...namedOf(keys, parts.length, value.length)];
+  const [key = parts[0]?.key ?? SMALLEST_KEY, ...others] = [...found, ...namedOf(keys, parts.length, value.length)];
   for (const other of others) parts.push(createCommand(COMMAND.uses, other));
   const flags =
-    (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.fenced : 0);
+    (resp3 ? COMMAND_FLAG.resp3 : 0) | (ifUnchanged ? COMMAND_FLAG.ifUnchanged : 0) | (fence ? COMMAND_FLAG.aclScoped : 0);
   return [{ kind: COMMAND.redis, flags, parts: parts.length, key, value, number: time }, ...parts];
 }
 

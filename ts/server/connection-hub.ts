@@ -5,7 +5,7 @@ import type { Logger } from '../base/logger.js';
 import type { Caller } from '../kv/access/access.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError, encodeLeader } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, readFrameHeader } from '../proto/frame.js';
+import { META_GROUP, readFrameHeader } from '../proto/frame.js';
 import { CLOSE, ClientConnection, type ConnectionShared } from './connection.js';
 import { credentialsOf } from './credentials.js';
 import type { FrontConnection, FrontHead } from './fronts/front.js';
@@ -58,7 +58,7 @@ export class ConnectionHub implements ConnectionShared {
   #toFlush: ClientConnection[] = [];
   #toTurn: ClientConnection[] = [];
   #service: ServedService | undefined;
-  #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, '', DEFAULT_GROUP);
+  #leaderFrame: Uint8Array = encodeLeader({ id: 0, address: '' }, '', META_GROUP);
   #unsubscribe: (() => void) | undefined;
   #closing = false;
   #idle: (() => void) | undefined;
@@ -226,7 +226,7 @@ export class ConnectionHub implements ConnectionShared {
   }
 
   #leaderChanged(leader: ServedLeader, endpoints: string): void {
-    this.#leaderFrame = encodeLeader(leader, endpoints, DEFAULT_GROUP);
+    this.#leaderFrame = encodeLeader(leader, endpoints, META_GROUP);
     for (const connection of this.#connections) connection.push(this.#leaderFrame);
   }
 

@@ -14,7 +14,7 @@ import { FrameActs } from '../kv/access/frame-acts.js';
 import { needsOfFrame } from '../kv/access/frame-needs.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, type FrameHeader, readFrameHeader, requestOf } from '../proto/frame.js';
+import { META_GROUP, FRAME, type FrameHeader, readFrameHeader, readRequestId } from '../proto/frame.js';
 import { Answers, type AnswersShared } from './answers.js';
 import type { ConnectionEvents, FrontConnection } from './fronts/front.js';
 
@@ -158,7 +158,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (!this.#acts.end(frame) && this.caller?.hasLeft) return;
     this.caller?.sent(frame.length);
     if (kind === FRAME.leader) this.#leaderTold = true;
-    else this.#release(requestOf(frame));
+    else this.#release(readRequestId(frame));
     if (frame.length < LARGE_BYTES || this.#front.copies !== true) this.#put(Buffer.from(frame));
     else {
       this.#put(frame);
@@ -321,7 +321,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
 
   #refuseConnection(error: EraftError, code: number): void {
     this.#hub.refused(error.code);
-    this.#put(encodeError(error, DEFAULT_GROUP, 0));
+    this.#put(encodeError(error, META_GROUP, 0));
     this.close(code, error.message.slice(0, 120));
   }
 

@@ -3,7 +3,7 @@
 import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, SAMPLE_INTERVAL_MS, type TrendPoint, computeTrendPoint } from '../doctor/trend.js';
-import type { ReplicaStatus } from '../proto/status.js';
+import type { NodeStatus } from '../proto/status.js';
 import type { ServedService } from './served.js';
 
 export class TrendRecorder {
@@ -11,7 +11,7 @@ export class TrendRecorder {
   readonly #service: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  #before: readonly ReplicaStatus[] = [];
+  #before: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
   constructor(service: ServedService, clock: Clock, logger: Logger) {

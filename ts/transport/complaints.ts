@@ -42,7 +42,7 @@ export class Complaints {
     if (trouble !== null && peer.isGuessed && OF_ANOTHER.has(trouble.code)) return;
     const before = peer.trouble;
     peer.troubleAt = this.#o.clock.now();
-    if (before?.by === trouble?.by && before?.why === trouble?.why && before?.proven === trouble?.proven) return;
+    if (before?.by === trouble?.by && before?.reason === trouble?.reason && before?.proven === trouble?.proven) return;
     peer.trouble = trouble;
     this.#o.onTrouble(peer.id, trouble);
   }
@@ -55,7 +55,7 @@ export class Complaints {
   refuse(peer: Peer, link: TcpLink, refusal: Refusal): void {
     peer.refused++;
     this.tell(peer, byUs(refusal, true));
-    link.refuse({ ...refusal, why: refusal.told });
+    link.refuse({ ...refusal, reason: refusal.told });
   }
 
   /**
@@ -65,13 +65,13 @@ export class Complaints {
    *   option, or an impostor. The error is therefore not attributed to a peer that is connected.
    */
   refuseCaller(peer: Peer | undefined, link: TcpLink, hello: PeerHello, refusal: Refusal): void {
-    link.refuse({ ...refusal, why: refusal.told });
+    link.refuse({ ...refusal, reason: refusal.told });
     const { id, clock, logger } = this.#o;
     if (peer !== undefined && !peer.connected && hello.to === id) {
       peer.refused++;
       if (peer.trouble?.by !== 'us' || clock.now() - peer.troubleAt > TROUBLE_MS) this.tell(peer, byUs(refusal, false));
     } else if (this.#mayLogGarbage()) {
-      const facts = { replica: hello.replica, from: link.place, why: refusal.why };
+      const facts = { replica: hello.node, from: link.place, why: refusal.reason };
       logger.warn('refused a node that does not belong to this cluster', facts);
     }
   }
@@ -80,7 +80,7 @@ export class Complaints {
   refused(peer: Peer | undefined, link: TcpLink, refusal: PeerRefusal): void {
     link.refused = true;
     if (peer !== undefined) this.tell(peer, byThem(refusal, link.admitted));
-    link.close(refusal.why);
+    link.close(refusal.reason);
   }
 
   garbage(peer: Peer | undefined, link: TcpLink, error: unknown): void {

@@ -76,7 +76,7 @@ export class FrameReader {
 
   #nextPrefix(at: number): PeerPrefix {
     const prefix = readPeerPrefix(this.#buffer, at, this.frameBytesMax);
-    if (prefix.number !== this.#number) throw malformed(`received frame number ${prefix.number}, expected ${this.#number}`);
+    if (prefix.sequence !== this.#number) throw malformed(`received frame number ${prefix.sequence}, expected ${this.#number}`);
     this.#number = (this.#number + 1) >>> 0;
     return prefix;
   }

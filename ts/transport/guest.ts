@@ -1,7 +1,7 @@
 import { connect } from 'node:net';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { encodeGuestFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
 import { tlsReason } from '../tls/reasons.js';
 import type { Tls } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
@@ -24,9 +24,9 @@ export function askAsGuest(address: string, question: Uint8Array, timeoutMs: num
     };
     const link = new TcpLink(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
       hello: unexpected,
-      refusal: (_, { code, why }) => reject(new EraftError(code, `${address}: ${why}`)),
+      refusal: (_, { code, reason: why }) => reject(new EraftError(code, `${address}: ${why}`)),
       frame: unexpected,
-      guest: (_, kind, frame) => (kind === PEER_FRAME.answer ? resolve(frame.slice()) : unexpected()),
+      guest: (_, kind, frame) => (kind === PEER_FRAME.joinReply ? resolve(frame.slice()) : unexpected()),
       garbage: (_, error) => reject(error),
       closed: ({ error }, why) => {
         const fault = tlsReason(error);
@@ -37,7 +37,7 @@ export function askAsGuest(address: string, question: Uint8Array, timeoutMs: num
     });
     socket.on('data', (chunk) => link.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
-      link.send(encodeGuestFrame(PEER_FRAME.question, question), []);
+      link.send(encodeJoinFrame(PEER_FRAME.joinRequest, question), []);
       link.flush();
     });
     const patience = setTimeout(() => link.close('timed out waiting for a response'), timeoutMs);

@@ -2,9 +2,9 @@
 // delay, or are lost. They are copied when sent and decoded on arrival, as on a real connection.
 import type { Clock, Random } from '../base/clock.js';
 import { LIMITS } from '../base/limits.js';
-import { numberPeerFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
+import { stampPeerFrameSequence, PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
-import { copyOf } from '../proto/table.js';
+import { copySlice } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHost, PeerCounters, Places } from './network.js';
@@ -235,7 +235,7 @@ function introduce(one: MemoryNetwork, to: MemoryNetwork): void {
 
 function refuse(by: MemoryNetwork, whom: MemoryNetwork, refusal: Refusal): void {
   by.tell(whom.id, byUs(refusal, true));
-  whom.tell(by.id, byThem({ ...refusal, why: refusal.told }, false));
+  whom.tell(by.id, byThem({ ...refusal, reason: refusal.told }, false));
 }
 
 /** Only Raft frames may be lost, duplicated or reordered. Other frames rely on the guarantees of a TCP connection. */
@@ -338,8 +338,8 @@ export class MemoryNetwork implements Network {
   }
 
   tell(id: ReplicaId, trouble: Trouble): void {
-    if (this.#troubles.get(id) === trouble.why) return;
-    this.#troubles.set(id, trouble.why);
+    if (this.#troubles.get(id) === trouble.reason) return;
+    this.#troubles.set(id, trouble.reason);
     this.host?.onTrouble(id, trouble);
   }
 
@@ -354,8 +354,8 @@ export class MemoryNetwork implements Network {
    * @throws EraftError if the corruption is detected.
    */
   arriveChanged(from: ReplicaId, frame: Uint8Array, change: (wire: Uint8Array) => void): void {
-    const wire = copyOf(frame, 0, frame.length);
-    numberPeerFrame(wire, 0);
+    const wire = copySlice(frame, 0, frame.length);
+    stampPeerFrameSequence(wire, 0);
     change(wire);
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);
     reader.push(wire, (kind, head, tail) => this.#take(from, kind, head, tail));

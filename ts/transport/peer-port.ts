@@ -2,7 +2,7 @@ import { createServer, type Server, type Socket } from 'node:net';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import { encodeGuestFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
 import type { Gate } from '../tls/gate.js';
 import { nodeAt } from '../tls/identity.js';
@@ -105,7 +105,7 @@ export class PeerPort {
         return link.open;
       },
       answer: (frame) => {
-        link.send(encodeGuestFrame(PEER_FRAME.answer, frame), []);
+        link.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), []);
         link.end('answered');
       },
     });

@@ -1,6 +1,6 @@
 import type { Socket } from 'node:net';
 import { KiB } from '../base/limits.js';
-import { encodeRaftFrame, numberPeerFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { encodeRaftFrame, stampPeerFrameSequence, PEER_FRAME } from '../proto/peer-frames.js';
 import {
   decodePeerHello,
   decodePeerRefusal,
@@ -148,7 +148,7 @@ export class TcpLink {
       this.#corked = true;
       this.socket.cork();
     }
-    numberPeerFrame(sealed, this.sentFrames >>> 0);
+    stampPeerFrameSequence(sealed, this.sentFrames >>> 0);
     this.socket.write(sealed);
     this.sentBytes += sealed.length;
     for (const [i, part] of tail.entries()) {
@@ -168,7 +168,7 @@ export class TcpLink {
   refuse(refusal: PeerRefusal): void {
     this.refused = true;
     this.send(encodePeerRefusal(refusal), []);
-    this.end(refusal.why);
+    this.end(refusal.reason);
   }
 
   flush(): void {
@@ -215,7 +215,7 @@ export class TcpLink {
     if (kind === PEER_FRAME.hello) this.#events.hello(this, decodePeerHello(head));
     else if (kind === PEER_FRAME.refusal) this.#events.refusal(this, decodePeerRefusal(head));
     else if (this.admitted) this.#events.frame(this, kind, head, tail);
-    else if (kind === PEER_FRAME.question || kind === PEER_FRAME.answer) this.#events.guest(this, kind, head);
+    else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply) this.#events.guest(this, kind, head);
     else throw new Error(`received a frame of kind ${kind} before the hello`);
   };
 }

@@ -216,12 +216,12 @@ export class TcpNetwork implements Network {
         return;
       }
       if (link.admitted) {
-        if (link.boot !== hello.boot) throw new Error('the peer incarnation changed within one connection');
+        if (link.boot !== hello.incarnation) throw new Error('the peer incarnation changed within one connection');
         host.onHello(hello);
         return;
       }
-      link.admit(peer.id, hello.boot, LIMITS.peerFrameBytesMax);
-      if (peer.outbound !== undefined && peer.outbound.boot !== hello.boot) {
+      link.admit(peer.id, hello.incarnation, LIMITS.peerFrameBytesMax);
+      if (peer.outbound !== undefined && peer.outbound.boot !== hello.incarnation) {
         peer.outbound.close(TAKEN);
       }
       host.onHello(hello);
@@ -267,11 +267,11 @@ export class TcpNetwork implements Network {
       if (link.admitted) throw new Error('received a second hello on an accepted connection');
       const refusal = judgeCertificate(link, hello) ?? host.judge(hello, null);
       if (refusal !== null) {
-        this.#complaints.refuseCaller(this.#peers.get(hello.replica), link, hello, refusal);
+        this.#complaints.refuseCaller(this.#peers.get(hello.node), link, hello, refusal);
         return;
       }
-      const peer = this.#peers.get(hello.replica) ?? this.setAddress(hello.replica, hello.peerAddress);
-      if (peer.connected && peer.inbound !== undefined && peer.inbound.boot !== hello.boot) {
+      const peer = this.#peers.get(hello.node) ?? this.setAddress(hello.node, hello.peerAddress);
+      if (peer.connected && peer.inbound !== undefined && peer.inbound.boot !== hello.incarnation) {
         peer.second?.link.close('superseded by a newer connection for the same node');
         peer.second = { link, hello, receivedBytes: peer.inbound.receivedBytes, looks: 0 };
         return;
@@ -286,7 +286,7 @@ export class TcpNetwork implements Network {
       throw new Error('received a frame on a send-only connection');
     },
     guest: (link, kind, frame) => {
-      if (kind !== PEER_FRAME.question || this.#host === null) throw new Error('received an unexpected join frame');
+      if (kind !== PEER_FRAME.joinRequest || this.#host === null) throw new Error('received an unexpected join frame');
       this.#port.receive(link, frame, this.#host);
     },
     garbage: (link, error) => this.#complaints.garbage(this.#peers.get(link.peer), link, error),
@@ -306,8 +306,8 @@ export class TcpNetwork implements Network {
     this.#port.forget(link);
     // Close the old connections first, so that the handler learns that frames in flight may be lost.
     peer.outbound?.close('replaced by a newer connection');
-    if (peer.inbound?.admitted === true && peer.inbound.boot !== hello.boot) peer.inbound.close(TAKEN);
-    link.admit(peer.id, hello.boot, PEER_HELLO_BYTES_MAX);
+    if (peer.inbound?.admitted === true && peer.inbound.boot !== hello.incarnation) peer.inbound.close(TAKEN);
+    link.admit(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
     link.sendHello(host.hello(peer.id));
     peer.outbound = link;
     peer.hello = hello;

@@ -25,23 +25,23 @@ export interface Trouble extends PeerRefusal {
   readonly proven: boolean;
 }
 
-export function byUs({ code, about, why }: PeerRefusal, proven: boolean): Trouble {
-  return { by: 'us', code, about, why, proven };
+export function byUs({ code, subjectNode, reason }: PeerRefusal, proven: boolean): Trouble {
+  return { by: 'us', code, subjectNode, reason, proven };
 }
 
-export function byThem({ code, about, why }: PeerRefusal, proven: boolean): Trouble {
-  return { by: 'them', code, about, why, proven };
+export function byThem({ code, subjectNode, reason }: PeerRefusal, proven: boolean): Trouble {
+  return { by: 'them', code, subjectNode, reason, proven };
 }
 
 /** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
 export function unreachable({ host, port }: HostPort, link: TcpLink, why: string): Trouble {
   const fault = tlsReason(link.error);
-  if (fault !== undefined) return byUs({ code: 'ERAFT_TLS', about: 0, why: `${host}:${port}: ${fault}` }, false);
+  if (fault !== undefined) return byUs({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${fault}` }, false);
   const what = hungUpOnTls(link)
     ? HUNG_UP
     : (NETWORK_ERRORS[link.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
-  return { by: 'network', code, about: 0, why: `${host}:${port} is unreachable: ${what}`, proven: false };
+  return { by: 'network', code, subjectNode: 0, reason: `${host}:${port} is unreachable: ${what}`, proven: false };
 }
 
 const HUNG_UP = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
@@ -57,15 +57,15 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
  */
 export function runsTwice(one: PeerHello, at: TcpLink, other: PeerHello, otherAt: TcpLink): PeerRefusal {
   const [first, second] = [placeOf(one, at), placeOf(other, otherAt)];
-  const why =
-    `two processes run as node ${one.replica} with the same data: one at ${first}, which is connected, and ` +
+  const reason =
+    `two processes run as node ${one.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
-  return { code: 'ERAFT_REPLICA_TWICE', about: 0, why };
+  return { code: 'ERAFT_REPLICA_TWICE', subjectNode: 0, reason };
 }
 
-function placeOf({ clientAddress, boot }: PeerHello, { socket }: TcpLink): string {
+function placeOf({ clientAddress, incarnation }: PeerHello, { socket }: TcpLink): string {
   const clients = clientAddress === '' ? '' : `clients at ${clientAddress}, `;
-  return `${socket.remoteAddress} (${clients}incarnation ${boot})`;
+  return `${socket.remoteAddress} (${clients}incarnation ${incarnation})`;
 }
 
 /** Returns whether the peer closed the connection during the TLS handshake, as a node without TLS does. */

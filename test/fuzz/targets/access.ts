@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
 import { checkedToken } from '../../../ts/base/token.js';
 import { changed, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
-import { tokenOfMembersRequest } from '../../../ts/proto/members.js';
-import { bytesOfPrefix, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
+import { decodeJoinToken } from '../../../ts/proto/members.js';
+import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
 import { rightsOf } from '../../../ts/server/http/users.js';
 import { nodeIn, nodeName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, type Target, withCode } from '../decoder.js';
@@ -21,10 +21,10 @@ export const ACCESS: Target = {
   'users-request': decoder<UsersRequest>({
     ...inTable(
       decodeUsersRequest,
-      { ...ABOUT, what: 'update', rights: RIGHTS },
-      { ...ABOUT, what: 'add', name: 'bob', rights: {} },
-      { ...ABOUT, what: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
-      { ...ABOUT, what: 'revoke', id: ID.slice(0, 12) },
+      { ...ABOUT, type: 'update', rights: RIGHTS },
+      { ...ABOUT, type: 'add', name: 'bob', rights: {} },
+      { ...ABOUT, type: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
+      { ...ABOUT, type: 'revoke', id: ID.slice(0, 12) },
     ),
     encode: jsonOf,
     // A user table that cannot be decoded again would lock out all users.
@@ -53,10 +53,10 @@ export const ACCESS: Target = {
     // An empty prefix matches all keys, so only an explicitly empty prefix may decode to zero bytes.
     check({ read = [], write = [] }) {
       for (const prefix of [...read, ...write])
-        assert.equal(bytesOfPrefix(prefix).length === 0, ['""', '{"base64":""}'].includes(jsonOf(prefix)));
+        assert.equal(prefixToBytes(prefix).length === 0, ['""', '{"base64":""}'].includes(jsonOf(prefix)));
     },
   }),
-  'join-token': { ...inTable(tokenOfMembersRequest), samples: ['{"token":"secret"}'] },
+  'join-token': { ...inTable(decodeJoinToken), samples: ['{"token":"secret"}'] },
   token: decoder({
     samples: ['eraft_a-1'],
     decode: (text) => checkedToken(textOf(text), 'token'),

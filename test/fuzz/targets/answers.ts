@@ -6,7 +6,7 @@ import { configurationFromWire } from '../../../ts/client/admin/placement.js';
 import { validateUpgradeResponse, rejectionBodyBytes } from '../../../ts/client/network/handshake.js';
 import { MessageReader, WebSocketProtocolError } from '../../../ts/client/network/message-reader.js';
 import { decodeBackupReply, decodeCompactReply, encodeBackupReply } from '../../../ts/proto/backup-frames.js';
-import { ChangeReader, decodeHistoryEnd } from '../../../ts/proto/change-frames.js';
+import { ChangeReader, decodeChangeLogEnd } from '../../../ts/proto/change-frames.js';
 import {
   decodeError,
   decodeLeader,
@@ -25,7 +25,7 @@ import { decodeConfiguration } from '../../../ts/proto/placement.js';
 import { decodeReadResult } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
-import { decodeShardMap, encodeShardMap, placeOf, type ShardMap } from '../../../ts/proto/shard-map.js';
+import { decodeShardMap, encodeShardMap, shardIndexOf, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
 import { readResult, resultBatch, scanPage } from '../../support/read-results.js';
 import { bufferOf, decoder, stream, type Target } from '../decoder.js';
@@ -80,7 +80,7 @@ export const ANSWERS: Target = {
     isRefusal: isViolation,
   },
   welcome: clientFrame(decodeWelcome, encodeWelcome, {
-    ...{ version: 1, features: 1n, cluster: ID, replica: 2, server: 'eraft' },
+    ...{ version: 1, features: 1n, cluster: ID, node: 2, server: 'eraft' },
     ...{ keyBytesMax: 3, valueBytesMax: 4, frameBytesMax: 5, batchCommandsMax: 6, inflightBatchesMax: 7 },
   }),
   leader: clientFrame(decodeLeader, (leader) => encodeLeader(leader, leader.endpoints, 1), {
@@ -130,20 +130,20 @@ export const ANSWERS: Target = {
     samples: [changePage()],
     decode: (body) =>
       all(new ChangeReader(body), (c) => {
-        assert.ok(c.keyAt <= c.valueAt && c.valueAt <= c.endAt && c.endAt <= body.length);
+        assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
         return [c.kind, c.cause, c.revision, c.position];
       }),
   },
-  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (told) => decodeHistoryEnd(1, told) },
+  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (told) => decodeChangeLogEnd(1, told) },
   'shard-map': {
     ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
-      number: 3,
+      version: 3,
       shards: ['', 'm', 'mn'].map((key, i) => ({ start: Buffer.from(key), group: i + 1 })),
     }),
-    check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => placeOf(map, start) === i)),
+    check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => shardIndexOf(map, start) === i)),
   },
-  'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { replica: 1, data: M }),
-  'compact-reply': { ...inTable(decodeCompactReply, [{ replica: 1, state: 'made', index: 2 }]), anyNumbers: true },
+  'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { node: 1, data: M }),
+  'compact-reply': { ...inTable(decodeCompactReply, [{ node: 1, state: 'made', index: 2 }]), anyNumbers: true },
   'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
   status: {
     samples: [
@@ -155,7 +155,7 @@ export const ANSWERS: Target = {
   'members-reply': decoder({
     ...inTable(decodeMembersReply, {
       cluster: 'c',
-      founders: ID,
+      bootstrapId: ID,
       index: 1,
       nextId: 2,
       voters: 3,

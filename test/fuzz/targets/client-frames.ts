@@ -10,27 +10,27 @@ import {
 import { decodeChangeRequest, encodeChangeRequest } from '../../../ts/proto/change-frames.js';
 import {
   COMMAND,
-  decodeBatchHead,
+  decodeBatchSummary,
   decodeCommands,
   decodeSecret,
-  loneCommandFrame,
-  registerFrame,
+  encodeSingleCommand,
+  encodeRegisterFrame,
 } from '../../../ts/proto/command-batch.js';
-import { decodeCloseView, decodeHello, encodeCloseView, encodeHello } from '../../../ts/proto/control-frames.js';
-import { decodeCut, decodeCutRequest } from '../../../ts/proto/cut-frames.js';
+import { decodeCloseReadSnapshot, decodeHello, encodeCloseReadSnapshot, encodeHello } from '../../../ts/proto/control-frames.js';
+import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cut-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
 import {
   decodeBatchKeys,
   decodeBatchKind,
-  decodeParcelHead,
-  decodeWishes,
-  emptyParcel,
-  encodeWishes,
+  decodeTxnPayloadHeader,
+  decodeLockRequests,
+  emptyWriteSet,
+  encodeLockRequests,
 } from '../../../ts/proto/loans.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
-import { decodeReadHead, decodeReadKeys, ReadScratch } from '../../../ts/proto/read-batch.js';
+import { decodeReadSummary, decodeReadKeys, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
 import { readI64, readU64, TableReader } from '../../../ts/proto/table.js';
@@ -39,16 +39,16 @@ import { A, clientFrame, ID, inTable, jsonOf, M, UID, Z } from './forms.js';
 
 const RANGE = { first: A, end: Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
-const WATCH = { ...RANGE, cluster: ID, group: 1, position: 5, unsent: M, kinds: 6, waits: true };
+const WATCH = { ...RANGE, cluster: ID, group: 1, position: 5, nextUnsentKey: M, kinds: 6, longPoll: true };
 const WRITES = [
-  registerFrame(Buffer.alloc(8, 7)),
-  loneCommandFrame(1, COMMAND.delete, 'key'),
+  encodeRegisterFrame(Buffer.alloc(8, 7)),
+  encodeSingleCommand(1, COMMAND.delete, 'key'),
   encodeSystemWrite([{ put: 'a', value: 'b' }, { increment: 'n' }], 'c'),
 ];
-const LIST = encodeMembersRequest({ what: 'list' });
+const LIST = encodeMembersRequest({ type: 'list' });
 
 function readFrame(keys: readonly Uint8Array[]): Buffer {
-  const scratch = new ReadScratch();
+  const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
   return scratch.frame(1, 1, 5).fill(FRAME.read, 0, 1);
 }
@@ -86,38 +86,38 @@ export const CLIENT_FRAMES: Target = {
   }),
   commands: decoder({
     samples: WRITES.map(frameBody),
-    decode: (body) => ({ head: decodeBatchHead(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
-    check: ({ head, commands }) => assert.equal(commands.length, head.headers),
+    decode: (body) => ({ head: decodeBatchSummary(body), secret: decodeSecret(body), commands: decodeCommands(body) }),
+    check: ({ head, commands }) => assert.equal(commands.length, head.headerCount),
   }),
   'batch-keys': {
     samples: WRITES.map(frameBody),
     decode: (body) => [decodeBatchKind(body), [...decodeBatchKeys(body)]],
   },
-  wishes: { samples: [encodeWishes(['a', 'key'], () => true)], decode: decodeWishes },
-  'parcel-head': { samples: [emptyParcel('name')], decode: decodeParcelHead },
-  'read-head': { samples: [frameBody(readFrame([A]))], decode: decodeReadHead },
+  wishes: { samples: [encodeLockRequests(['a', 'key'], () => true)], decode: decodeLockRequests },
+  'parcel-head': { samples: [emptyWriteSet('name')], decode: decodeTxnPayloadHeader },
+  'read-head': { samples: [frameBody(readFrame([A]))], decode: decodeReadSummary },
   'read-keys': clientFrame(decodeReadKeys, readFrame, [A, M, Buffer.from(ID)]),
   'scan-request': clientFrame(decodeScanRequest, encodeScanRequest, SCAN),
   'change-request': clientFrame((body) => decodeChangeRequest(body, 1), encodeChangeRequest, WATCH),
-  'close-view': clientFrame(decodeCloseView, (view) => encodeCloseView(view, 1, 1), 7),
-  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, replica: 2, part: 3, cut: 4 }),
+  'close-view': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
+  'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, node: 2, chunkIndex: 3, crossShardSnapshotId: 4 }),
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
   'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), anyNumbers: true },
   'cut-request': {
     ...inTable(
-      decodeCutRequest,
-      { what: 'open', ranges: [{ first: '', end: '61' }], brief: true },
-      { what: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
-      { what: 'pin', id: 2 },
+      decodeCrossShardSnapshotRequest,
+      { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true },
+      { type: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
+      { type: 'pin', id: 2 },
     ),
     encode: jsonOf,
   },
-  cut: { ...inTable(decodeCut, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
+  cut: { ...inTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
   'members-request': {
     ...inTable(
       decodeMembersRequest,
       {
-        what: 'join',
+        type: 'join',
         uid: UID,
         address: '[::1]:2470',
         again: true,
@@ -126,22 +126,22 @@ export const CLIENT_FRAMES: Target = {
         levelMin: 1,
         levelMax: 2,
       },
-      { what: 'replace', id: 1, by: 2 },
-      { what: 'remove', id: 1 },
-      { what: 'lead', id: 1 },
-      { what: 'voters', count: 3 },
+      { type: 'replace', id: 1, by: 2 },
+      { type: 'remove', id: 1 },
+      { type: 'lead', id: 1 },
+      { type: 'voters', count: 3 },
     ),
     encode: jsonOf,
   },
   'placement-request': {
     ...inTable(
       decodePlacementRequest,
-      { what: 'shards', at: 1 },
-      { what: 'split', key: 'a2V5' },
-      { what: 'move', shard: 2, nodes: [1, 2] },
-      { what: 'lead', shard: 2, node: 1 },
-      { what: 'release', shard: 2 },
-      { what: 'replicas', count: 3 },
+      { type: 'shards', at: 1 },
+      { type: 'split', key: 'a2V5' },
+      { type: 'move', shard: 2, nodes: [1, 2] },
+      { type: 'lead', shard: 2, node: 1 },
+      { type: 'release', shard: 2 },
+      { type: 'replicas', count: 3 },
     ),
     encode: jsonOf,
   },

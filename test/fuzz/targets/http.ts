@@ -13,7 +13,7 @@ import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, type Target, withCode } from '../decoder.js';
 import { A, ID, jsonOf, M, NONE, textOf, UID, Z } from './forms.js';
 
-const TRAIL = { cluster: ID, group: 2, position: 5, first: A, end: Z, unsent: NONE };
+const TRAIL = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: NONE };
 
 /** The two errors that `decodeCursor` throws on purpose. Any other TypeError or RangeError is a defect. */
 const CURSOR_REFUSALS = ['', encodeCursor([{ ...TRAIL, end: M }])].map((cursor) => {
@@ -93,7 +93,7 @@ export const HTTP: Target = {
     samples: [
       [TRAIL],
       [
-        { ...TRAIL, end: M, unsent: A },
+        { ...TRAIL, end: M, nextUnsentKey: A },
         { ...TRAIL, group: 3, first: M },
       ],
     ].map(encodeCursor),
@@ -103,8 +103,8 @@ export const HTTP: Target = {
     check(trails, text) {
       assert.equal(countCursorShards(textOf(text)), trails.length);
       // Access is checked for the watched range, so a cursor must not contain keys outside it.
-      const keys = trails.flatMap(({ first, end, unsent }) =>
-        unsent.length > 0 ? [first, end, unsent] : [first, end],
+      const keys = trails.flatMap(({ first, end, nextUnsentKey }) =>
+        nextUnsentKey.length > 0 ? [first, end, nextUnsentKey] : [first, end],
       );
       assert.ok(keys.every((key) => A.compare(key) <= 0 && Z.compare(key) >= 0));
     },

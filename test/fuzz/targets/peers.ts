@@ -5,15 +5,15 @@ import { crc32 } from 'node:zlib';
 import { Pipe } from '../../../ts/embed/shared/pipe.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
 import { piecesOf } from '../../../ts/engine/pieces.js';
-import { decodeGroupConf, encodeGroupConf, foundedBy, ROLE } from '../../../ts/proto/group-conf.js';
-import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
+import { decodeGroupConf, encodeGroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
+import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/group-words.js';
 import {
   decodeForward,
   decodeRaftFrame,
   encodeForward,
-  encodeGuestFrame,
+  encodeJoinFrame,
   encodeRaftFrame,
-  numberPeerFrame,
+  stampPeerFrameSequence,
   PEER_FRAME,
   PEER_PREFIX_BYTES,
   readPeerPrefix,
@@ -28,10 +28,10 @@ import {
   decodeSnapshotChunk,
   decodeSnapshotFrame,
   decodeSnapshotOffer,
-  decodeSnapshotWant,
+  decodeSnapshotAck,
   encodeSnapshotChunk,
   encodeSnapshotOffer,
-  encodeSnapshotWant,
+  encodeSnapshotAck,
 } from '../../../ts/proto/snapshot-frames.js';
 import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
@@ -51,13 +51,13 @@ const OTHERS: Message[] = [
   { ...SAID, type: 'vote', handedOver: true },
   { ...SAID, type: 'snapshot' },
 ];
-const WORDS: GroupWord[] = [
-  { what: 'summons', group: 2, replica: 3, votes: true, index: 4, conf: 'AA==', start: 'é' },
-  { what: 'place', group: 2, nodes: [1, 2], conf: 3 },
-  { what: 'known', group: 1, sums: [5] },
-  { what: 'misses', group: 1, conf: 2, count: 1 },
-  { what: 'rest', group: 2, term: 1, index: 2 },
-  { what: 'split', group: 2, id: 3, key: 'm' },
+const WORDS: ControlMessage[] = [
+  { type: 'summons', group: 2, replica: 3, isVoter: true, index: 4, confIndex: 'AA==', start: 'é' },
+  { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
+  { type: 'known', group: 1, sums: [5] },
+  { type: 'misses', group: 1, confIndex: 2, count: 1 },
+  { type: 'rest', group: 2, term: 1, index: 2 },
+  { type: 'split', group: 2, id: 3, key: 'm' },
 ];
 
 /** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */
@@ -65,7 +65,7 @@ function repaired(bytes: Buffer): Buffer {
   for (let at = 0, number = 0; at + PEER_PREFIX_BYTES <= bytes.length; number++) {
     const end = at + PEER_PREFIX_BYTES + bytes.readUInt32LE(at);
     bytes.writeUInt32LE(crc32(bytes.subarray(at + PEER_PREFIX_BYTES, end)), at + 8);
-    numberPeerFrame(bytes.subarray(at), number);
+    stampPeerFrameSequence(bytes.subarray(at), number);
     at = end;
   }
   return bytes;
@@ -115,22 +115,22 @@ function encodeBatch({ origin, sequence, commands }: Batch): Uint8Array {
 export const PEERS: Target = {
   'peer-stream': decoder({
     samples: [
-      Buffer.concat([encodeForward(PEER_FRAME.forward, FORWARD, A), A, encodeGuestFrame(PEER_FRAME.question, M)]),
+      Buffer.concat([encodeForward(PEER_FRAME.forwardRequest, FORWARD, A), A, encodeJoinFrame(PEER_FRAME.joinRequest, M)]),
     ],
     ...stream(frames),
     decode: (input) => frames([repaired(input)]),
   }),
   'peer-prefix': decoder({
-    samples: [encodeGuestFrame(PEER_FRAME.question, M)],
+    samples: [encodeJoinFrame(PEER_FRAME.joinRequest, M)],
     decode: (input) => readPeerPrefix(repaired(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
   }),
   'peer-hello': peerFrame(decodePeerHello, encodePeerHello, {
-    ...{ version: '0.1.0', levelMax: 1, founders: 'f', cluster: 'c', replica: 1, to: 2, term: 3, frameBytesMax: 4 },
-    ...{ uid: UID, knownUid: UID, boot: UID, knownBoots: [UID], continues: UID, blank: true, damaged: true },
+    ...{ version: '0.1.0', levelMax: 1, bootstrapId: 'f', cluster: 'c', node: 1, to: 2, term: 3, frameBytesMax: 4 },
+    ...{ uid: UID, knownUid: UID, incarnation: UID, knownIncarnations: [UID], confirmedIncarnation: UID, isUninitialized: true, isLogDamaged: true },
     ...{ clientAddress: 'a:1', peerAddress: 'a:2', members: [1, 2], nextId: 3, labels: { zone: 'a' } },
   }),
-  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, { code: 'ERAFT_CONFIG', about: 1, why: 'why' }),
+  'peer-refusal': peerFrame(decodePeerRefusal, encodePeerRefusal, { code: 'ERAFT_CONFIG', subjectNode: 1, reason: 'why' }),
   raft: peerFrame(
     (head) =>
       decodeRaftFrame(head, TAIL_BYTES).map(({ group, message, start, end }) => ({
@@ -144,26 +144,26 @@ export const PEERS: Target = {
       { group: 2, message: APPEND, recordBytes: TAIL_BYTES },
     ]),
   ),
-  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forward, head, NONE), FORWARD),
+  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, NONE), FORWARD),
   'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
-  'snapshot-want': peerFrame(decodeSnapshotWant, encodeSnapshotWant, {
+  'snapshot-want': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
     group: 1,
     transfer: 2,
-    next: 3,
-    refused: 'why',
+    nextChunk: 3,
+    rejection: 'why',
   }),
   'snapshot-chunk': peerFrame(decodeSnapshotChunk, (chunk) => encodeSnapshotChunk(chunk, 0), {
     group: 1,
     transfer: 2,
-    number: 3,
+    chunkIndex: 3,
   }),
   'snapshot-frame': {
     samples: [encodeSnapshotOffer(OFFER)],
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
   },
-  'group-words': { samples: WORDS.map((word) => jsonOf([word])), decode: decodeGroupWords, anyNumbers: true },
-  'group-conf': payload(decodeGroupConf, encodeGroupConf, foundedBy([1, 2]), {
-    ...foundedBy([1]),
+  'group-words': { samples: WORDS.map((word) => jsonOf([word])), decode: decodeControlMessages, anyNumbers: true },
+  'group-conf': payload(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
+    ...initialConf([1]),
     members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
     nextId: 2 ** 33,
     parent: 2,

@@ -1,6 +1,6 @@
 // Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
 // can delay.
-import { WRITE_FRAME_HEADERS_AT } from '../../../ts/proto/command-batch.js';
+import { WRITE_FRAME_HEADERS_OFFSET } from '../../../ts/proto/command-batch.js';
 import { FRAME } from '../../../ts/proto/frame.js';
 import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -25,9 +25,9 @@ type Message = (from: number, frame: Uint8Array) => boolean;
 export const step =
   (kind: number): Message =>
   (_, frame) =>
-    frame[0] === FRAME.write && frame[WRITE_FRAME_HEADERS_AT] === kind;
+    frame[0] === FRAME.write && frame[WRITE_FRAME_HEADERS_OFFSET] === kind;
 
-export const ANSWER_OF_OWNER: Message = (from, frame) => frame[0] === FRAME.written && OWNER.nodes.includes(from);
+export const ANSWER_OF_OWNER: Message = (from, frame) => frame[0] === FRAME.writeReply && OWNER.nodes.includes(from);
 
 /**
  * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of

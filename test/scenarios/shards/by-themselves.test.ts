@@ -133,7 +133,7 @@ test('a shard with a placement override splits only after its release, and a sha
 test('a split command for an outdated key range is ignored', async () => {
   await using store = await open(4705, 1);
   await store.wait(store.cluster.split('m'));
-  const order = { what: 'split', group: 2, id: 99, key: 'l' } as const;
+  const order = { type: 'split', group: 2, id: 99, key: 'l' } as const;
   store.sim.process(1).host?.sendPlacementCommand({ ...order, end: '' });
   assert.equal((await shardsOf(store)).length, 2);
   store.sim.process(1).host?.sendPlacementCommand({ ...order, end: 'm' });

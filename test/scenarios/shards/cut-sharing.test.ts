@@ -39,9 +39,9 @@ test('nodes at their limit of concurrent backups still send their shards to each
   const answers: unknown[] = [];
   const from = { alive: true, reply: ([kind]: Uint8Array) => void answers.push(kind) };
   for (let backup = 1; backup <= 16; backup++)
-    store.sim.node(1 + (backup % 2)).service.handle(encodeBackupRequest({ backup, replica: 0, part: 0 }), from);
+    store.sim.node(1 + (backup % 2)).service.handle(encodeBackupRequest({ backup, node: 0, chunkIndex: 0 }), from);
   await store.until(() => answers.length === 16, 'the first part of each backup');
-  assert.deepEqual(answers, Array(16).fill(FRAME.backupPart));
+  assert.deepEqual(answers, Array(16).fill(FRAME.backupChunk));
 });
 
 test('a key expires on time while a slow cross-shard snapshot pauses writes', async () => {

@@ -4,7 +4,7 @@ import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { replicaOnNode } from '../../../ts/host/shards/shard-members.js';
 import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
-import { encodeCutRequest } from '../../../ts/proto/cut-frames.js';
+import { encodeCrossShardSnapshotRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { entriesOf } from '../../simulation/backup-file.js';
 import { goldenFile } from '../../support/golden.js';
@@ -192,7 +192,7 @@ test('when a node is partitioned while it takes a cross-shard snapshot, writes r
 test('a cross-shard snapshot step sent by a client is rejected', async () => {
   await using store = await threeShards(1916);
   const group = await shardOf(store, 1);
-  const frame = encodeCutRequest({ what: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
+  const frame = encodeCrossShardSnapshotRequest({ type: 'drain', id: 7, shards: [{ group, node: 1, first: '', end: '32' }] }, group);
   for (const node of [1, 2])
     assert.equal(codeOf(new Asker(store.sim).ask(node, Buffer.from(frame))), 'ERAFT_BAD_REQUEST');
 });

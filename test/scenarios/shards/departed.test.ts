@@ -17,7 +17,7 @@ class SlowReader extends Asker {
 
   override reply(frame: Uint8Array): void {
     super.reply(frame);
-    if (frame[0] === FRAME.page) this.rows = decodeScanPage(frameBody(frame)).entries.count;
+    if (frame[0] === FRAME.scanPage) this.rows = decodeScanPage(frameBody(frame)).entries.count;
   }
 }
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { KeyValueClient } from '../../../ts/client/linked-key-value.js';
 import { LocalTransport } from '../../../ts/client/local-link.js';
-import { decodeGroupWords, type GroupWord } from '../../../ts/proto/group-words.js';
+import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/group-words.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { goldenFile } from '../../support/golden.js';
@@ -110,7 +110,7 @@ test('after half of all control messages are lost, the shard maps converge and n
   await using store = await ShardedStore.open({ seed: 3, nodes: 5, splits: SPLITS });
   const { sim, cluster } = store;
   const { hub, random } = sim;
-  const isWord = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.groupWords;
+  const isWord = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
   hub.weather = (_from, _to, frame) => ({ delays: isWord(frame) && random() < 0.5 ? [] : [0.3], inOrder: true });
   for (const key of ['1', '2', '4', '5', '7', '8']) await store.wait(cluster.split(key));
   for (const id of sim.ids) {
@@ -126,12 +126,12 @@ test('after half of all control messages are lost, the shard maps converge and n
     const known = sim.ids.map((node) => sim.process(node).host?.shardMap.find(id)?.leader);
     assert.deepEqual(known, [leader, leader, leader, leader, leader], `leader of shard ${id}`);
   }
-  const words: GroupWord[] = [];
+  const words: ControlMessage[] = [];
   hub.onSend = (_from, _to, frame) => {
-    if (isWord(frame)) words.push(...decodeGroupWords(frame.subarray(PEER_PREFIX_BYTES)));
+    if (isWord(frame)) words.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
   };
   await store.pass(20_000);
-  const sums = words.map((word) => (word.what === 'known' && word.sums.length === 1 ? word.sums[0] : word));
+  const sums = words.map((word) => (word.type === 'known' && word.sums.length === 1 ? word.sums[0] : word));
   assert.equal(typeof sums[0], 'number');
   assert.deepEqual([...new Set(sums)], [sums[0]]);
 });

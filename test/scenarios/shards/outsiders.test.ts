@@ -69,7 +69,7 @@ test('when a node fails, its waiting requests fail with ERAFT_FAILED as not appl
   await store.pass(100);
   const asker = new Asker(sim);
   // One request for a shard, and one for the meta group.
-  const frames = [of(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ what: 'list' })];
+  const frames = [of(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ type: 'list' })];
   const waiting = frames.map((frame) => asker.send(outsider, frame));
   await store.pass(200);
   sim.process(outsider).host?.fail(new Error('the disk is broken'));

@@ -30,7 +30,7 @@ test('Challenge1Delete: after repeated moves, the cluster stores about three cop
   ]) {
     for (const { id } of shards) await store.wait(store.cluster.move(id, nodes));
     await store.pass(1_500); // Removed replicas are deleted in the background.
-    const { replicas } = await store.wait(store.client.status());
+    const { nodes: replicas } = await store.wait(store.client.status());
     const bytes = replicas.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
     const least = COPIES * MANY.length * VALUE_BYTES;
     assert.ok(bytes > 0.9 * least && bytes < 1.5 * least, `${bytes} bytes stored, expected about ${least}`);

@@ -12,7 +12,7 @@ const LARGE = 600_000;
 
 function delayLaterParcels(store: ShardedStore): void {
   let returns = 0;
-  const isLater = (from: number, frame: Uint8Array): boolean => step(COMMAND.return)(from, frame) && returns++ > 0;
+  const isLater = (from: number, frame: Uint8Array): boolean => step(COMMAND.resolve)(from, frame) && returns++ > 0;
   holdUp(store, [isLater], [300], Number.POSITIVE_INFINITY);
 }
 
@@ -40,7 +40,7 @@ test('a stale getMany or snapshot scan does not show a partially resolved transa
 
 test('a stale getMany or snapshot scan does not show a transaction without an earlier one that it depends on', async () => {
   await using store = await apart(5402);
-  holdUp(store, [step(COMMAND.return)], [300]);
+  holdUp(store, [step(COMMAND.resolve)], [300]);
   await store.wait(store.text.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   assert.ok(
     (await store.wait(store.text.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] }))).ok,

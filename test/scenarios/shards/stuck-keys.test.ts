@@ -35,7 +35,7 @@ async function stuck(seed: number, knowsSplit = true): Promise<{ store: ShardedS
   await store.wait(store.cluster.split('2'));
   await place(store, '3', OWNER.nodes);
   if (knowsSplit) await store.wait(kv.put('3', 'x'));
-  holdUp(store, [step(COMMAND.return)], []);
+  holdUp(store, [step(COMMAND.resolve)], []);
   await store.wait(putAll(store.text, '17', 'lent'));
   await store.crash(...HOME.nodes);
   await store.pass(3_000);

@@ -24,7 +24,7 @@ test('a coordinator leader that cannot commit does not respond, and the next lea
 
 test('an aborted transaction call does not overwrite a later write from the same client', async () => {
   await using store = await apart(5302);
-  holdUp(store, [step(COMMAND.lend)], [300]);
+  holdUp(store, [step(COMMAND.prepare)], [300]);
   const both = [...'17'].map((put) => ({ put, value: 'old' }));
   await store.wait(
     assert.rejects(store.text.transact(both, { signal: abortedAfter(store, 50) }), { outcome: 'unknown' }),
@@ -43,7 +43,7 @@ function abortedAfter(store: ShardedStore, ms: number): AbortSignal {
 test('a key locked for a coordinator without a quorum blocks only the calls that use that key', async () => {
   await using store = await apart(5303);
   const kv = (await store.connect()).as('utf8', 'utf8');
-  holdUp(store, [step(COMMAND.return)], []);
+  holdUp(store, [step(COMMAND.resolve)], []);
   await store.wait(store.text.transact([...'17'].map((put) => ({ put, value: 'a' }))));
   await store.crash(...HOME.nodes);
   const waiting = Promise.all([kv.append('1', 'b'), kv.append('1', 'c'), kv.get('1')]);
@@ -51,7 +51,7 @@ test('a key locked for a coordinator without a quorum blocks only the calls that
     await store.wait(Promise.all([kv.put('0', '', { timeoutMs: 2_000 }), kv.get('3', { timeoutMs: 2_000 })]));
   await store.pass(3_000);
   const status = await store.wait(store.client.status());
-  assert.equal(status.replicas.flatMap(({ stuckLoans = [] }) => stuckLoans)[0]?.shard, 2);
+  assert.equal(status.nodes.flatMap(({ blockedTransactions = [] }) => blockedTransactions)[0]?.shard, 2);
   assertGolden('keys locked by a dead coordinator', blockedTransactionWarnings(status)[0] ?? '');
   await store.start(...HOME.nodes);
   await store.wait(waiting);

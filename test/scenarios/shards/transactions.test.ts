@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
 import { FIRST_SHARD } from '../../../ts/cluster/atlas.js';
-import { COMMAND, loneCommandFrame } from '../../../ts/proto/command-batch.js';
-import { encodeWishes } from '../../../ts/proto/loans.js';
+import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
+import { encodeLockRequests } from '../../../ts/proto/loans.js';
 import type { Store } from '../../simulation/workload.js';
 import { ShardedStore } from '../../support/simulated/sharded-store.js';
 import { Asker } from '../../support/simulated/simulation.js';
@@ -18,7 +18,7 @@ const count = (kv: Store, keys: string, timeoutMs?: number) =>
 const values = (store: ShardedStore, keys: string) =>
   store.wait(Promise.all([...keys].map((key) => store.text.get(key))));
 const another = async (store: ShardedStore): Promise<Store> => (await store.connect()).as('utf8', 'utf8');
-const WAY_BACK = [step(COMMAND.return), step(COMMAND.release)];
+const WAY_BACK = [step(COMMAND.resolve), step(COMMAND.decide)];
 
 test('a read after the response sees the transaction, even if the participant has not resolved it yet', async () => {
   await using store = await apart(5201);
@@ -67,7 +67,7 @@ test('a coordinator with slow disks still forgets the finished transaction', asy
     for (const id of HOME.nodes) store.sim.process(id).stalled = is;
   };
   // Drop abort requests, which would make the coordinator check the transaction again.
-  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY);
+  holdUp(store, [step(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   stall(true);
   const slow = count(store.text, '17');
   await store.pass(700);
@@ -80,7 +80,7 @@ test('a participant stays locked while the coordinator waits for another partici
   await using store = await apart(5204);
   await store.wait(store.cluster.split('2'));
   await place(store, '3', OWNER.nodes);
-  holdUp(store, [step(COMMAND.lend)], [800]);
+  holdUp(store, [step(COMMAND.prepare)], [800]);
   // The client has not learned of the split, but picks the same coordinator.
   await store.wait(count(store.text, '137'));
   assert.deepEqual(await values(store, '137'), ['1', '1', '1']);
@@ -88,7 +88,7 @@ test('a participant stays locked while the coordinator waits for another partici
 
 test('delayed duplicates of the prepare and resolve steps do not restore an old value', async () => {
   await using store = await apart(5205);
-  holdUp(store, [step(COMMAND.lend), step(COMMAND.return)], [0.3, 300], 2);
+  holdUp(store, [step(COMMAND.prepare), step(COMMAND.resolve)], [0.3, 300], 2);
   await store.wait(count(store.text, '17'));
   await store.wait(store.text.put('1', 'later'));
   await store.pass(400);
@@ -104,7 +104,7 @@ test('locked keys that a split moves to a child shard still receive the writes o
   await place(store, '3', OWNER.nodes);
   await store.pass(2_000);
   // Drop abort requests, so that the coordinator must find the moved keys itself.
-  holdUp(store, [step(COMMAND.release)], [], Number.POSITIVE_INFINITY);
+  holdUp(store, [step(COMMAND.decide)], [], Number.POSITIVE_INFINITY);
   await store.pass(3_000);
   holdUp(store, [], []);
   assert.deepEqual(await values(store, '137'), ['1', '1', '1']);
@@ -115,7 +115,7 @@ test('a transaction is applied once and unlocks its keys when either leader cras
   await using store = await apart(5207);
   let done = 0;
   for (const { key } of [HOME, OWNER]) {
-    for (const message of [step(COMMAND.lend), ANSWER_OF_OWNER, step(COMMAND.return)]) {
+    for (const message of [step(COMMAND.prepare), ANSWER_OF_OWNER, step(COMMAND.resolve)]) {
       const { leader } = await shardOf(store, key);
       const held = holdUp(store, [message], [50]);
       const call = count(store.text, '17');
@@ -183,6 +183,6 @@ test('a transaction succeeds when its read set and write set span many log entri
 
 test('a prepare step sent by a client is rejected', async () => {
   await using store = await ShardedStore.open({ seed: 5212, nodes: 1, splits: '5' });
-  const lend = loneCommandFrame(FIRST_SHARD, COMMAND.lend, '1', { value: encodeWishes(['1'], () => true), number: 99 });
+  const lend = encodeSingleCommand(FIRST_SHARD, COMMAND.prepare, '1', { value: encodeLockRequests(['1'], () => true), number: 99 });
   assert.equal(new Asker(store.sim).ask(1, lend).kind, 'error');
 });

@@ -1,5 +1,5 @@
 // Faults that target leaders, because most protocol bugs appear during a change of leader.
-import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
 import type { Replica } from '../replica.js';
 import { cutWays, mendWays, others, splitClients, type Way } from './network.js';
@@ -17,7 +17,7 @@ function bothWays(stage: Stage, id: number): Way[] {
 /** Picks a random group: the meta group or a shard. */
 function someGroup({ replicas, chance }: Stage): number {
   const groups = new Set(replicas.flatMap(({ host }) => host?.groups.map(({ id }) => id) ?? []));
-  return groups.size > 1 ? chance.pick([...groups]) : DEFAULT_GROUP;
+  return groups.size > 1 ? chance.pick([...groups]) : META_GROUP;
 }
 
 function raftOf(replica: Replica | null, group: number): RaftNode | null {
@@ -125,7 +125,7 @@ export const strand: Fault = (stage) => {
 
 /** Starts a leadership transfer, and sometimes crashes the leader or isolates one of the two nodes during it. */
 export const handOver: Fault = (stage) => {
-  const leader = newestLeader(stage, DEFAULT_GROUP);
+  const leader = newestLeader(stage, META_GROUP);
   if (leader?.raft?.handOver() !== true) return null;
   const to = leader.raft.successor;
   leader.host?.requestTurn();

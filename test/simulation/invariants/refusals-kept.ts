@@ -1,4 +1,4 @@
-import { decodeBatchHead } from '../../../ts/proto/command-batch.js';
+import { decodeBatchSummary } from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { batchName, type Submission } from '../disk-image.js';
@@ -35,7 +35,7 @@ export class RefusalsKept implements Invariant {
 
   asked(connection: object, frame: Uint8Array): void {
     if (frame[0] !== FRAME.write) return;
-    const { session, sequence } = decodeBatchHead(frameBody(frame));
+    const { session, sequence } = decodeBatchSummary(frameBody(frame));
     if (session === 0) return;
     const { group, request } = readFrameHeader(frame);
     const name = `${group}/${batchName(session, sequence)}`;

@@ -61,13 +61,13 @@ export class Caretaker {
     const lost = this.#lostOf(conf);
     // The leader rejects joins while a member has never connected, so that member must be removed first.
     const unmet = lost.find((id) => conf.members.get(id)?.uid === null);
-    if (unmet !== undefined) this.#ask({ what: 'remove', id: unmet });
+    if (unmet !== undefined) this.#ask({ type: 'remove', id: unmet });
     if (unmet !== undefined || this.#operator.newcomers.waiting > 0) return;
     const { places } = this.#o;
     if (conf.members.size - lost.length < places.length && this.#operator.add()) return;
     const id = chance.pick(lost);
     const [by] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
-    this.#ask(by === undefined ? { what: 'remove', id } : { what: 'replace', id, by: by[0] });
+    this.#ask(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by: by[0] });
   }
 
   #ask(wish: MembersRequest): void {
@@ -77,7 +77,7 @@ export class Caretaker {
     const done = (became: string): void => {
       this.#isAsking = false;
       note(`${JSON.stringify(wish)}: ${became}`);
-      if (became === 'members') stage.report({ event: 'membership-changed', what: wish.what });
+      if (became === 'members') stage.report({ event: 'membership-changed', what: wish.type });
     };
     ask(
       stage,

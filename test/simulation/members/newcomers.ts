@@ -58,7 +58,7 @@ export class Newcomers {
 
   #insist(replica: Replica, newcomer: Newcomer, tell: (joined: Joined) => void): void {
     const stage = this.#stage;
-    ask(stage, { what: 'join', ...newcomer }, (answer) => {
+    ask(stage, { type: 'join', ...newcomer }, (answer) => {
       if (!this.#waiting.has(replica)) return;
       if (answer?.kind === 'error' && answer.error.code === 'ERAFT_REPLICA_UNKNOWN') {
         this.dismiss(replica, answer.error);

@@ -117,15 +117,15 @@ export class Operator {
     const stays = sound.some((other) => other.id !== id && ids.includes(other.id) && places.includes(other.place));
     switch (chance.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
       case 'remove':
-        return stays ? { what: 'remove', id } : null;
+        return stays ? { type: 'remove', id } : null;
       case 'replace': {
         const by = learners.filter((learner) => learner !== id);
-        return stays && by.length > 0 ? { what: 'replace', id, by: chance.pick(by) } : null;
+        return stays && by.length > 0 ? { type: 'replace', id, by: chance.pick(by) } : null;
       }
       case 'lead':
-        return { what: 'lead', id: chance.pick(ids) };
+        return { type: 'lead', id: chance.pick(ids) };
       default:
-        return { what: 'voters', count: chance.pick([1, 3, 3, 5]) };
+        return { type: 'voters', count: chance.pick([1, 3, 3, 5]) };
     }
   }
 
@@ -137,7 +137,7 @@ export class Operator {
       this.#underWay--;
       const became = answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no response');
       this.#o.note(`${JSON.stringify(wish)}: ${became}`);
-      if (answer?.kind === 'members') this.#o.stage.report({ event: 'membership-changed', what: wish.what });
+      if (answer?.kind === 'members') this.#o.stage.report({ event: 'membership-changed', what: wish.type });
     });
   }
 }

@@ -55,7 +55,7 @@ export class Placer {
     const { stage, chance, limits } = this.#o;
     stage.later(AGAIN_MS, () => {
       if (this.#isStopped) return;
-      askAt(stage, chance.pick(stage.replicas), encodeMembersRequest({ what: 'limits', ...limits }), (answer) => {
+      askAt(stage, chance.pick(stage.replicas), encodeMembersRequest({ type: 'limits', ...limits }), (answer) => {
         if (answer?.[0] !== FRAME.membersReply) this.#setLimits();
       });
     });
@@ -83,14 +83,14 @@ export class Placer {
     const { chance, keys } = this.#o;
     const { shards } = this.#known;
     if (shards.length === 0 || (shards.length < SHARDS_MAX && chance.chance(0.3)))
-      return { what: 'split', key: Buffer.from(chance.pick(keys)).toString('base64') };
+      return { type: 'split', key: Buffer.from(chance.pick(keys)).toString('base64') };
     const { shard, nodes } = chance.pick(shards);
     const wishes: (() => PlacementRequest)[] = [
-      () => ({ what: 'move', shard, nodes: this.#someNodes() }),
-      () => ({ what: 'move', shard, nodes: this.#someNodes() }),
-      () => ({ what: 'lead', shard, node: chance.pick(nodes) }),
-      () => ({ what: 'release', shard }),
-      () => ({ what: 'shards' }),
+      () => ({ type: 'move', shard, nodes: this.#someNodes() }),
+      () => ({ type: 'move', shard, nodes: this.#someNodes() }),
+      () => ({ type: 'lead', shard, node: chance.pick(nodes) }),
+      () => ({ type: 'release', shard }),
+      () => ({ type: 'shards' }),
     ];
     return chance.pick(wishes)();
   }

@@ -101,7 +101,7 @@ export class FakeCluster {
     const shards = [...this.#bounds]
       .flatMap(([group, bounds]) => (bounds === null ? [] : [{ start: Buffer.from(bounds.first), group }]))
       .sort((a, b) => Buffer.compare(a.start, b.start));
-    this.maps.push({ number: this.maps.length, shards });
+    this.maps.push({ version: this.maps.length, shards });
   }
 }
 

@@ -7,13 +7,13 @@ import {
   COMMAND,
   COMMAND_FLAG,
   type DecodedCommand,
-  decodeBatchHead,
+  decodeBatchSummary,
   decodeCommands,
 } from '../../../ts/proto/command-batch.js';
-import { decodeCloseView, encodeError, encodeStatusReply } from '../../../ts/proto/control-frames.js';
-import { FRAME, frameBody, frameOf, readFrameHeader } from '../../../ts/proto/frame.js';
+import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/control-frames.js';
+import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeBatchKind } from '../../../ts/proto/loans.js';
-import { decodeReadHead, decodeReadKeys } from '../../../ts/proto/read-batch.js';
+import { decodeReadSummary, decodeReadKeys } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { type EntryAnswer, type Result, readResult, resultBatch, scanPage } from '../read-results.js';
 
@@ -71,12 +71,12 @@ export class Model {
     const body = frameBody(frame);
     if (!this.#hasAll(kind, body))
       return encodeError(new EraftError('ERAFT_NOT_HERE', 'some of these keys belong to another shard'), 1, request);
-    if (kind === FRAME.write) return frameOf(FRAME.written, 1, request, 0, this.write(body));
-    if (kind === FRAME.read) return frameOf(FRAME.values, 1, request, 0, this.#read(body));
+    if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, 1, request, 0, this.write(body));
+    if (kind === FRAME.read) return encodeFrame(FRAME.readReply, 1, request, 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
-    if (kind === FRAME.closeView) {
-      this.views.delete(decodeCloseView(body));
-      return frameOf(FRAME.viewClosed, 1, request, 0, new Uint8Array(0));
+    if (kind === FRAME.closeReadSnapshot) {
+      this.views.delete(decodeCloseReadSnapshot(body));
+      return encodeFrame(FRAME.readSnapshotClosed, 1, request, 0, new Uint8Array(0));
     }
     if (kind === FRAME.status) {
       const replica = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
@@ -98,7 +98,7 @@ export class Model {
 
   /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
   write(body: Uint8Array): Uint8Array {
-    const head = decodeBatchHead(body);
+    const head = decodeBatchSummary(body);
     const commands = decodeCommands(body);
     const count = topLevel(commands);
     const firstRevision = this.revision + 1;
@@ -218,7 +218,7 @@ export class Model {
   }
 
   #read(body: Uint8Array): Uint8Array {
-    const { noValues } = decodeReadHead(body);
+    const { noValues } = decodeReadSummary(body);
     let room = this.answerBytesMax;
     const entries = decodeReadKeys(body).map((key): EntryAnswer => {
       const stored = this.state.get(hex(key));
@@ -252,8 +252,8 @@ export class Model {
       value: ask.keysOnly ? Buffer.alloc(0) : e.value,
       revision: e.revision,
     }));
-    return frameOf(
-      FRAME.page,
+    return encodeFrame(
+      FRAME.scanPage,
       1,
       request,
       0,

@@ -1,7 +1,7 @@
 // An oracle for the Raft scenarios. It intercepts each node's storage calls to record the entries that are written and
 // applied, and checks Log Matching and State Machine Safety.
 import assert from 'node:assert/strict';
-import { DEFAULT_GROUP } from '../../../ts/proto/frame.js';
+import { META_GROUP } from '../../../ts/proto/frame.js';
 import { RECORD_HEADER_BYTES, type Storage } from '../../../ts/storage/index.js';
 
 /** Identifies a log entry across all replicas. */
@@ -58,7 +58,7 @@ export class AgreedLog {
   /** Starts observing `storage`. Call it each time the node starts. `raft` returns the node's current Raft core. */
   watch(replica: number, storage: Storage, raft: () => KnownLog): void {
     const { log, stateMachine } = storage;
-    this.#applied.set(replica, stateMachine.appliedIndex(DEFAULT_GROUP));
+    this.#applied.set(replica, stateMachine.appliedIndex(META_GROUP));
     const submit = log.submit.bind(log);
     log.submit = (slab, start, end, states, count) => {
       this.#written(slab, start, end);

@@ -2,12 +2,12 @@
 import type { EraftError } from '../../../ts/base/errors.js';
 import {
   COMMAND,
-  CommandScratch,
-  emptyWriteFrame,
+  CommandBuffer,
+  allocateWriteFrame,
   stampRequest,
   stampSession,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
@@ -17,7 +17,7 @@ import {
   type MembersReply,
   type MembersRequest,
 } from '../../../ts/proto/members.js';
-import { CONSISTENCY, decodeReadResult, ReadScratch } from '../../../ts/proto/read-batch.js';
+import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 
 /** The secret of every session that a test opens with these frames. */
@@ -36,27 +36,27 @@ export interface WriteOptions {
 }
 
 export function putFrame(puts: readonly Put[], o: WriteOptions = {}): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   for (const { key, value } of puts) scratch.add(COMMAND.put, 0, 0, key, value);
   return writeFrame(scratch, o);
 }
 
 export function appendFrame(key: string, suffix: string, o: WriteOptions = {}): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   scratch.add(COMMAND.append, 0, 0, key, suffix);
   return writeFrame(scratch, o);
 }
 
 export function deleteFrame(key: string, o: WriteOptions = {}): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   scratch.add(COMMAND.delete, 0, 0, key);
   return writeFrame(scratch, o);
 }
 
-export function writeFrame(scratch: CommandScratch, o: WriteOptions = {}): Buffer {
-  const frame = emptyWriteFrame(scratch.headers, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, scratch.headers);
-  scratch.copyData(frame, writeFrameDataAt(scratch.headers), 0, scratch.dataBytes);
+export function writeFrame(scratch: CommandBuffer, o: WriteOptions = {}): Buffer {
+  const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
+  scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
   if (o.session !== undefined) stampSession(frame, { id: o.session, secret: SECRET }, o.sequence ?? 0, 0);
   stampRequest(frame, FRAME.write, o.request ?? 1, o.deadlineMs ?? 5000);
   return frame;
@@ -70,7 +70,7 @@ export interface ReadOptions {
 }
 
 export function readFrame(keys: readonly string[], o: ReadOptions = {}): Buffer {
-  const scratch = new ReadScratch();
+  const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
   const frame = scratch.frame(o.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable, 0, o.minRevision ?? 0);
   stampRequest(frame, FRAME.read, o.request ?? 1, o.deadlineMs ?? 5000);
@@ -94,12 +94,12 @@ export function readAnswer(frame: Uint8Array): Answer {
   const { kind } = readFrameHeader(frame);
   const body = frameBody(frame);
   if (kind === FRAME.error) return { kind: 'error', error: decodeError(body) };
-  if (kind === FRAME.written) {
+  if (kind === FRAME.writeReply) {
     const { status, firstRevision, count } = new ResultReader(body);
     return { kind: 'written', status, revision: firstRevision, count };
   }
   if (kind === FRAME.membersReply) return { kind: 'members', members: decodeMembersReply(body) };
-  if (kind !== FRAME.values) return { kind: 'other', frame: kind };
+  if (kind !== FRAME.readReply) return { kind: 'other', frame: kind };
   const { revision, entries } = decodeReadResult(body);
   const values: (string | undefined)[] = [];
   while (entries.next()) values.push(entries.present ? Buffer.from(entries.copyValue()).toString() : undefined);

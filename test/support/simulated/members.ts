@@ -37,7 +37,7 @@ interface Asked {
 
 /** Starts a new node, joins it to the cluster and returns its id. */
 export function join(sim: Simulation, asker: Asker, build = BUILD): Promise<number> {
-  return joinBy(sim, async (newcomer) => change(sim, asker, { what: 'join', ...newcomer }), build);
+  return joinBy(sim, async (newcomer) => change(sim, asker, { type: 'join', ...newcomer }), build);
 }
 
 /** Like `joinNode`, but `sendJoinRequest` delivers the join request to the cluster. */

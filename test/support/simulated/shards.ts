@@ -56,7 +56,7 @@ export async function place(sim: Simulation, to: number, request: PlacementReque
     },
   };
   sim.node(to).service.handle(encodePlacementRequest(request), requester);
-  await until(sim, () => answer !== null, `a response to ${request.what}`);
+  await until(sim, () => answer !== null, `a response to ${request.type}`);
   if (answer instanceof Error) throw answer;
   assert.ok(answer !== null);
   return answer;

@@ -5,7 +5,7 @@ import { buffer } from 'node:stream/consumers';
 import type { ScanOptions } from '../../../ts/client/key-value.js';
 import { KeyValueClient } from '../../../ts/client/linked-key-value.js';
 import { type FrameService, LocalTransport } from '../../../ts/client/local-link.js';
-import type { CutStep } from '../../../ts/proto/cut-frames.js';
+import type { SnapshotStep } from '../../../ts/proto/cut-frames.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { entriesOf } from '../../simulation/backup-file.js';
 import type { Store } from '../../simulation/workload.js';
@@ -52,13 +52,13 @@ export async function backedUp({ client }: ShardedStore): Promise<string[]> {
   return [...entriesOf(await buffer(client.backup())).values()].map(({ value }) => value);
 }
 
-const isStep = (frame: Uint8Array, what: CutStep['what']): boolean => Buffer.from(frame).includes(`"what":"${what}"`);
+const isStep = (frame: Uint8Array, what: SnapshotStep['type']): boolean => Buffer.from(frame).includes(`"what":"${what}"`);
 
 /**
  * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
  * count.
  */
-export function countSteps({ sim }: ShardedStore, what: CutStep['what']): () => number {
+export function countSteps({ sim }: ShardedStore, what: SnapshotStep['type']): () => number {
   let count = 0;
   sim.hub.onSend = (_from, _to, frame) => {
     if (isStep(frame, what)) count++;
@@ -70,7 +70,7 @@ export function countSteps({ sim }: ShardedStore, what: CutStep['what']): () => 
  * Delays the next snapshot step of this kind to `nodeId` by `ms`. Resolves when the other nodes have completed that
  * step.
  */
-export async function delayStep(store: ShardedStore, what: CutStep['what'], node: number, ms: number): Promise<void> {
+export async function delayStep(store: ShardedStore, what: SnapshotStep['type'], node: number, ms: number): Promise<void> {
   const { hub } = store.sim;
   hub.weather = (_from, to, frame) => {
     if (to !== node || !isStep(frame, what)) return { delays: [0.2], inOrder: true };

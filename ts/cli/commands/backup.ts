@@ -16,10 +16,10 @@ interface SnapshotFlags extends ClientFlags {
   readonly json?: boolean;
 }
 
-function formatCompaction({ replica, state, index, bytes, problem }: Compaction): string {
-  if (state === 'made') return `node ${replica}: snapshot at index ${index}, ${bytes} bytes`;
-  if (state === 'failed') return `node ${replica}: snapshot failed: ${problem}`;
-  return `node ${replica}: unreachable, no snapshot was taken`;
+function formatCompaction({ node, state, index, bytes, problem }: Compaction): string {
+  if (state === 'made') return `node ${node}: snapshot at index ${index}, ${bytes} bytes`;
+  if (state === 'failed') return `node ${node}: snapshot failed: ${problem}`;
+  return `node ${node}: unreachable, no snapshot was taken`;
 }
 
 async function snapshot(flags: SnapshotFlags, io: Io): Promise<ExitCode> {

@@ -4,7 +4,7 @@
 import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
 import { formatSplitLimits } from '../../doctor/splits.js';
-import { isLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
+import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import { bytes, choice, integer, type OptionType } from '../config/kinds.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -64,7 +64,7 @@ function splitLimitSetting(dimension: keyof SplitLimits, kind: OptionType, advic
   const parseLimit = (value: string): number => {
     try {
       const limit = Number(kind.parse(value));
-      if (!isLimit(limit)) throw new Error('is too large');
+      if (!isSplitLimit(limit)) throw new Error('is too large');
       return limit;
     } catch (error) {
       throw new UsageError(

@@ -57,7 +57,7 @@ async function diagnoseCluster(endpoints: readonly string[], options: HttpGetOpt
   const [clientError] = endpointProbes.flatMap((result) => result.clientError ?? []);
   if (bestStatus === undefined && clientError !== undefined) throw clientError;
   if (bestStatus === undefined) return diagnose(EMPTY_STATUS, endpointProbes);
-  const advertised = bestStatus.replicas
+  const advertised = bestStatus.nodes
     .map(({ address }) => address)
     .filter((address) => address !== '' && !endpoints.includes(address));
   const probes = [...endpointProbes, ...(await probeAll(advertised.slice(0, DISCOVERED_NODES_MAX)))];

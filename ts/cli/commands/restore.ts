@@ -5,7 +5,7 @@ import { EraftError } from '../../base/errors.js';
 import { type FeatureLevel, infoOf, whyTooOld } from '../../base/feature-level.js';
 import { BUILD } from '../../base/version.js';
 import { foundersOf } from '../../kv/founders.js';
-import { decodeGroupConf, encodeGroupConf, foundedBy } from '../../proto/group-conf.js';
+import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
 import type { InspectedSnapshot } from '../../storage/files.js';
 import type { Peers } from '../config/kinds.js';
 import { loadSettings } from '../config/load.js';
@@ -103,7 +103,7 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
   const path = resolveRealPath(file);
   const shards = await verifyBackup(path);
   const { restoreDataDir } = await import('../../storage/files.js');
-  const conf = encodeGroupConf(foundedBy(target.nodeIds, chooseFeatureLevel(shards)));
+  const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(shards)));
   const dir = resolveRealPath(target.dataDir);
   await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch((error: unknown) => {
     throw explainDiskError(error, dir);

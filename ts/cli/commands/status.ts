@@ -1,7 +1,7 @@
 // `eraft status`: prints the status of all nodes as a table or as JSON.
 
 import type { Command } from 'commander';
-import type { ClusterStatus, ReplicaStatus } from '../../client/key-value.js';
+import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
 import { formatSplitLimits, blockedTransactionWarnings, unsplitShardWarnings } from '../../doctor/splits.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
@@ -22,7 +22,7 @@ const COLUMNS = ['id', 'address', 'role', 'version', 'term', 'commit', 'applied'
 /** Extra columns for a cluster that has several shards. */
 const SHARD_COLUMNS = ['shards', 'leads', 'behind'];
 
-function nodeRow(node: ReplicaStatus, { leader, shards }: ClusterStatus): string[] {
+function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] {
   const { id, address, reachable, role, version, term, commitIndex, appliedIndex, logBytes, storeBytes } = node;
   const idCell = id === leader ? `${id} *` : String(id);
   const isSharded = shards !== undefined;
@@ -46,7 +46,7 @@ function nodeRow(node: ReplicaStatus, { leader, shards }: ClusterStatus): string
 
 /** Returns one line for each condition that needs an operator's attention. */
 function statusWarnings(status: ClusterStatus): string[] {
-  const { replicas } = status;
+  const { nodes } = status;
   const lines = [
     ...featureLevelWarnings(status),
     ...partitionWarnings(status),
@@ -54,17 +54,17 @@ function statusWarnings(status: ClusterStatus): string[] {
     ...unsplitShardWarnings(status),
     ...blockedTransactionWarnings(status),
   ];
-  for (const { id, problem, diskFull, tls, peers = [] } of replicas) {
+  for (const { id, problem, diskFull, tls, peers = [] } of nodes) {
     if (tls?.problem !== undefined) lines.push(`node ${id} could not reload its TLS files and still uses the old ones: ${tls.problem}`);
     if (tls?.optional) lines.push(`node ${id}: TLS is optional, and ${tls.plainConnections} connections do not use it`);
     if (problem !== undefined) lines.push(`node ${id}: ${problem}`);
     if (diskFull === true) lines.push(`node ${id}: the disk is full; leadership moves to a node with free space, if there is one`);
-    for (const { id: peer, sending, outrun, refused, unreachable } of peers) {
+    for (const { id: peer, replicationState, beyondRetention, refused, unreachable } of peers) {
       if (refused !== undefined) lines.push(`node ${id} and node ${peer}: ${refused}`);
       if (unreachable !== undefined) lines.push(`node ${id} cannot reach node ${peer}: ${unreachable}`);
-      if (sending === 'snapshot')
+      if (replicationState === 'snapshot')
         lines.push(`node ${peer} is receiving a snapshot, because the log entries that it needs have been compacted`);
-      else if (outrun === true) lines.push(`node ${peer} is so far behind that it will need a snapshot`);
+      else if (beyondRetention === true) lines.push(`node ${peer} is so far behind that it will need a snapshot`);
     }
   }
   return lines;
@@ -74,14 +74,14 @@ function statusWarnings(status: ClusterStatus): string[] {
  * Returns whether any of the nodes reports a connection to node `id`. The `reachable` field alone is not enough,
  * because it is the view of the one node that produced the status.
  */
-function isConnectedToAnyNode(id: number, replicas: readonly ReplicaStatus[]): boolean {
+function isConnectedToAnyNode(id: number, replicas: readonly NodeStatus[]): boolean {
   return replicas.some(({ peers = [] }) => peers.some((peer) => peer.id === id && peer.connected));
 }
 
-function partitionWarnings({ replicas, answeredBy }: ClusterStatus): string[] {
+function partitionWarnings({ nodes, answeredBy }: ClusterStatus): string[] {
   if (answeredBy === undefined) return [];
-  const others = replicas.filter(({ id }) => id !== answeredBy);
-  const partitioned = replicas.filter(({ id, reachable }) => !reachable && isConnectedToAnyNode(id, others));
+  const others = nodes.filter(({ id }) => id !== answeredBy);
+  const partitioned = nodes.filter(({ id, reachable }) => !reachable && isConnectedToAnyNode(id, others));
   return partitioned.map(({ id }) => `node ${id} is running, but node ${answeredBy} cannot reach it: run eraft doctor`);
 }
 
@@ -89,10 +89,10 @@ function partitionWarnings({ replicas, answeredBy }: ClusterStatus): string[] {
  * Warns about unreachable voters that a learner could replace. Their shards move to other nodes automatically, but
  * their votes in the meta group do not.
  */
-function unreachableVoterWarnings({ replicas, learners = [], shards = [] }: ClusterStatus): string[] {
+function unreachableVoterWarnings({ nodes, learners = [], shards = [] }: ClusterStatus): string[] {
   // A node cannot be removed while a shard has no leader.
   if (learners.length === 0 || shards.some(({ leader }) => !leader)) return [];
-  const unreachable = replicas.filter(({ id, reachable }) => !reachable && !learners.includes(id) && !isConnectedToAnyNode(id, replicas));
+  const unreachable = nodes.filter(({ id, reachable }) => !reachable && !learners.includes(id) && !isConnectedToAnyNode(id, nodes));
   return unreachable.map(
     ({ id }) =>
       `node ${id} is a voter and is unreachable: start it, or run eraft node remove ${id} so that another node becomes a voter`,
@@ -100,9 +100,9 @@ function unreachableVoterWarnings({ replicas, learners = [], shards = [] }: Clus
 }
 
 /** Lists the nodes that prevent the feature level from being raised. */
-function featureLevelWarnings({ featureLevel = 0, replicas }: ClusterStatus): string[] {
-  const highestLevel = Math.max(...replicas.map(({ featureLevelMax = 0 }) => featureLevelMax));
-  const outdated = replicas.filter(({ featureLevelMax = 0 }) => featureLevelMax < highestLevel);
+function featureLevelWarnings({ featureLevel = 0, nodes }: ClusterStatus): string[] {
+  const highestLevel = Math.max(...nodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
+  const outdated = nodes.filter(({ featureLevelMax = 0 }) => featureLevelMax < highestLevel);
   if (highestLevel <= featureLevel || outdated.length === 0) return [];
   const reasons = outdated.map(({ id, reachable, version }) =>
     reachable ? `node ${id} runs eraft ${version}` : `node ${id} is unreachable`,
@@ -114,9 +114,9 @@ function featureLevelWarnings({ featureLevel = 0, replicas }: ClusterStatus): st
  * Lists the shards. If there are more than `SHARDS_SHOWN_MAX`, lists only those that are unavailable, leaderless or
  * moving.
  */
-function shardLines({ shards = [], shardCount = 0, replicas }: ClusterStatus): string[] {
+function shardLines({ shards = [], shardCount = 0, nodes }: ClusterStatus): string[] {
   if (shardCount === 0) return [];
-  const unreachable = replicas.filter(({ reachable }) => !reachable).map(({ id }) => id);
+  const unreachable = nodes.filter(({ reachable }) => !reachable).map(({ id }) => id);
   const unavailable = shards.filter((shard) => hasLostQuorum(shard, unreachable));
   const leaderless = shards.filter(({ leader }) => leader === null);
   const moving = shards.filter(({ learners }) => learners.length > 0);
@@ -137,7 +137,7 @@ function limitLines({ shards, splitLimits }: ClusterStatus): string[] {
 
 export function formatStatus(status: ClusterStatus): string {
   const rows = [status.shards === undefined ? COLUMNS : [...COLUMNS, ...SHARD_COLUMNS]];
-  for (const node of [...status.replicas].sort((a, b) => a.id - b.id)) rows.push(nodeRow(node, status));
+  for (const node of [...status.nodes].sort((a, b) => a.id - b.id)) rows.push(nodeRow(node, status));
   const leader = status.leader === null ? 'no leader' : `leader ${status.leader}`;
   const { clusterId, featureLevel = '-' } = status;
   const cluster = clusterId === '' ? 'cluster not yet formed' : `cluster ${clusterId}`;
@@ -167,9 +167,9 @@ async function fetchStatusOverHttp(flags: ClientFlags, io: Io): Promise<ClusterS
  * Scores how informative a status is. Knowing a leader counts most, then having a cluster id, then the number of
  * reachable nodes.
  */
-function statusScore({ leader, clusterId, replicas }: ClusterStatus): number {
+function statusScore({ leader, clusterId, nodes }: ClusterStatus): number {
   const rank = (leader === null ? 0 : 2) + (clusterId === '' ? 0 : 1);
-  return rank * (replicas.length + 1) + replicas.filter(({ reachable }) => reachable).length;
+  return rank * (nodes.length + 1) + nodes.filter(({ reachable }) => reachable).length;
 }
 
 /**
@@ -180,9 +180,9 @@ export function mergeStatuses(statuses: readonly ClusterStatus[]): ClusterStatus
   const [best] = [...statuses].sort((a, b) => statusScore(b) - statusScore(a));
   if (best === undefined) return undefined;
   const sameCluster = statuses.filter(({ clusterId }) => clusterId === best.clusterId || clusterId === '');
-  const reachableNodes = sameCluster.flatMap(({ replicas }) => replicas).filter(({ reachable }) => reachable);
-  const replicas = best.replicas.map((node) => (node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node)));
-  return { ...best, replicas };
+  const reachableNodes = sameCluster.flatMap(({ nodes }) => nodes).filter(({ reachable }) => reachable);
+  const nodes = best.nodes.map((node) => (node.reachable ? node : (reachableNodes.find(({ id }) => id === node.id) ?? node)));
+  return { ...best, nodes };
 }
 
 async function fetchStatus(endpoint: string, options: HttpGetOptions): Promise<ClusterStatus | undefined> {

@@ -6,7 +6,7 @@ import { LIMITS } from '../../base/limits.js';
 import { FRAME } from '../../proto/frame.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import {
-  type Change,
+  type MembershipChange,
   decodeMembersReply,
   encodeMembersRequest,
   type MembersReply,
@@ -14,7 +14,7 @@ import {
   type NodeInfo,
 } from '../../proto/members.js';
 import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } from '../../proto/placement.js';
-import { chosenOf, isLimit, SPLIT_LIMITS_MIN, type SplitLimits, splitLimitsOf } from '../../proto/splitting.js';
+import { pickSplitLimits, isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits, effectiveSplitLimits } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
 import { keyEmpty, keyTooLarge } from '../sizes.js';
@@ -173,32 +173,32 @@ export class ClusterAdmin implements Cluster {
   }
 
   async nodes(options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return (await this.#requestMembers('the request to list nodes', { what: 'list' }, options)).nodes;
+    return (await this.#requestMembers('the request to list nodes', { type: 'list' }, options)).nodes;
   }
 
   async remove(node: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'remove', id: validateId(node, 'node') }, options);
+    return await this.#changeMembers({ type: 'remove', id: validateId(node, 'node') }, options);
   }
 
   async replace(node: number, by: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') }, options);
+    return await this.#changeMembers({ type: 'replace', id: validateId(node, 'node'), by: validateId(by, 'by') }, options);
   }
 
   async lead(node: number, options?: LeadOptions): Promise<readonly NodeInfo[]> {
     validateOptionNames('lead', options, ['shard', ...CALL_OPTION_NAMES]);
     const { shard, ...callOptions } = options ?? {};
-    if (shard === undefined) return await this.#changeMembers({ what: 'lead', id: validateId(node, 'node') }, callOptions);
-    await this.#changeShards({ what: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') }, callOptions);
+    if (shard === undefined) return await this.#changeMembers({ type: 'lead', id: validateId(node, 'node') }, callOptions);
+    await this.#changeShards({ type: 'lead', shard: validateId(shard, 'shard'), node: validateId(node, 'node') }, callOptions);
     return await awaitAdminChange(this.nodes(callOptions), undefined);
   }
 
   async setVoters(count: number, options?: CallOptions): Promise<readonly NodeInfo[]> {
-    return await this.#changeMembers({ what: 'voters', count: validateOddCount(count) }, options);
+    return await this.#changeMembers({ type: 'voters', count: validateOddCount(count) }, options);
   }
 
   /** Sends the join request of a joining node. The node is added as a learner. */
-  async join(joiningNode: Omit<Change & { readonly what: 'join' }, 'what'>, options?: CallOptions): Promise<MembersReply> {
-    return await this.#requestMembers('the join request', { what: 'join', ...joiningNode }, options);
+  async join(joiningNode: Omit<MembershipChange & { readonly type: 'join' }, 'type'>, options?: CallOptions): Promise<MembersReply> {
+    return await this.#requestMembers('the join request', { type: 'join', ...joiningNode }, options);
   }
 
   async shards(options?: CallOptions & { readonly at?: number | undefined }): Promise<Configuration> {
@@ -206,7 +206,7 @@ export class ClusterAdmin implements Cluster {
     const { at, ...callOptions } = options ?? {};
     return await this.#requestShards(
       'the request to list shards',
-      { what: 'shards', at: at === undefined ? at : validateId(at, 'at') },
+      { type: 'shards', at: at === undefined ? at : validateId(at, 'at') },
       callOptions,
     );
   }
@@ -216,7 +216,7 @@ export class ClusterAdmin implements Cluster {
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);
-    return await this.#changeShards({ what: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
+    return await this.#changeShards({ type: 'split', key: Buffer.from(copyBytes(key)).toString('base64') }, options);
   }
 
   async move(shard: number, nodes: readonly number[], options?: CallOptions): Promise<Configuration> {
@@ -224,20 +224,20 @@ export class ClusterAdmin implements Cluster {
     const targetNodes = [...new Set(nodes.map((node: number) => validateId(node, 'node')))];
     if (targetNodes.length === 0 || targetNodes.length > VOTERS_MAX)
       throw new RangeError(`a shard must have 1 to ${VOTERS_MAX} nodes, got ${targetNodes.length}`);
-    return await this.#changeShards({ what: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes }, options);
+    return await this.#changeShards({ type: 'move', shard: validateId(shard, 'shard'), nodes: targetNodes }, options);
   }
 
   async release(shard: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ what: 'release', shard: validateId(shard, 'shard') }, options);
+    return await this.#changeShards({ type: 'release', shard: validateId(shard, 'shard') }, options);
   }
 
   async setReplicas(count: number, options?: CallOptions): Promise<Configuration> {
-    return await this.#changeShards({ what: 'replicas', count: validateOddCount(count) }, options);
+    return await this.#changeShards({ type: 'replicas', count: validateOddCount(count) }, options);
   }
 
   async setSplitLimits(limits: Partial<SplitLimits>, options?: CallOptions): Promise<SplitLimits> {
-    const request = this.#requestMembers('the request to change the split limits', { what: 'limits', ...validateSplitLimits(limits) }, options);
-    return splitLimitsOf((await awaitAdminChange(request, options)).splitLimits);
+    const request = this.#requestMembers('the request to change the split limits', { type: 'limits', ...validateSplitLimits(limits) }, options);
+    return effectiveSplitLimits((await awaitAdminChange(request, options)).splitLimits);
   }
 
   async #changeMembers(request: MembersRequest, options: CallOptions | undefined): Promise<readonly NodeInfo[]> {
@@ -291,10 +291,10 @@ function validateSplitLimits(limits: Partial<SplitLimits>): Partial<SplitLimits>
   if (typeof limits !== 'object' || limits === null) throw new TypeError('limits must be an object: { size, load }');
   for (const [limitName, limit = null] of Object.entries(limits)) {
     if (limitName !== 'size' && limitName !== 'load') throw new TypeError(`unknown split limit ${limitName}: expected size or load`);
-    if (limit !== null && !(isLimit(limit) && limit >= SPLIT_LIMITS_MIN[limitName]))
+    if (limit !== null && !(isSplitLimit(limit) && limit >= SPLIT_LIMITS_MIN[limitName]))
       throw new RangeError(`${limitName} must be null or an integer from ${SPLIT_LIMITS_MIN[limitName]} to 2^50, got ${limit}`);
   }
-  return chosenOf(limits);
+  return pickSplitLimits(limits);
 }
 
 function validateOddCount(count: number): number {

@@ -9,7 +9,7 @@ import {
   decodeCompactReply,
   encodeBackupRequest,
   encodeCompactRequest,
-  NO_PART,
+  END_OF_BACKUP,
 } from '../../proto/backup-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import type { CallOptions } from '../key-value.js';
@@ -47,13 +47,13 @@ export function backupStream(deps: AdminDeps, options: CallOptions | undefined):
 async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
   const send = createAdminSender(deps, options);
   const backup = randomJobId(deps);
-  let replica = 0; // Zero until the first response names the node that produces the backup.
-  const fetchChunk = (part: number): Promise<BackupReply> =>
+  let node = 0; // Zero until the first response names the node that produces the backup.
+  const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
     send(
       'the request for a backup chunk',
       FRAME.backup,
-      FRAME.backupPart,
-      encodeBackupRequest({ backup, replica, part }),
+      FRAME.backupChunk,
+      encodeBackupRequest({ backup, node, chunkIndex }),
       (body) => {
         const reply = decodeBackupReply(body);
         return { ...reply, data: reply.data.slice() };
@@ -63,7 +63,7 @@ async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined):
   try {
     for (let part = 0; ; part++) {
       const reply = await fetchChunk(part);
-      replica = reply.replica;
+      node = reply.node;
       isComplete = reply.data.length === 0;
       if (isComplete) return;
       yield reply.data;
@@ -71,7 +71,7 @@ async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined):
   } finally {
     // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
     // timeout.
-    if (!isComplete && replica !== 0) fetchChunk(NO_PART).catch(() => undefined);
+    if (!isComplete && node !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
   }
 }
 
@@ -87,7 +87,7 @@ export async function compactAllNodes(deps: AdminDeps, options: CallOptions | un
     const results = await send(
       'the compaction request',
       FRAME.compact,
-      FRAME.compacted,
+      FRAME.compactReply,
       request,
       decodeCompactReply,
     );

@@ -3,11 +3,11 @@
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { DEFAULT_GROUP, FRAME } from '../../proto/frame.js';
+import { META_GROUP, FRAME } from '../../proto/frame.js';
 import { decodeJson, encodeJson } from '../../proto/json-frames.js';
 import {
-  hashOfToken,
-  idOfHash,
+  hashToken,
+  tokenIdFromHash,
   type Rights,
   type TokenInfo,
   type TokenTimes,
@@ -114,36 +114,36 @@ export class UserAdmin implements Users {
   }
 
   async list(options?: CallOptions): Promise<readonly User[]> {
-    return (await this.#request<{ users: User[] }>({ what: 'list' }, options)).users;
+    return (await this.#request<{ users: User[] }>({ type: 'list' }, options)).users;
   }
 
   async add(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
-    return (await this.#change({ what: 'add', name, rights }, options)) ?? throwSuperseded();
+    return (await this.#change({ type: 'add', name, rights }, options)) ?? throwSuperseded();
   }
 
   async update(name: string, rights: Partial<Rights>, options?: CallOptions): Promise<User> {
-    return (await this.#change({ what: 'update', name, rights }, options)) ?? throwSuperseded();
+    return (await this.#change({ type: 'update', name, rights }, options)) ?? throwSuperseded();
   }
 
   async remove(name: string, options?: CallOptions): Promise<void> {
-    await this.#change({ what: 'remove', name }, options);
+    await this.#change({ type: 'remove', name }, options);
   }
 
   async issue(name: string, options: CallOptions & TokenTimes = {}): Promise<IssuedToken> {
     validateOptionNames('issue', options, ['ttlMs', 'retireMs', ...CALL_OPTION_NAMES]);
     const { ttlMs, retireMs, ...callOptions } = options;
     const token = `eraft_${randomBytes(32).toString('base64url')}`;
-    const hash = hashOfToken(token);
-    const user = await this.#change({ what: 'issue', name, hash, ttlMs, retireMs }, callOptions);
-    return { token, ...(user?.tokens.find(({ id }) => id === idOfHash(hash)) ?? throwSuperseded()) };
+    const hash = hashToken(token);
+    const user = await this.#change({ type: 'issue', name, hash, ttlMs, retireMs }, callOptions);
+    return { token, ...(user?.tokens.find(({ id }) => id === tokenIdFromHash(hash)) ?? throwSuperseded()) };
   }
 
   async revoke(name: string, tokenId: string, options?: CallOptions): Promise<void> {
-    await this.#change({ what: 'revoke', name, id: tokenId }, options);
+    await this.#change({ type: 'revoke', name, id: tokenId }, options);
   }
 
   async whoami(options?: CallOptions): Promise<Whoami> {
-    return await this.#request({ what: 'whoami' }, options);
+    return await this.#request({ type: 'whoami' }, options);
   }
 
   async #change(request: UserChange, options: CallOptions | undefined): Promise<User | undefined> {
@@ -152,7 +152,7 @@ export class UserAdmin implements Users {
   }
 
   #request<T>(request: UsersRequest, options: CallOptions | undefined): Promise<T> {
-    const frame = encodeJson(request, FRAME.users, DEFAULT_GROUP, 0);
+    const frame = encodeJson(request, FRAME.users, META_GROUP, 0);
     const decode = (body: Uint8Array): T => decodeJson(body, LIMITS.clientFrameBytesMax) as T;
     return createAdminSender(this.#deps, options)('the user management request', FRAME.users, FRAME.usersReply, frame, decode);
   }

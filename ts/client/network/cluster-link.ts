@@ -148,7 +148,7 @@ export class NetworkTransport implements ClientTransport {
   }
 
   send(frame: Uint8Array): void {
-    if (!this.#leaderConnections.send(frame, this.#current?.welcome?.replica)) this.#current?.send(frame);
+    if (!this.#leaderConnections.send(frame, this.#current?.welcome?.node)) this.#current?.send(frame);
   }
 
   fail(reason: EraftError): void {
@@ -217,7 +217,7 @@ export class NetworkTransport implements ClientTransport {
     const leader = this.#leader;
     if (this.#isPinned) return;
     if (this.#current === undefined || this.#dialling !== undefined || this.#followTimer !== undefined) return;
-    if (leader === undefined || leader.id === this.#current.welcome?.replica || !isEndpoint(leader.address)) return;
+    if (leader === undefined || leader.id === this.#current.welcome?.node || !isEndpoint(leader.address)) return;
     const { clock } = this.#options;
     const delayMs = this.#followNotBefore - clock.now();
     if (delayMs > 0) {

@@ -6,8 +6,8 @@ import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { decodeError, decodeLeader, type Leader } from '../../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
-import { decodeReadHead } from '../../proto/read-batch.js';
+import { META_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
+import { decodeReadSummary } from '../../proto/read-batch.js';
 import { Backoff } from '../backoff.js';
 import { isEndpoint } from './endpoints.js';
 import type { NodeSocket, SocketEvents } from './replica-socket.js';
@@ -62,7 +62,7 @@ export class LeaderConnections {
     const { kind, group, request } = readFrameHeader(frame);
     const leader = this.#leaders.get(group);
     if (leader === undefined || leader.id === mainNodeId || !DIRECT_FRAME_KINDS.has(kind)) return false;
-    if (kind === FRAME.read && decodeReadHead(frameBody(frame)).ofCut) return false;
+    if (kind === FRAME.read && decodeReadSummary(frameBody(frame)).isFromCrossShardSnapshot) return false;
     return this.#connectionTo(leader.address)?.send(frame, request) ?? false;
   }
 
@@ -204,5 +204,5 @@ class LeaderConnection {
 
 /** Returns true if the frame announces the leader of the meta group. */
 function isMetaLeaderFrame(frame: Uint8Array): boolean {
-  return frame[0] === FRAME.leader && readFrameHeader(frame).group === DEFAULT_GROUP;
+  return frame[0] === FRAME.leader && readFrameHeader(frame).group === META_GROUP;
 }

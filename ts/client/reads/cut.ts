@@ -4,16 +4,16 @@
 import type { Bytes } from '../../base/bytes.js';
 import { compareBytes } from '../../base/bytes.js';
 import {
-  byFirst,
-  type Cut,
-  type CutRange,
-  decodeCut,
-  encodeCutRequest,
-  hexOf,
-  keysOf,
-  shardWith,
+  compareByFirstKey,
+  type CrossShardSnapshot,
+  type HexKeyRange,
+  decodeCrossShardSnapshot,
+  encodeCrossShardSnapshotRequest,
+  toHex,
+  decodeRange,
+  findShardForKey,
 } from '../../proto/cut-frames.js';
-import { DEFAULT_GROUP, FRAME } from '../../proto/frame.js';
+import { META_GROUP, FRAME } from '../../proto/frame.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Range } from '../range.js';
 import type { Shard } from '../shards.js';
@@ -33,32 +33,32 @@ export class CrossShardSnapshotHandle {
   /** The channel generation in which the snapshot was opened. The snapshot is lost if it changes. */
   readonly generation: number;
   readonly #channel: Channel;
-  readonly #shards: readonly (CutRange & { readonly shard: Shard })[];
+  readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
   readonly #brief: boolean;
   readonly #unpin: () => void;
 
-  private constructor(channel: Channel, { id, shards }: Cut, brief: boolean) {
+  private constructor(channel: Channel, { id, shards }: CrossShardSnapshot, brief: boolean) {
     this.#brief = brief;
     this.id = id;
     this.generation = channel.generation;
     this.#channel = channel;
     // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
-    this.#shards = shards.map((entry) => ({ ...entry, shard: { ...keysOf(entry), group: entry.group, neighbour: 0 } }));
+    this.#shards = shards.map((entry) => ({ ...entry, shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 } }));
     this.#unpin = channel.pinConnection();
   }
 
   /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
   static async open(channel: Channel, singleRequests: SingleRequests, options: CrossShardSnapshotOptions): Promise<CrossShardSnapshotHandle> {
-    const ranges = options.ranges.map(({ first, end }) => ({ first: hexOf(first), end: hexOf(end) })).sort(byFirst);
+    const ranges = options.ranges.map(({ first, end }) => ({ first: toHex(first), end: toHex(end) })).sort(compareByFirstKey);
     return await singleRequests.send({
-      frame: encodeCutRequest({ what: 'open', ranges, brief: options.brief }),
-      kind: FRAME.cut,
-      responseKind: FRAME.cutReply,
+      frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.brief }),
+      kind: FRAME.crossShardSnapshot,
+      responseKind: FRAME.crossShardSnapshotReply,
       description: 'the request for a cross-shard snapshot',
       deadline: options.deadline,
       signal: options.signal,
       generation: undefined,
-      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCut(body), options.brief),
+      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.brief),
       discard: (snapshot) => snapshot.close(),
     });
   }
@@ -68,7 +68,7 @@ export class CrossShardSnapshotHandle {
    * key.
    */
   shardForKey(key: Bytes): Shard | undefined {
-    return shardWith(this.#shards, hexOf(key))?.shard;
+    return findShardForKey(this.#shards, toHex(key))?.shard;
   }
 
   /**
@@ -85,11 +85,11 @@ export class CrossShardSnapshotHandle {
     const channel = this.#channel;
     if (channel.isUp && channel.generation === this.generation)
       channel.send(
-        encodeCutRequest({ what: 'close', id: this.id, brief: this.#brief }),
-        FRAME.cut,
-        DEFAULT_GROUP,
+        encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#brief }),
+        FRAME.crossShardSnapshot,
+        META_GROUP,
         1,
-        ignoreResponse(FRAME.cutReply),
+        ignoreResponse(FRAME.crossShardSnapshotReply),
       );
     this.#unpin();
   }

@@ -7,8 +7,8 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { EntryReader } from '../../proto/entries.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadScratch } from '../../proto/read-batch.js';
-import type { Spares } from '../../proto/scratch.js';
+import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadKeyBuffer } from '../../proto/read-batch.js';
+import type { BufferPool } from '../../proto/scratch.js';
 import { malformed } from '../../proto/table.js';
 import { Backoff } from '../backoff.js';
 import { type ResponseHandler, isNodeFailure } from '../channel.js';
@@ -41,7 +41,7 @@ export interface UnbatchedRead {
 export interface ReadBacklog {
   keys: number;
   bytes: number;
-  readonly scratchPool: Spares<ReadScratch>;
+  readonly scratchPool: BufferPool<ReadKeyBuffer>;
 }
 
 /** The pipeline's interface to the router. */
@@ -57,13 +57,13 @@ interface OpenBatch {
   /** The shard descriptor with which the reads were routed. */
   readonly shard: Shard;
   readonly params: ReadParams;
-  readonly scratch: ReadScratch;
+  readonly scratch: ReadKeyBuffer;
   readonly calls: ReadCall[];
 }
 
 /** An encoded batch. It is resent until it gets a response or all of its calls are settled. */
 class ReadBatch implements ResponseHandler, ReadLocation {
-  readonly responseKind = FRAME.values;
+  readonly responseKind = FRAME.readReply;
   isInFlight = false;
   readonly shard: Shard;
   readonly params: ReadParams;
@@ -161,14 +161,14 @@ export class ReadPipeline implements ReadLocation {
   }
 
   #startBatch(shard: Shard, params: ReadParams): OpenBatch {
-    const openBatch = { shard, params, scratch: this.#owner.backlog.scratchPool.take(), calls: [] };
+    const openBatch = { shard, params, scratch: this.#owner.backlog.scratchPool.acquire(), calls: [] };
     this.#openBatches.push(openBatch);
     return openBatch;
   }
 
   /** Appends the keys to a batch. Returns false, and leaves the batch unchanged, if they do not fit. */
-  #encode(scratch: ReadScratch, keys: readonly Bytes[]): boolean {
-    const { keys: keysBefore, dataBytes: bytesBefore } = scratch;
+  #encode(scratch: ReadKeyBuffer, keys: readonly Bytes[]): boolean {
+    const { keyCount: keysBefore, dataBytes: bytesBefore } = scratch;
     const { keyBytesMax } = this.#deps.channel.limits;
     try {
       for (const key of keys) {
@@ -180,11 +180,11 @@ export class ReadPipeline implements ReadLocation {
       scratch.rollBack(keysBefore, bytesBefore);
       throw error;
     }
-    if (scratch.keys > LIMITS.readKeysMax || scratch.frameBytes > FRAME_BYTES_MAX) {
+    if (scratch.keyCount > LIMITS.readKeysMax || scratch.frameBytes > FRAME_BYTES_MAX) {
       scratch.rollBack(keysBefore, bytesBefore);
       return false;
     }
-    this.#owner.backlog.keys += scratch.keys - keysBefore;
+    this.#owner.backlog.keys += scratch.keyCount - keysBefore;
     this.#owner.backlog.bytes += scratch.dataBytes - bytesBefore;
     return true;
   }
@@ -221,7 +221,7 @@ export class ReadPipeline implements ReadLocation {
   #seal(openBatch: OpenBatch): ReadBatch | undefined {
     const { params, scratch, calls } = openBatch;
     const { backlog } = this.#owner;
-    backlog.keys -= scratch.keys;
+    backlog.keys -= scratch.keyCount;
     backlog.bytes -= scratch.dataBytes;
     let batch: ReadBatch | undefined;
     if (calls.some((call) => !call.isSettled)) {
@@ -230,7 +230,7 @@ export class ReadPipeline implements ReadLocation {
       this.#batches.push(batch);
       this.#quota.acquire(batch.frame.length);
     }
-    backlog.scratchPool.giveBack(scratch);
+    backlog.scratchPool.release(scratch);
     return batch;
   }
 
@@ -253,7 +253,7 @@ export class ReadPipeline implements ReadLocation {
     // Resetting the backoff cancels the retry of rejected batches, so a flush is needed.
     const wasBackingOff = this.#backoff.isWaiting;
     this.#backoff.reset();
-    if (entries.leavesOut && (batch.params.flags & READ_FLAG.noValues) === 0) this.#handleTruncatedResponse(batch, body);
+    if (entries.hasOmittedValues && (batch.params.flags & READ_FLAG.noValues) === 0) this.#handleTruncatedResponse(batch, body);
     else for (const call of batch.calls) this.#settle(call, entries);
     // Reads for other groups may also be waiting for the freed quota.
     if (wasBackingOff || this.#openBatches.length > 0 || this.#owner.backlog.keys > 0) this.#deps.turn.scheduleEnd();
@@ -292,7 +292,7 @@ export class ReadPipeline implements ReadLocation {
     for (const call of batch.calls) {
       const start = index;
       index += call.keyCount;
-      const bytes = entries.peekLeftOut(call.keyCount);
+      const bytes = entries.peekOmittedBytes(call.keyCount);
       if (bytes === 0 || call.isSettled) {
         this.#settle(call, entries);
         continue;

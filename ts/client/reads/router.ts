@@ -1,8 +1,8 @@
 // Routes each point read to the Raft group that has its keys. Reads are unordered and can be retried freely.
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import { ReadScratch } from '../../proto/read-batch.js';
-import { Spares } from '../../proto/scratch.js';
+import { ReadKeyBuffer } from '../../proto/read-batch.js';
+import { BufferPool } from '../../proto/scratch.js';
 import type { ChannelListener } from '../channel.js';
 import type { PipelineDeps } from '../pipeline-parts.js';
 import { PipelinePool } from '../pipelines.js';
@@ -27,7 +27,7 @@ interface MisroutedReads {
 }
 
 export class ReadRouter implements ChannelListener, ReadPipelineOwner {
-  readonly backlog: ReadBacklog = { keys: 0, bytes: 0, scratchPool: new Spares(() => new ReadScratch()) };
+  readonly backlog: ReadBacklog = { keys: 0, bytes: 0, scratchPool: new BufferPool(() => new ReadKeyBuffer()) };
   readonly inflight: InflightLimiter;
   readonly #deps: PipelineDeps;
   readonly #shardMap: ClientShardMap;

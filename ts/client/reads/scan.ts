@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { type TraceSource, traced } from '../../base/tracing.js';
-import { encodeCloseView } from '../../proto/control-frames.js';
+import { encodeCloseReadSnapshot } from '../../proto/control-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
@@ -223,7 +223,7 @@ async function fetchPageFromShard<K, V>(
       snapshot,
     }),
     kind: FRAME.scan,
-    responseKind: FRAME.page,
+    responseKind: FRAME.scanPage,
     group: shard.group,
     // A snapshot keeps its range after a split, so skip the stale-route check.
     neighbour: state.readSnapshot === undefined ? shard.neighbour : 0,
@@ -268,7 +268,7 @@ function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBy
 /** Asks the node to release a read snapshot. If the request is lost, the snapshot expires after a timeout. */
 function releaseReadSnapshot(channel: Channel, { id, shard, generation }: ReadSnapshot): void {
   if (!channel.isUp || channel.generation !== generation) return;
-  channel.send(encodeCloseView(id, shard.group, 0), FRAME.closeView, shard.group, 1, ignoreResponse(FRAME.viewClosed));
+  channel.send(encodeCloseReadSnapshot(id, shard.group, 0), FRAME.closeReadSnapshot, shard.group, 1, ignoreResponse(FRAME.readSnapshotClosed));
 }
 
 /** Creates the iterable that `KeyValue.scan` returns. */

@@ -19,9 +19,9 @@ import { type RoundResult, type CrossShardReadDeps, CrossShardRead } from './wid
 const FIRST_COLLECT: ReadParams = {
   consistency: CONSISTENCY.stale,
   minRevision: 0,
-  flags: READ_FLAG.marks | READ_FLAG.noValues,
+  flags: READ_FLAG.absenceTokens | READ_FLAG.noValues,
 };
-const SECOND_COLLECT: ReadParams = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.marks };
+const SECOND_COLLECT: ReadParams = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.absenceTokens };
 const COMPARISONS_MAX = 3;
 /** If rounds take longer than this, fall back to a snapshot without further comparisons. */
 const COMPARING_MS_MAX = 200;
@@ -152,7 +152,7 @@ export class CrossShardReader {
       this.#openingSnapshots.delete(shardSet);
       turn.scheduleEnd();
     }
-    const params = { consistency: CONSISTENCY.cut, minRevision: snapshot.id, flags: 0 };
+    const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };
     const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
       read.call.isSettled ? resolve(undefined) : read.readRound(snapshot, params).then(resolve, reject);
     await Promise.all(waiters.map(serve));

@@ -7,16 +7,16 @@
 // ```
 import { compareBytes, equalBytes } from '../../base/bytes.js';
 import { UINT32_MAX } from '../../base/limits.js';
-import type { HistoryPlace } from '../../proto/change-frames.js';
-import { FIRST_KEY } from '../../proto/command-batch.js';
+import type { ChangeLogPosition } from '../../proto/change-frames.js';
+import { SMALLEST_KEY } from '../../proto/command-batch.js';
 import type { Range } from '../range.js';
 
 /** The key range and change-log position of a watch within one shard. */
-export interface ShardCursor extends HistoryPlace, Range {
+export interface ShardCursor extends ChangeLogPosition, Range {
   /**
    * The key at which the initial scan of existing keys continues. Empty if that scan is complete or was not requested.
    */
-  readonly unsent: Uint8Array;
+  readonly nextUnsentKey: Uint8Array;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -24,18 +24,18 @@ const SHARD_CURSOR_PATTERN = /^([1-9]\d{0,9})\.(\d{1,15})\.([\w-]*)\.([\w-]*)$/;
 
 /** Returns the smallest valid key of a range. An unbounded range starts with the empty key, which is not valid. */
 export function firstKeyOf({ first }: Range): Uint8Array {
-  return first.length > 0 ? first : FIRST_KEY;
+  return first.length > 0 ? first : SMALLEST_KEY;
 }
 
 /** Applies a shard split to a cursor: keys from `key` upward continue at the start of the change log of `group`. */
 export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, group: number): ShardCursor[] {
-  const { first, end, unsent } = shardCursor;
+  const { first, end, nextUnsentKey } = shardCursor;
   if (end.length > 0 && compareBytes(end, key) <= 0) return [shardCursor];
   if (compareBytes(key, first) <= 0) return [{ ...shardCursor, group, position: 0 }];
-  const isScanInLowerHalf = unsent.length > 0 && compareBytes(unsent, key) < 0;
+  const isScanInLowerHalf = nextUnsentKey.length > 0 && compareBytes(nextUnsentKey, key) < 0;
   return [
-    { ...shardCursor, end: key, unsent: isScanInLowerHalf ? unsent : EMPTY },
-    { ...shardCursor, group, position: 0, first: key, unsent: isScanInLowerHalf ? key : unsent },
+    { ...shardCursor, end: key, nextUnsentKey: isScanInLowerHalf ? nextUnsentKey : EMPTY },
+    { ...shardCursor, group, position: 0, first: key, nextUnsentKey: isScanInLowerHalf ? key : nextUnsentKey },
   ];
 }
 
@@ -43,8 +43,8 @@ export function splitShardCursor(shardCursor: ShardCursor, key: Uint8Array, grou
 export function encodeCursor(shardCursors: readonly ShardCursor[]): string {
   const toBase64Url = (key: Uint8Array): string => Buffer.from(key).toString('base64url');
   const { cluster = '', end = EMPTY } = shardCursors.at(-1) ?? {};
-  const segments = shardCursors.map(({ group, position, first, unsent }) =>
-    [group, position, toBase64Url(first), toBase64Url(unsent)].join('.'),
+  const segments = shardCursors.map(({ group, position, first, nextUnsentKey }) =>
+    [group, position, toBase64Url(first), toBase64Url(nextUnsentKey)].join('.'),
   );
   return [cluster, toBase64Url(end), ...segments].join('~');
 }
@@ -74,7 +74,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
       position,
       first: fromBase64Url(match[3]),
       end: fromBase64Url(fields[i + 1]?.[3] ?? encodedEnd),
-      unsent: fromBase64Url(match[4]),
+      nextUnsentKey: fromBase64Url(match[4]),
     };
   });
   const isAscending =
@@ -87,7 +87,7 @@ export function decodeCursor(cursor: unknown, range: Range): ShardCursor[] {
   return shardCursors;
 }
 
-function isScanKeyInRange({ first, end, unsent }: ShardCursor): boolean {
-  if (unsent.length === 0 || equalBytes(unsent, first)) return true;
-  return compareBytes(first, unsent) < 0 && (end.length === 0 || compareBytes(unsent, end) <= 0);
+function isScanKeyInRange({ first, end, nextUnsentKey }: ShardCursor): boolean {
+  if (nextUnsentKey.length === 0 || equalBytes(nextUnsentKey, first)) return true;
+  return compareBytes(first, nextUnsentKey) < 0 && (end.length === 0 || compareBytes(nextUnsentKey, end) <= 0);
 }

@@ -61,7 +61,7 @@ export async function startCursors(
  */
 async function startCursorsInShard(deps: WatchDeps, range: Range, deadline: number, signal?: AbortSignal): Promise<ShardCursor[]> {
   for (;;) {
-    const result = await submitCommand(deps, createCommand(COMMAND.keep, firstKeyOf(range)), deadline, signal).catch((error) => {
+    const result = await submitCommand(deps, createCommand(COMMAND.retainChanges, firstKeyOf(range)), deadline, signal).catch((error) => {
       if (!isTransientError(error)) throw error;
       if (deps.clock.now() + 2 * RETRY_DELAY_MS < deadline) return undefined;
       const reason = error.outcome === 'unknown' ? 'the request timed out' : error.message;
@@ -73,7 +73,7 @@ async function startCursorsInShard(deps: WatchDeps, range: Range, deadline: numb
       const shard = { first: range.first, end: result.logEnd.end };
       const remaining = rangeAfterShard(range, shard, false);
       const others = remaining === EMPTY_RANGE ? [] : await startCursors(deps, remaining, deadline, signal);
-      return [{ ...result.logEnd, ...clampToShard(range, shard), unsent: EMPTY }, ...others];
+      return [{ ...result.logEnd, ...clampToShard(range, shard), nextUnsentKey: EMPTY }, ...others];
     }
     await sleepWithJitter(deps, RETRY_DELAY_MS);
   }
@@ -90,7 +90,7 @@ export async function assertChangesRetained(
   deadline: number,
   signal: AbortSignal,
 ): Promise<void> {
-  const emptyRequest = { unsent: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, waits: false };
+  const emptyRequest = { nextUnsentKey: EMPTY, kinds: 0, pageBytes: 0, keysOnly: true, longPoll: false };
   const requests = shardCursors.map((shardCursor) =>
     fetchChanges(deps, { ...shardCursor, ...emptyRequest }, deadline, signal).catch((error) => {
       if (!isTransientError(error)) throw error;
@@ -122,18 +122,18 @@ export async function* pollChanges(
     const changes = [...pages.values()].flatMap((page) => page.changes.filter(({ kind }) => kind !== CHANGE.split));
     if ([...pages].some(([shardCursor, page]) => hasProgress(shardCursor, page))) yield { changes, shardCursors };
     for (const [previous, page] of pages) {
-      const hasMore = page.changes.length > 0 && page.onward < page.last;
+      const hasMore = page.changes.length > 0 && page.nextPosition < page.endPosition;
       for (const shardCursor of next.get(previous) ?? []) poller.poll(shardCursor, !hasMore, shardCursors.length);
     }
   }
 }
 
-function hasProgress({ position, unsent }: ShardCursor, page: ChangePage): boolean {
-  return page.changes.length > 0 || page.onward !== position || page.unsent.length !== unsent.length;
+function hasProgress({ position, nextUnsentKey }: ShardCursor, page: ChangePage): boolean {
+  return page.changes.length > 0 || page.nextPosition !== position || page.nextUnsentKey.length !== nextUnsentKey.length;
 }
 
-function advanceCursor(shardCursor: ShardCursor, { onward, unsent, changes }: ChangePage): ShardCursor[] {
-  const advanced = { ...shardCursor, position: onward, unsent };
+function advanceCursor(shardCursor: ShardCursor, { nextPosition, nextUnsentKey, changes }: ChangePage): ShardCursor[] {
+  const advanced = { ...shardCursor, position: nextPosition, nextUnsentKey };
   const last = changes.at(-1);
   return last?.kind === CHANGE.split ? splitShardCursor(advanced, new Uint8Array(last.key), last.revision) : [advanced];
 }
@@ -195,14 +195,14 @@ class ChangePoller {
   /** Fetches the next page. Returns an empty page after a transient error, or if the replica is behind the cursor. */
   async #fetchPage(shardCursor: ShardCursor, longPoll: boolean, pageBytes: number): Promise<ChangePage> {
     const deps = this.#deps;
-    const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, waits: longPoll };
+    const request = { ...shardCursor, kinds: this.#kinds, pageBytes, keysOnly: false, longPoll };
     try {
-      const page = await fetchChanges(deps, request, this.#deadline(longPoll && shardCursor.unsent.length === 0), this.#signal);
-      if (page.last >= shardCursor.position) return page;
+      const page = await fetchChanges(deps, request, this.#deadline(longPoll && shardCursor.nextUnsentKey.length === 0), this.#signal);
+      if (page.endPosition >= shardCursor.position) return page;
     } catch (error) {
       if (!isTransientError(error)) throw error;
     }
     await sleepWithJitter(deps, RETRY_DELAY_MS);
-    return { changes: [], onward: shardCursor.position, unsent: shardCursor.unsent, last: 0 };
+    return { changes: [], nextPosition: shardCursor.position, nextUnsentKey: shardCursor.nextUnsentKey, endPosition: 0 };
   }
 }

@@ -2,8 +2,8 @@
 import type { OwnBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { ChangeReader, type ChangeRequest, decodeHistoryEnd, encodeChangeRequest } from '../../proto/change-frames.js';
-import { Copies } from '../../proto/copies.js';
+import { ChangeReader, type ChangeRequest, decodeChangeLogEnd, encodeChangeRequest } from '../../proto/change-frames.js';
+import { SliceCopier } from '../../proto/copies.js';
 import { FRAME } from '../../proto/frame.js';
 import { abortError } from '../call.js';
 import { createCodec } from '../codec.js';
@@ -32,7 +32,7 @@ export interface RawChange {
   readonly value: OwnBytes;
 }
 
-export interface ChangePage extends Pick<ChangeReader, 'onward' | 'unsent' | 'last'> {
+export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {
   readonly changes: readonly RawChange[];
 }
 
@@ -42,7 +42,7 @@ export interface ChangePage extends Pick<ChangeReader, 'onward' | 'unsent' | 'la
  */
 export interface CommandResult {
   readonly number: number;
-  readonly logEnd: ReturnType<typeof decodeHistoryEnd> | undefined;
+  readonly logEnd: ReturnType<typeof decodeChangeLogEnd> | undefined;
 }
 
 const BYTES_CODEC = createCodec('bytes', 'bytes');
@@ -51,8 +51,8 @@ const COMMAND_RESULT_DECODER: ResultDecoder = {
   isBlind: false,
   decode(_call, result): CommandResult {
     assertCommandOk(result, 'the request');
-    const hasLogEnd = result.present && !result.leftOut;
-    return { number: result.number, logEnd: hasLogEnd ? decodeHistoryEnd(result.revision, result.copyValue()) : undefined };
+    const hasLogEnd = result.present && !result.isValueOmitted;
+    return { number: result.number, logEnd: hasLogEnd ? decodeChangeLogEnd(result.revision, result.copyValue()) : undefined };
   },
 };
 
@@ -87,14 +87,14 @@ export async function fetchChanges(
 
 function copyPage(body: Uint8Array): ChangePage {
   const page = new ChangeReader(body);
-  const copies = new Copies(body, body.length);
+  const copies = new SliceCopier(body, body.length);
   const changes: RawChange[] = [];
   while (page.next()) {
-    const { kind, cause, revision, keyAt, valueAt, endAt } = page;
-    const key = copies.take(keyAt, valueAt - keyAt);
-    changes.push({ kind, cause, revision, key, value: copies.take(valueAt, endAt - valueAt) });
+    const { kind, cause, revision, keyStart, valueStart, valueEnd } = page;
+    const key = copies.copy(keyStart, valueStart - keyStart);
+    changes.push({ kind, cause, revision, key, value: copies.copy(valueStart, valueEnd - valueStart) });
   }
-  return { changes, onward: page.onward, unsent: page.unsent, last: page.last };
+  return { changes, nextPosition: page.nextPosition, nextUnsentKey: page.nextUnsentKey, endPosition: page.endPosition };
 }
 
 /** Returns true if an idempotent request should be retried. This includes errors whose outcome is unknown. */

@@ -70,7 +70,7 @@ function parseWatchRange(options: WatchOptions): Range {
 
 async function cursorsFromNow(deps: WatchDeps, { range, initial, timeoutMs, signal }: WatchPlan): Promise<ShardCursor[]> {
   const shardCursors = await startCursors(deps, range, deps.clock.now() + timeoutMs, signal);
-  return initial ? shardCursors.map((shardCursor) => ({ ...shardCursor, unsent: firstKeyOf(shardCursor) })) : shardCursors;
+  return initial ? shardCursors.map((shardCursor) => ({ ...shardCursor, nextUnsentKey: firstKeyOf(shardCursor) })) : shardCursors;
 }
 
 /**
@@ -153,7 +153,7 @@ async function restartWatch(deps: WatchDeps, plan: WatchPlan): Promise<ShardCurs
 }
 
 function isInitialScanDone(shardCursors: readonly ShardCursor[]): boolean {
-  return shardCursors.every(({ unsent }) => unsent.length === 0);
+  return shardCursors.every(({ nextUnsentKey }) => nextUnsentKey.length === 0);
 }
 
 function decodeChange<K, V>(codec: Codec<K, V>, { kind, key, value, revision }: RawChange): Change<K, V> {

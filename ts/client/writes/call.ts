@@ -122,7 +122,7 @@ export function assertCommandOk(result: ResultReader, operation: string): void {
     const crossShardCause = operation === 'transaction' ? ', or the values that it reads from other shards exceed 32 MiB' : '';
     throw new EraftError('ERAFT_OUT_OF_RANGE', `${subject}: the result would be too large (limits: 2^53 - 1 for a number, 1 MiB for a value, 100,000 keys for a deletion)${crossShardCause}; nothing was changed`);
   }
-  if (status === COMMAND_STATUS.tooMuchWork) {
+  if (status === COMMAND_STATUS.retryLater) {
     throw new EraftError(
       'ERAFT_OVERLOADED',
       `${operation} was not applied because other commands used up the cost budget of its log entry; retry the call`,
@@ -143,7 +143,7 @@ export function appliedWithoutResult(revision: number, reason: string, cause?: u
 
 function previousEntry(call: WriteCall, result: ResultReader, revision: number): unknown {
   if (!result.present) return undefined;
-  if (result.leftOut)
+  if (result.isValueOmitted)
     throw appliedWithoutResult(revision, `its previous value of ${result.valueBytes} bytes did not fit in the response`);
   return decodeEntry(call, 0, result);
 }
@@ -217,7 +217,7 @@ export const TRANSACT_DECODER: ResultDecoder = {
     for (let remaining = result.conditionCount; remaining > 0; remaining--) {
       result.next();
       const index = result.conditionCount;
-      isOmitted ||= result.leftOut;
+      isOmitted ||= result.isValueOmitted;
       try {
         if (!isOmitted) failed.push({ index, current: result.present ? decodeEntry(call, index, result) : undefined });
       } catch (cause) {

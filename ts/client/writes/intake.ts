@@ -1,7 +1,7 @@
 // Checks the size limits of a write and encodes it into a queue, before the API call returns.
 
 import { LIMITS } from '../../base/limits.js';
-import { COMMAND, type CommandScratch } from '../../proto/command-batch.js';
+import { COMMAND, type CommandBuffer } from '../../proto/command-batch.js';
 import type { Channel } from '../channel.js';
 import type { Command } from '../options.js';
 import { keyEmpty, keyTooLarge, batchTooLarge, valueTooLarge } from '../sizes.js';
@@ -47,7 +47,7 @@ export class WriteEncoder {
     if (scratch === undefined) throw new Error('cannot add a call to a sealed batch');
     const isDeleteRange = commands[0]?.kind === COMMAND.deleteRange; // deleteRange never occurs inside a transaction.
     if (isDeleteRange && batch.deleteRangeCount >= LIMITS.batchRangesMax) return false;
-    call.firstHeader = scratch.headers;
+    call.firstHeader = scratch.headerCount;
     call.dataOffset = scratch.dataBytes;
     try {
       for (const command of commands) this.#encodeOne(scratch, command);
@@ -55,15 +55,15 @@ export class WriteEncoder {
       scratch.rollBack(call.firstHeader, call.dataOffset);
       throw error;
     }
-    call.headerCount = scratch.headers - call.firstHeader;
+    call.headerCount = scratch.headerCount - call.firstHeader;
     call.dataBytes = scratch.dataBytes - call.dataOffset;
-    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headers <= this.#batchCommandsMax();
+    const fits = scratch.batchBytes <= LIMITS.batchBytesMax && scratch.headerCount <= this.#batchCommandsMax();
     if (!fits) scratch.rollBack(call.firstHeader, call.dataOffset);
     else if (isDeleteRange) batch.deleteRangeCount++;
     return fits;
   }
 
-  #encodeOne(scratch: CommandScratch, command: Command): void {
+  #encodeOne(scratch: CommandBuffer, command: Command): void {
     const { keyBytesMax, valueBytesMax } = this.#channel.limits;
     const { kind, key, value } = command;
     const valueMax =

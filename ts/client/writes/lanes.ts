@@ -188,7 +188,7 @@ export class CrossShardWrites {
 
   /** Adds a write to a cross-shard or blocked pipeline, and tracks it. If this throws, the write was not added. */
   enqueue(pipeline: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, coordinator }: Footprint): void {
-    pipeline.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.wide));
+    pipeline.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.crossShard));
     this.#track({ hashes, shards, coordinator, call, pipeline });
   }
 
@@ -272,6 +272,6 @@ export class CrossShardWrites {
 
 function withCrossShardFlag<C extends Command>(commands: readonly C[], flag: number): C[] {
   return commands.map((command, i) =>
-    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.wide) | flag },
+    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },
   );
 }

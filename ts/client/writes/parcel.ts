@@ -4,15 +4,15 @@ import type { EraftError, Outcome } from '../../base/errors.js';
 import {
   BATCH_BYTES_EMPTY,
   COMMAND_HEADER_BYTES,
-  CommandScratch,
+  CommandBuffer,
   type DecodedCommand,
   decodeCommands,
-  emptyWriteFrame,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  allocateWriteFrame,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
-import { Spares } from '../../proto/scratch.js';
+import { BufferPool } from '../../proto/scratch.js';
 import type { WriteCall, WriteLocation } from './call.js';
 
 /** A buffer that holds the encoded command headers and data of a batch. */
@@ -28,11 +28,11 @@ class FrameSource implements CommandSource {
 
   constructor(frame: Buffer, headerCount: number) {
     this.frame = frame;
-    this.#dataStart = writeFrameDataAt(headerCount);
+    this.#dataStart = writeFrameDataOffset(headerCount);
   }
 
   copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number {
-    const start = WRITE_FRAME_HEADERS_AT;
+    const start = WRITE_FRAME_HEADERS_OFFSET;
     return this.#copy(target, offset, start + from * COMMAND_HEADER_BYTES, start + to * COMMAND_HEADER_BYTES);
   }
 
@@ -70,12 +70,12 @@ export class QueuedBatch implements WriteLocation {
   /** The number of deleteRange commands in the batch. */
   deleteRangeCount = 0;
   /** Undefined once the batch is sealed and accepts no more calls. */
-  scratch: CommandScratch | undefined;
+  scratch: CommandBuffer | undefined;
   #frame: FrameSource | undefined;
   /** True if the frame contains exactly the commands of `calls`. */
   #isFrameCurrent = false;
 
-  constructor(queue: WriteQueue, order: number, scratch: CommandScratch | undefined) {
+  constructor(queue: WriteQueue, order: number, scratch: CommandBuffer | undefined) {
     this.#queue = queue;
     this.order = order;
     this.scratch = scratch;
@@ -111,10 +111,10 @@ export class QueuedBatch implements WriteLocation {
     }
     if (liveCount === 0) return undefined;
     if (this.#frame !== undefined && this.#isFrameCurrent && liveCount === this.calls.length) return this.#frame.frame;
-    const frame = emptyWriteFrame(headerCount, dataBytes);
-    const dataStart = writeFrameDataAt(headerCount);
+    const frame = allocateWriteFrame(headerCount, dataBytes);
+    const dataStart = writeFrameDataOffset(headerCount);
     if (this.scratch !== undefined && liveCount === this.calls.length) {
-      source.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headerCount);
+      source.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
       source.copyData(frame, dataStart, 0, dataBytes);
     } else {
       this.#copyLiveCalls(source, frame, dataStart);
@@ -126,10 +126,10 @@ export class QueuedBatch implements WriteLocation {
 
   #copyLiveCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
     const liveCalls = this.calls.filter((call) => !call.isSettled);
-    let headerOffset = WRITE_FRAME_HEADERS_AT;
+    let headerOffset = WRITE_FRAME_HEADERS_OFFSET;
     let dataOffset = dataStart;
     for (const call of liveCalls) {
-      const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_AT) / COMMAND_HEADER_BYTES;
+      const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_OFFSET) / COMMAND_HEADER_BYTES;
       const newDataOffset = dataOffset - dataStart;
       headerOffset = source.copyHeaders(frame, headerOffset, call.firstHeader, call.firstHeader + call.headerCount);
       dataOffset = source.copyData(frame, dataOffset, call.dataOffset, call.dataOffset + call.dataBytes);
@@ -162,7 +162,7 @@ export class WriteBacklog {
   calls = 0;
   /** The encoded size of the writes. */
   bytes = 0;
-  readonly scratchPool = new Spares(() => new CommandScratch());
+  readonly scratchPool = new BufferPool(() => new CommandBuffer());
 
   add(call: WriteCall): void {
     this.calls++;
@@ -201,7 +201,7 @@ export class WriteQueue {
 
   /** Starts a new batch, which receives all following calls. */
   startBatch(): QueuedBatch {
-    const batch = new QueuedBatch(this, this.#nextOrder++, this.#backlog.scratchPool.take());
+    const batch = new QueuedBatch(this, this.#nextOrder++, this.#backlog.scratchPool.acquire());
     this.#batches.push(batch);
     return batch;
   }
@@ -244,7 +244,7 @@ export class WriteQueue {
     const { scratch } = batch;
     if (scratch === undefined) return;
     batch.scratch = undefined;
-    this.#backlog.scratchPool.giveBack(scratch);
+    this.#backlog.scratchPool.release(scratch);
   }
 
   /** Empties the queue, and returns its pending calls as individual writes. */

@@ -199,13 +199,13 @@ export class WritePipeline implements BatchOwner {
 
   onBatchResponse(batch: SessionBatch, body: Uint8Array): void {
     const result = new ResultReader(body);
-    if (result.status === BATCH_STATUS.heldUp) {
+    if (result.status === BATCH_STATUS.blocked) {
       this.#onKeyLocked(batch, result);
       return;
     }
     const callCount = batch.contents.calls.length;
     const hasResultCount =
-      result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.forgotten && result.firstRevision > 0);
+      result.status === BATCH_STATUS.applied || (result.status === BATCH_STATUS.resultsDiscarded && result.firstRevision > 0);
     if (hasResultCount && result.count !== callCount)
       throw malformed(`${result.count} results for a batch of ${callCount} commands`);
     batch.isInFlight = false;
@@ -213,9 +213,9 @@ export class WritePipeline implements BatchOwner {
     this.#deps.turn.scheduleEnd();
     this.#window.onResponse(batch.frame.length, batch.sentAt, this.#deps.turn.now());
     if (batch.hasLeftSession) return;
-    if (result.status === BATCH_STATUS.gap) this.#onSequenceGap(batch);
-    else if (result.status === BATCH_STATUS.notHere) this.#onStaleRoute(batch);
-    else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.foreign)
+    if (result.status === BATCH_STATUS.sequenceGap) this.#onSequenceGap(batch);
+    else if (result.status === BATCH_STATUS.wrongShard) this.#onStaleRoute(batch);
+    else if (result.status === BATCH_STATUS.sessionUnknown || result.status === BATCH_STATUS.wrongSecret)
       this.#onSessionUnknown(batch);
     else this.#onApplied(batch, result);
   }
@@ -223,7 +223,7 @@ export class WritePipeline implements BatchOwner {
   #onApplied(batch: SessionBatch, result: ResultReader): void {
     this.stallDetector.recordProgress();
     this.#sessions.removeBatch(batch);
-    if (result.status === BATCH_STATUS.forgotten) settleWithoutStoredResults(batch, result, this.#deps.pending);
+    if (result.status === BATCH_STATUS.resultsDiscarded) settleWithoutStoredResults(batch, result, this.#deps.pending);
     else for (const call of settleApplied(batch, result, this.#deps.pending)) this.#resubmit(batch, call);
     this.#onProgress();
   }

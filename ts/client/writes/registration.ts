@@ -1,6 +1,6 @@
 // Registers a write session with one Raft group.
 import { EraftError } from '../../base/errors.js';
-import { drawSecret, registerFrame } from '../../proto/command-batch.js';
+import { generateSessionSecret, encodeRegisterFrame } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { malformed } from '../../proto/table.js';
@@ -18,12 +18,12 @@ export type RegistrationResult = WriteSession | EraftError | 'not-here' | 'lost'
 
 export function registerSession(deps: PipelineDeps, shard: Shard, callback: (outcome: RegistrationResult) => void): void {
   const { pending, turn, timeoutMs, channel } = deps;
-  const secret = drawSecret(deps.secretRandom);
+  const secret = generateSessionSecret(deps.secretRandom);
   const handler: ResponseHandler = {
-    responseKind: FRAME.written,
+    responseKind: FRAME.writeReply,
     onResponse(body) {
       const { status, firstRevision } = new ResultReader(body);
-      if (status === BATCH_STATUS.notHere) callback('not-here');
+      if (status === BATCH_STATUS.wrongShard) callback('not-here');
       else if (status !== BATCH_STATUS.applied || firstRevision === 0) throw malformed('registration response without a session id');
       else callback(new WriteSession(firstRevision, secret));
     },
@@ -36,7 +36,7 @@ export function registerSession(deps: PipelineDeps, shard: Shard, callback: (out
   // Time out before the earliest call does, so that its error can name the cause. The minimum avoids registering
   // sessions that are abandoned at once.
   const requestTimeoutMs = Math.min(timeoutMs, Math.max(TIMEOUT_MS_MIN, pending.earliestDeadline - turn.now()));
-  channel.send(registerFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbour);
+  channel.send(encodeRegisterFrame(secret), FRAME.write, shard.group, requestTimeoutMs, handler, shard.neighbour);
 }
 
 /** Converts a registration timeout into a `not-applied` error: the writes that wait for the session were never sent. */

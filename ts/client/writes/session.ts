@@ -1,7 +1,7 @@
 // Write sessions. A session numbers its batches, so that a batch is applied once however often it is sent (Raft thesis,
 // §6.3).
 import type { EraftError, Outcome } from '../../base/errors.js';
-import type { SessionName } from '../../proto/command-batch.js';
+import type { SessionCredentials } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import type { ResponseHandler } from '../channel.js';
 import type { Shard } from '../shards.js';
@@ -22,7 +22,7 @@ export interface BatchOwner {
  * still reach the log.
  */
 export class SessionBatch implements ResponseHandler, WriteLocation {
-  readonly responseKind = FRAME.written;
+  readonly responseKind = FRAME.writeReply;
   readonly #owner: BatchOwner;
   readonly session: WriteSession;
   readonly sequence: number;
@@ -101,7 +101,7 @@ export function writesInBatch({ frame, contents }: SessionBatch): UnbatchedWrite
 }
 
 /** A registered session. Its batches are applied in sequence without gaps, so a missing batch blocks all later ones. */
-export class WriteSession implements SessionName {
+export class WriteSession implements SessionCredentials {
   /** The session id, which is the revision of its registration. */
   readonly id: number;
   readonly secret: Uint8Array;

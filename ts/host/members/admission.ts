@@ -242,11 +242,11 @@ export class Admission {
     return membershipState === 'blank' && isInitialCluster && initialCluster.size === 1 && initialCluster.get(id) !== '';
   }
 
-  #checkForFormerCluster({ replica, knownUid }: PeerHello): void {
+  #checkForFormerCluster({ node, knownUid }: PeerHello): void {
     if (knownUid === null || knownUid === this.membership.uid) return;
     this.#replacesFormerMember = true;
     this.membership.markIdentityMismatch();
-    this.#onIdentityMismatch(`node ${replica} belongs to a cluster that records a different data directory for this node`);
+    this.#onIdentityMismatch(`node ${node} belongs to a cluster that records a different data directory for this node`);
   }
 
   /**
@@ -291,22 +291,22 @@ export class Admission {
     return {
       ...infoOf(this.#options.build),
       ...this.#options.knownMembers(),
-      founders: storage.identity.founders,
+      bootstrapId: storage.identity.founders,
       cluster: this.membership.clusterId,
-      replica: id,
+      node: id,
       uid: this.membership.uid,
       to,
       clientAddress: this.clientAddress,
       labels,
       peerAddress: initialCluster.get(id) ?? '',
-      blank: this.membership.state !== 'member',
+      isUninitialized: this.membership.state !== 'member',
       knownUid: this.membership.durableUidOf(to),
-      knownBoots: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
-      continues: this.#incarnations.confirmFor(to),
+      knownIncarnations: this.#incarnations.incarnationsOf(to, this.membership.durableUidOf(to)),
+      confirmedIncarnation: this.#incarnations.confirmFor(to),
       frameBytesMax: LIMITS.peerFrameBytesMax,
       term: this.#options.term(),
-      damaged: this.repair.phase !== 'whole',
-      boot: this.#incarnations.current,
+      isLogDamaged: this.repair.phase !== 'whole',
+      incarnation: this.#incarnations.current,
     };
   }
 
@@ -314,7 +314,7 @@ export class Admission {
     const { id, storage } = this.#options;
     const { uid, clusterId, highestNodeId } = this.membership;
     // Do this regardless of which id the peer dialled: a node that had joined loses its id along with its disk.
-    if (this.#mayReplaceFormerMember && peerHello.founders === storage.identity.founders) this.#checkForFormerCluster(peerHello);
+    if (this.#mayReplaceFormerMember && peerHello.bootstrapId === storage.identity.founders) this.#checkForFormerCluster(peerHello);
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
     const { founders: initialCluster } = storage.identity;
     const level = this.#options.level();
@@ -324,15 +324,15 @@ export class Admission {
   onHello(hello: PeerHello): void {
     const peerAddress = hostPortOf(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
-    const { clientAddress, uid, levelMax, labels, damaged } = peerHello;
-    if (this.membership.uidOf(peerHello.replica) === undefined) this.#recentlyJoined.set(peerHello.replica, peerAddress);
-    const { error: peerError } = this.peerTable.infoOf(peerHello.replica);
-    this.peerTable.peers.set(peerHello.replica, { clientAddress, peerAddress, uid, levelMax, labels, isRepairing: damaged, error: peerError });
+    const { clientAddress, uid, levelMax, labels, isLogDamaged } = peerHello;
+    if (this.membership.uidOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
+    const { error: peerError } = this.peerTable.infoOf(peerHello.node);
+    this.peerTable.peers.set(peerHello.node, { clientAddress, peerAddress, uid, levelMax, labels, isRepairing: isLogDamaged, error: peerError });
     if (this.membership.onHello(peerHello)) this.#persistence.saveMembers();
     this.repair.onHello(peerHello);
     const rollbackReason = this.#incarnations.onHello(peerHello);
     if (rollbackReason !== '') this.#suspectDataLoss(rollbackReason);
-    else if (this.#incarnations.needsNewHello(peerHello.replica)) this.#options.network.announce();
+    else if (this.#incarnations.needsNewHello(peerHello.node)) this.#options.network.announce();
     this.tryAdmit();
   }
 
@@ -363,14 +363,14 @@ export class Admission {
     if (this.#isRejectedByPeers && !wasRejected) this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
     this.#updateDuplicateNodeState();
     if (peerError === null) return;
-    const { by, code, about, why: reason } = peerError;
+    const { by, code, subjectNode, reason } = peerError;
     const logFields = { replica: this.#options.id, peer: id, code, reason };
     if (by === 'network') {
       this.#options.logger.info('a peer is unreachable', logFields);
       return;
     }
     this.#options.logger.error(by === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
-    if (code !== 'ERAFT_REPLICA_UNKNOWN' || about !== this.#options.id || this.membership.state !== 'blank') return;
+    if (code !== 'ERAFT_REPLICA_UNKNOWN' || subjectNode !== this.#options.id || this.membership.state !== 'blank') return;
     this.membership.markIdentityMismatch();
     this.#onIdentityMismatch(reason);
   }

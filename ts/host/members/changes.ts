@@ -1,21 +1,21 @@
 import { EraftError } from '../../base/errors.js';
 import { whyNotIn } from '../../base/feature-level.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
-import type { Change } from '../../proto/members.js';
-import { countOf, nodeOf, replicaOn } from '../../proto/replica-ids.js';
-import { chosenOf, type SplitLimits } from '../../proto/splitting.js';
+import type { MembershipChange } from '../../proto/members.js';
+import { ordinalOf, nodeOf, makeReplicaId } from '../../proto/replica-ids.js';
+import { pickSplitLimits, type SplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { replicaOnNode } from '../shards/shard-members.js';
 
 /** A membership change of a shard: move its replicas to exactly these nodes, or drop one replica. */
 export type PlacementChange =
-  | { readonly what: 'place'; readonly nodes: readonly number[] }
-  | { readonly what: 'drop'; readonly replica: ReplicaId };
+  | { readonly type: 'place'; readonly nodes: readonly number[] }
+  | { readonly type: 'drop'; readonly replica: ReplicaId };
 
 /** A join request. `hostsShards` returns whether a node has any shard replica. */
-type JoinChange = Extract<Change, { what: 'join' }> & { readonly hostsShards: (node: number) => boolean };
+type JoinChange = Extract<MembershipChange, { type: 'join' }> & { readonly hostsShards: (node: number) => boolean };
 
-type RequestedChange = Exclude<Change, { what: 'join' }> | JoinChange | PlacementChange;
+type RequestedChange = Exclude<MembershipChange, { type: 'join' }> | JoinChange | PlacementChange;
 
 /** The leader's view of the members. */
 export interface MemberView {
@@ -33,7 +33,7 @@ export interface MemberView {
  *   incompatible, or `ERAFT_UNAVAILABLE` if the change is not possible now.
  */
 export function applyChange(conf: GroupConf, change: RequestedChange, view: MemberView): GroupConf | null {
-  switch (change.what) {
+  switch (change.type) {
     case 'join':
       return applyJoin(conf, change, view);
     case 'remove':
@@ -196,11 +196,11 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
   const replicaByNode = new Map(nodes.map((node) => [node, replicaOnNode(conf, node)]));
   const missing = nodes.filter((node) => replicaByNode.get(node) === 0);
   if (missing.length > 0) {
-    const count = countOf(conf.nextId);
+    const count = ordinalOf(conf.nextId);
     const learners = missing.map(
-      (node) => [replicaOn(node, count), { uid: null, role: ROLE.learner, address: '' }] as const,
+      (node) => [makeReplicaId(node, count), { uid: null, role: ROLE.learner, address: '' }] as const,
     );
-    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: replicaOn(0, count + 1) };
+    return { ...conf, members: new Map([...conf.members, ...learners]), nextId: makeReplicaId(0, count + 1) };
   }
   const replicas = [...replicaByNode.values()];
   if (replicas.length === conf.members.size && replicas.every((id) => conf.members.get(id)?.role === ROLE.voter))
@@ -216,7 +216,7 @@ function applyPlacement(conf: GroupConf, nodes: readonly number[], view: MemberV
 
 function applySplitLimits(conf: GroupConf, chosen: Partial<SplitLimits>): GroupConf {
   const { size, load } = conf.splitLimits ?? {};
-  const splitLimits = { ...conf.splitLimits, ...chosenOf(chosen) };
+  const splitLimits = { ...conf.splitLimits, ...pickSplitLimits(chosen) };
   return splitLimits.size === size && splitLimits.load === load ? conf : { ...conf, splitLimits };
 }
 

@@ -1,5 +1,5 @@
 import type { FeatureLevel } from '../../base/feature-level.js';
-import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, inRolesOf } from '../../proto/group-conf.js';
+import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, withRoles } from '../../proto/group-conf.js';
 import type { Configuration } from '../../raft/configuration.js';
 import type { ConfState, ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
@@ -148,5 +148,5 @@ export class ConfEntries {
 /** Members that are leaving stay listed while the configuration is joint. */
 function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
   const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };
-  return { configuration, payload: encodeGroupConf(inRolesOf(merged, configuration)) };
+  return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };
 }

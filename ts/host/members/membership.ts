@@ -2,7 +2,7 @@ import type { Build } from '../../base/feature-level.js';
 import {
   decodeGroupConf,
   encodeGroupConf,
-  foundedBy,
+  initialConf,
   type GroupConf,
   type Member,
   ROLE,
@@ -99,7 +99,7 @@ export class Membership {
     this.#addresses = init.addresses;
     this.noopPayload = Buffer.from(init.clusterIdCandidate, 'hex');
     this.index = init.index;
-    const begun = init.joined ?? foundedBy(init.initialNodeIds, init.build.levels[0]);
+    const begun = init.joined ?? initialConf(init.initialNodeIds, init.build.levels[0]);
     this.#conf = init.savedConf === undefined ? begun : decodeGroupConf(init.savedConf);
     this.#durableUids = new Map(init.savedConf === undefined ? [] : uidsOf(this.#conf));
     this.#state = init.isUninitialized ? 'blank' : 'member';
@@ -182,18 +182,18 @@ export class Membership {
 
   /** Processes an accepted hello. Returns true if the configuration has changed and must be saved. */
   onHello(hello: PeerHello): boolean {
-    const { replica, uid } = hello;
-    const member = this.#conf.members.get(replica);
+    const { node, uid } = hello;
+    const member = this.#conf.members.get(node);
     if (member === undefined) return false;
-    if (hello.knownUid === this.uid) this.#confirmations.add(replica);
-    if (!hello.blank) this.#initializedPeers.set(replica, hello);
-    if (!hello.damaged) this.#repairingPeers.delete(replica);
-    else if (this.#repairingPeers.get(replica) !== hello.boot) {
-      this.#repairingPeers.set(replica, hello.boot);
+    if (hello.knownUid === this.uid) this.#confirmations.add(node);
+    if (!hello.isUninitialized) this.#initializedPeers.set(node, hello);
+    if (!hello.isLogDamaged) this.#repairingPeers.delete(node);
+    else if (this.#repairingPeers.get(node) !== hello.incarnation) {
+      this.#repairingPeers.set(node, hello.incarnation);
       this.#mustRepublishConf = true;
     }
     if (member.uid !== null) return false;
-    this.#setMember(replica, { ...member, uid });
+    this.#setMember(node, { ...member, uid });
     return true;
   }
 

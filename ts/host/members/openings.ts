@@ -1,4 +1,4 @@
-import { KNOWN_BOOTS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
+import { KNOWN_INCARNATIONS_MAX, type PeerHello, type Uid } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { IncarnationStore } from '../../storage/index.js';
 
@@ -91,19 +91,19 @@ export class Incarnations {
   }
 
   /** Processes a peer's hello. Returns the evidence that this directory was rolled back, or an empty string. */
-  onHello({ replica, uid, boot: peerIncarnation, knownBoots, continues }: PeerHello): string {
-    const peer = this.#peers.get(replica);
+  onHello({ node, uid, incarnation: peerIncarnation, knownIncarnations, confirmedIncarnation }: PeerHello): string {
+    const peer = this.#peers.get(node);
     const previous = peer?.uid === uid ? peer.incarnations : [];
     const last = previous.at(-1);
-    if (last === undefined || (last === continues && last !== peerIncarnation)) {
-      this.#peers.set(replica, { uid, incarnations: [...previous, peerIncarnation].slice(-KNOWN_BOOTS_MAX) });
+    if (last === undefined || (last === confirmedIncarnation && last !== peerIncarnation)) {
+      this.#peers.set(node, { uid, incarnations: [...previous, peerIncarnation].slice(-KNOWN_INCARNATIONS_MAX) });
       this.#save();
     }
-    const incarnation = knownBoots.at(-1);
+    const incarnation = knownIncarnations.at(-1);
     if (incarnation === undefined) return '';
-    this.#reportedByPeer.set(replica, knownBoots);
+    this.#reportedByPeer.set(node, knownIncarnations);
     if (this.#isOwn(incarnation)) return '';
-    return `node ${replica} saw an incarnation of this node (${incarnation}) that the data directory does not know, so the directory is an older copy`;
+    return `node ${node} saw an incarnation of this node (${incarnation}) that the data directory does not know, so the directory is an older copy`;
   }
 
   /**

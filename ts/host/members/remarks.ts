@@ -76,7 +76,7 @@ export class MembershipWarnings {
 /** Returns a warning if at least half of the voters have restarted with empty disks, or else an empty string. */
 function wipedQuorumWarning({ membership, peerTable }: ClusterView): string {
   const { voters } = confStateOf(membership.conf);
-  const wiped = voters.filter((id) => peerTable.infoOf(id).error?.about === id);
+  const wiped = voters.filter((id) => peerTable.infoOf(id).error?.subjectNode === id);
   if (wiped.length * 2 < voters.length) return '';
   const reason = `node ${wiped.join(', ')} restarted without its data, so the nodes with data no longer form a quorum`;
   return `${reason}. Restore the lost data directories, or stop those nodes and recover from this one (eraft recover)`;

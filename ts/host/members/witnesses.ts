@@ -35,9 +35,9 @@ export class RecoveryQuorum {
   }
 
   /** Records an accepted hello. The term counts only if the peer is initialized and not under repair itself. */
-  onHello({ replica, term, damaged, blank, members, nextId }: PeerHello): void {
+  onHello({ node, term, isLogDamaged, isUninitialized, members, nextId }: PeerHello): void {
     this.#mergeMembers({ members, nextId });
-    if (!damaged && !blank) this.#terms.set(replica, Math.max(term, this.#terms.get(replica) ?? 0));
+    if (!isLogDamaged && !isUninitialized) this.#terms.set(node, Math.max(term, this.#terms.get(node) ?? 0));
   }
 
   #mergeMembers({ members, nextId }: KnownMembers): void {

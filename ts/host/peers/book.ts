@@ -60,12 +60,12 @@ export class PeerTable {
   /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
   get duplicateNodeWarning(): string {
     const errors = [...this.peers.values()].map(({ error }) => error);
-    return errors.findLast((peerError) => peerError?.by === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.proven)?.why ?? '';
+    return errors.findLast((peerError) => peerError?.by === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.proven)?.reason ?? '';
   }
 
   /** Returns whether peer `id` has refused this node as not being a member. */
   isRejectedBy(id: ReplicaId): boolean {
     const error = this.peers.get(id)?.error;
-    return error?.by === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.about === 0;
+    return error?.by === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.subjectNode === 0;
   }
 }

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { decodeGroupWords, type GroupWord } from '../../proto/group-words.js';
+import { decodeControlMessages, type ControlMessage } from '../../proto/group-words.js';
 import { PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
@@ -57,18 +57,18 @@ export class PeerEvents<Waiter> implements NetworkHost {
   judge(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    return { code: 'ERAFT_BAD_REQUEST', about: 0, why: reason, told: reason };
+    return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, told: reason };
   }
 
   onHello(hello: PeerHello): void {
     const { admission, scheduler, fail } = this.#options;
     try {
       admission.onHello(hello);
-      if (hello.damaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.replica);
+      if (hello.isLogDamaged) for (const replica of scheduler.all) replica.onPeerLostLog(hello.node);
     } catch (error) {
       fail(error);
     }
-    scheduler.partitionDetector.flapDetector.onHello(hello.replica, hello.boot);
+    scheduler.partitionDetector.flapDetector.onHello(hello.node, hello.incarnation);
     scheduler.scheduleAll();
   }
 
@@ -110,7 +110,7 @@ export class PeerEvents<Waiter> implements NetworkHost {
     scheduler.quiescence.markAlive(from);
     try {
       if (kind === PEER_FRAME.raft) this.#messages.onFrame(from, head, tail);
-      else if (kind === PEER_FRAME.groupWords) this.#onControlMessages(from, head);
+      else if (kind === PEER_FRAME.controlMessages) this.#onControlMessages(from, head);
       else if (kind >= PEER_FRAME.snapshotOffer) this.#onSnapshotFrame(from, kind, head, tail);
       else service.onForward(from, kind, head, tail);
     } catch (error) {
@@ -124,21 +124,21 @@ export class PeerEvents<Waiter> implements NetworkHost {
   #onControlMessages(from: number, head: Uint8Array): void {
     const { isParticipating } = this.#options.admission;
     const { lifecycle, descriptorBroadcast, antiEntropy, partitionDetector } = this.#options.scheduler;
-    for (const message of decodeGroupWords(head)) {
+    for (const message of decodeControlMessages(head)) {
       // A node under log repair still accepts requests, so it needs shard descriptors even though it does not
       // participate.
-      if (message.what === 'shard') descriptorBroadcast.onDescriptor(message);
-      else if (message.what === 'known') antiEntropy.onDigest(from, message.sums);
-      else if (message.what === 'misses' || message.what === 'unheard') partitionDetector.onControlMessage(from, message, this.#options.clock.now());
+      if (message.type === 'shard') descriptorBroadcast.onDescriptor(message);
+      else if (message.type === 'known') antiEntropy.onDigest(from, message.sums);
+      else if (message.type === 'misses' || message.type === 'unheard') partitionDetector.onControlMessage(from, message, this.#options.clock.now());
       else if (!isParticipating) continue;
-      else if (message.what === 'rest' || message.what === 'rests' || message.what === 'woken') this.#onQuiesceMessage(from, message);
-      else if (message.what === 'split' || message.what === 'place' || message.what === 'lead') this.#onPlacementCommand(from, message);
+      else if (message.type === 'rest' || message.type === 'rests' || message.type === 'woken') this.#onQuiesceMessage(from, message);
+      else if (message.type === 'split' || message.type === 'place' || message.type === 'lead') this.#onPlacementCommand(from, message);
       else lifecycle.onControlMessage(from, message);
-      if (message.what === 'lost') this.#onPlacementCommand(from, message);
+      if (message.type === 'lost') this.#onPlacementCommand(from, message);
     }
   }
 
-  #onPlacementCommand(from: number, message: GroupWord): void {
+  #onPlacementCommand(from: number, message: ControlMessage): void {
     const { scheduler } = this.#options;
     if (!scheduler.placementCommands.handle(message)) scheduler.descriptorBroadcast.sendDescriptor(from, message.group);
   }

@@ -1,5 +1,5 @@
 import type { Logger } from '../../base/logger.js';
-import type { GroupWord } from '../../proto/group-words.js';
+import type { ControlMessage } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Network } from '../../transport/network.js';
 import { isUnhealthy } from '../disk-health.js';
@@ -20,7 +20,7 @@ const HOLD_DOWN_MS = 30_000;
 
 const YIELD_WARNING = 'transferring leadership away from this node because its link to a peer is broken; run eraft doctor to find the link';
 
-export type ConnectivityMessage = GroupWord & { what: 'misses' | 'unheard' };
+export type ConnectivityMessage = ControlMessage & { type: 'misses' | 'unheard' };
 
 export interface PartitionDetectorOptions<Waiter> {
   /** The id of this node. */
@@ -72,8 +72,8 @@ export class PartitionDetector<Waiter> {
 
   onControlMessage(from: number, message: ConnectivityMessage, now: number): void {
     const { network } = this.#options;
-    if (message.what === 'misses') {
-      if (message.conf === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
+    if (message.type === 'misses') {
+      if (message.confIndex === this.#confIndex) this.#unreachableCounts.set(from, { count: message.count, at: now });
     } else if (network.connected(from)) network.disconnect(from);
   }
 
@@ -98,7 +98,7 @@ export class PartitionDetector<Waiter> {
     if (!wasBroken && this.#brokenAt.has(id))
       this.#options.logger.warn(YIELD_WARNING, { event: 'yielding-leadership', replica: id, away: this.#disconnected });
     if ([...this.#unreachableCounts.values()].some((report) => report.count > 0))
-      for (const node of connected) controlMessages.send(node, { what: 'misses', group: metaGroup.id, conf: this.#confIndex, count });
+      for (const node of connected) controlMessages.send(node, { type: 'misses', group: metaGroup.id, confIndex: this.#confIndex, count });
     if (this.#brokenAt.get(id) === now) for (const group of this.#options.groups()) this.#yieldLeadership(group, count);
   }
 
@@ -108,7 +108,7 @@ export class PartitionDetector<Waiter> {
    */
   #notifyOneWayLinks(disconnected: readonly number[]): void {
     const { metaGroup, controlMessages } = this.#options;
-    for (const node of disconnected) if (this.#disconnected.includes(node)) controlMessages.send(node, { what: 'unheard', group: metaGroup.id });
+    for (const node of disconnected) if (this.#disconnected.includes(node)) controlMessages.send(node, { type: 'unheard', group: metaGroup.id });
     this.#disconnected = disconnected;
   }
 

@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/clock.js';
-import { encodeGroupWords, type GroupWord } from '../../proto/group-words.js';
+import { encodeControlMessages, type ControlMessage } from '../../proto/group-words.js';
 import type { Network } from '../../transport/network.js';
 
 /** `sendThrottled` sends the same message at most once per interval. */
@@ -9,7 +9,7 @@ const REPEAT_INTERVAL_MS = 100;
 export class ControlMessageSender {
   readonly #network: Network;
   readonly #clock: Clock;
-  readonly #queued = new Map<number, GroupWord[]>();
+  readonly #queued = new Map<number, ControlMessage[]>();
   readonly #recentlySent = new Set<string>();
   #intervalStart = 0;
 
@@ -18,7 +18,7 @@ export class ControlMessageSender {
     this.#clock = clock;
   }
 
-  send(node: number, message: GroupWord): void {
+  send(node: number, message: ControlMessage): void {
     const messages = this.#queued.get(node);
     if (messages === undefined) this.#queued.set(node, [message]);
     else messages.push(message);
@@ -30,13 +30,13 @@ export class ControlMessageSender {
   }
 
   /** Like `send`, but skips the message if one of the same kind and group was recently sent to that node. */
-  sendThrottled(node: number, message: GroupWord): void {
+  sendThrottled(node: number, message: ControlMessage): void {
     const now = this.#clock.now();
     if (now - this.#intervalStart > REPEAT_INTERVAL_MS) {
       this.#recentlySent.clear();
       this.#intervalStart = now;
     }
-    const key = `${node} ${message.what} ${message.group}`;
+    const key = `${node} ${message.type} ${message.group}`;
     if (this.#recentlySent.has(key)) return;
     this.#recentlySent.add(key);
     this.send(node, message);
@@ -49,7 +49,7 @@ export class ControlMessageSender {
   flush(): boolean {
     if (this.#queued.size === 0) return false;
     for (const [node, messages] of this.#queued) {
-      for (const frame of encodeGroupWords(messages)) this.#network.send(node, frame, []);
+      for (const frame of encodeControlMessages(messages)) this.#network.send(node, frame, []);
     }
     this.#queued.clear();
     return true;

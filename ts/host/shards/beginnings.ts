@@ -1,4 +1,4 @@
-import { replicaOn } from '../../proto/replica-ids.js';
+import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupRecovery, Storage } from '../../storage/index.js';
 import type { Replica } from '../hosted.js';
@@ -57,7 +57,7 @@ export class CreationGuard<Waiter> {
     const { storage, metaGroupId, id, find } = this.#options;
     const metaGroup = find(metaGroupId)?.group;
     if (metaGroup === undefined || metaGroup.applier.applied < metaGroup.raft.commit) return null;
-    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? replicaOn(id, 0) : 0;
+    return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(id, 0) : 0;
   }
 
   // SAFETY: a node is asked to create a replica before it has applied the split that creates the group.

@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { Atlas } from '../../cluster/atlas.js';
 import { confStateOf } from '../../proto/group-conf.js';
-import type { ShardFacts } from '../../proto/group-words.js';
+import type { ShardDescriptor } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { RaftDriver } from '../group.js';
@@ -77,10 +77,10 @@ export class DescriptorBroadcast<Waiter> {
   /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
   sendDescriptor(node: number, id: number): void {
     const descriptor = this.#options.shardMap.knownOf(id);
-    if (descriptor) this.#options.controlMessages.send(node, { what: 'shard', ...descriptor });
+    if (descriptor) this.#options.controlMessages.send(node, { type: 'shard', ...descriptor });
   }
 
-  onDescriptor(descriptor: ShardFacts): void {
+  onDescriptor(descriptor: ShardDescriptor): void {
     this.#options.shardMap.learn(descriptor);
     this.#retractLeadership(descriptor.group);
   }
@@ -96,8 +96,8 @@ export class DescriptorBroadcast<Waiter> {
    */
   #retractLeadership(id: number): void {
     const descriptor = this.#options.shardMap.knownOf(id);
-    if (descriptor?.leader !== this.#options.id || descriptor.over || this.#options.find(id)?.raft.role === 'leader') return;
-    this.#broadcast({ ...descriptor, over: true });
+    if (descriptor?.leader !== this.#options.id || descriptor.hasSteppedDown || this.#options.find(id)?.raft.role === 'leader') return;
+    this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
 
   #broadcastIfChanged(group: RaftDriver<Waiter>): void {
@@ -115,22 +115,22 @@ export class DescriptorBroadcast<Waiter> {
     if (descriptor !== null) this.#broadcast(descriptor);
   }
 
-  #broadcast(descriptor: ShardFacts): void {
+  #broadcast(descriptor: ShardDescriptor): void {
     const { shardMap, connectedPeers, controlMessages } = this.#options;
     if (!shardMap.learn(descriptor)) return;
     const merged = shardMap.knownOf(descriptor.group) ?? descriptor;
-    for (const peer of connectedPeers()) controlMessages.send(peer, { what: 'shard', ...merged });
+    for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'shard', ...merged });
   }
 
-  #buildDescriptor({ id, conf, confIndex, applier }: RaftDriver<Waiter>, term: number): ShardFacts | null {
+  #buildDescriptor({ id, conf, confIndex, applier }: RaftDriver<Waiter>, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(id);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);
     const [start, end] = [toLatin1(range.start), toLatin1(range.end)];
     return {
       ...{ group: id, start, end, system: range.system },
-      ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), conf: confIndex },
-      ...{ leader: term === 0 ? 0 : this.#options.id, term, over: false },
+      ...{ nodes: voters.map(nodeOf), learners: learners.map(nodeOf), confIndex },
+      ...{ leader: term === 0 ? 0 : this.#options.id, term, hasSteppedDown: false },
       ...{ bytes: range.bytes, index: applier.applied, origin: conf.origin },
     };
   }

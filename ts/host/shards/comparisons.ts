@@ -45,11 +45,11 @@ export class AntiEntropy {
   onDigest(from: number, sums: readonly number[]): void {
     const { shardMap, controlMessages } = this.#options;
     const { total, parts } = shardMap.digest;
-    if (sums.length > 1) for (const descriptor of shardMap.differing(sums)) controlMessages.send(from, { what: 'shard', ...descriptor });
+    if (sums.length > 1) for (const descriptor of shardMap.differing(sums)) controlMessages.send(from, { type: 'shard', ...descriptor });
     else if (sums[0] !== total) this.#sendDigest(from, parts);
   }
 
   #sendDigest(node: number, sums: readonly number[]): void {
-    this.#options.controlMessages.send(node, { what: 'known', group: this.#options.metaGroupId, sums });
+    this.#options.controlMessages.send(node, { type: 'known', group: this.#options.metaGroupId, sums });
   }
 }

@@ -63,7 +63,7 @@ export class LostReplicas {
     if (this.#replicas.size === 0 || now - this.#lastReportAt < REPORT_INTERVAL_MS) return;
     this.#lastReportAt = now;
     for (const [group, replica] of this.#replicas) {
-      for (const node of this.#options.nodesOf(group)) this.#options.controlMessages.send(node, { what: 'lost', group, replica });
+      for (const node of this.#options.nodesOf(group)) this.#options.controlMessages.send(node, { type: 'lost', group, replica });
     }
   }
 }

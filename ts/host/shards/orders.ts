@@ -1,5 +1,5 @@
 import { toLatin1 } from '../../base/bytes.js';
-import type { GroupWord } from '../../proto/group-words.js';
+import type { ControlMessage } from '../../proto/group-words.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { StateMachine } from '../../storage/index.js';
 import type { Replica } from '../hosted.js';
@@ -37,16 +37,16 @@ export class PlacementCommandHandler<Waiter> {
   }
 
   /** Returns false if the command shows that the sender's shard map is stale. */
-  handle(command: GroupWord): boolean {
+  handle(command: ControlMessage): boolean {
     const replica = this.#find(command.group);
     if (replica?.group.raft.role !== 'leader') return false;
     const { group } = replica;
     let isUpToDate = true;
-    if (command.what === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
-    if (command.what === 'split' && isUpToDate) group.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
-    else if (command.what === 'lead') group.transferLeadership(replicaOnNode(group.conf, command.node));
-    else if (command.what === 'place') isUpToDate = this.#place(replica, command);
-    else if (command.what === 'lost') this.#drop(replica, command.replica);
+    if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
+    if (command.type === 'split' && isUpToDate) group.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
+    else if (command.type === 'lead') group.transferLeadership(replicaOnNode(group.conf, command.node));
+    else if (command.type === 'place') isUpToDate = this.#place(replica, command);
+    else if (command.type === 'lost') this.#drop(replica, command.replica);
     group.schedule();
     return isUpToDate;
   }
@@ -54,19 +54,19 @@ export class PlacementCommandHandler<Waiter> {
   /**
    * Rejects a command that was planned for a different configuration, so that a delayed one cannot undo a later change.
    */
-  #place({ group, changes }: Replica<Waiter>, { nodes, conf }: GroupWord & { what: 'place' }): boolean {
-    if (group.id === this.#metaGroupId || group.confIndex !== conf) return false;
-    requestLatest(changes, { what: 'place', nodes }, this.#latestRequests, `${group.id}`);
+  #place({ group, changes }: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
+    if (group.id === this.#metaGroupId || group.confIndex !== confIndex) return false;
+    requestLatest(changes, { type: 'place', nodes }, this.#latestRequests, `${group.id}`);
     return true;
   }
 
   /** Checks the shard's end key, because a midpoint that was computed before another split is no longer valid. */
-  #hasExpectedEnd({ group, end }: GroupWord & { what: 'split' }): boolean {
+  #hasExpectedEnd({ group, end }: ControlMessage & { type: 'split' }): boolean {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(group)?.end ?? new Uint8Array(0));
   }
 
   #drop({ group, changes }: Replica<Waiter>, replicaId: ReplicaId): void {
     if (group.id === this.#metaGroupId || !group.conf.members.has(replicaId)) return;
-    requestLatest(changes, { what: 'drop', replica: replicaId }, this.#latestRequests, `${group.id}/${replicaId}`);
+    requestLatest(changes, { type: 'drop', replica: replicaId }, this.#latestRequests, `${group.id}/${replicaId}`);
   }
 }

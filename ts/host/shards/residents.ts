@@ -1,8 +1,8 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { FIRST_SHARD } from '../../cluster/atlas.js';
 import { decodeGroupConf, encodeGroupConf, type GroupConf, isRemoved } from '../../proto/group-conf.js';
-import type { GroupWord } from '../../proto/group-words.js';
-import { countOf, nodeOf, replicaOn } from '../../proto/replica-ids.js';
+import type { ControlMessage } from '../../proto/group-words.js';
+import { ordinalOf, nodeOf, makeReplicaId } from '../../proto/replica-ids.js';
 import type { Message, ReplicaId } from '../../raft/messages.js';
 import type { SplitChild, GroupRecovery } from '../../storage/index.js';
 import { Replica, type NodeContext } from '../hosted.js';
@@ -86,7 +86,7 @@ export class ReplicaLifecycle<Waiter> {
       if (group === metaGroupId || saved === undefined) continue;
       const conf = decodeGroupConf(saved);
       const replica = replicaOnNode(conf, node);
-      if (isDamaged || damaged !== undefined) this.#lost.add(group, replica || replicaOn(node, 0));
+      if (isDamaged || damaged !== undefined) this.#lost.add(group, replica || makeReplicaId(node, 0));
       else if (this.#creationGuard.isUntouchedSinceSplit(recovery) && conf.parent !== 0 && !this.#creationGuard.mayInheritId(conf.parent, replica))
         this.#deleteReplica(group, replica);
       else this.#createReplica(recovery, conf, confIndex);
@@ -159,13 +159,13 @@ export class ReplicaLifecycle<Waiter> {
   onUnknownReplica(from: number, group: number, message: Message): void {
     if (this.#deleting.has(group) || this.#lost.has(group)) return;
     if (message.to <= (this.#tombstones.get(group) ?? 0)) {
-      this.#options.controlMessages.sendThrottled(from, { what: 'lost', group, replica: message.to });
+      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica: message.to });
       return;
     }
     if (message.type === 'vote' || message.type === 'preVote') this.#earlyMessages.bufferVote(group, message);
     else if (message.type === 'append' || message.type === 'heartbeat') this.#earlyMessages.recordDroppedLeaderMessage(group, message);
     else return;
-    this.#options.controlMessages.sendThrottled(from, { what: 'absent', group });
+    this.#options.controlMessages.sendThrottled(from, { type: 'absent', group });
   }
 
   /**
@@ -175,18 +175,18 @@ export class ReplicaLifecycle<Waiter> {
   acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
     const { id: group, conf, raft } = localReplica.group;
     if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
-    this.#options.controlMessages.sendThrottled(nodeOf(from), { what: 'gone', group, replica: from });
+    this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'gone', group, replica: from });
     return false;
   }
 
-  onControlMessage(from: number, message: GroupWord): void {
+  onControlMessage(from: number, message: ControlMessage): void {
     const shard = this.#shards.get(message.group);
-    if (message.what === 'absent' && shard !== undefined) this.#requestCreation(from, shard);
-    else if (message.what === 'here' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
-    else if ((message.what === 'whether' || message.what === 'lost') && shard !== undefined)
+    if (message.type === 'absent' && shard !== undefined) this.#requestCreation(from, shard);
+    else if (message.type === 'here' && shard !== undefined) this.#onPeerReplicaCreated(from, shard);
+    else if ((message.type === 'whether' || message.type === 'lost') && shard !== undefined)
       this.acceptsSender(shard.localReplica, { from: message.replica });
-    else if (message.what === 'summons') this.#onCreateRequest(from, message, shard);
-    else if (message.what === 'gone') this.#onRemovalNotice(message.group, message.replica, shard);
+    else if (message.type === 'summons') this.#onCreateRequest(from, message, shard);
+    else if (message.type === 'gone') this.#onRemovalNotice(message.group, message.replica, shard);
   }
 
   #onRemovalNotice(group: number, replica: ReplicaId, shard: LocalShard<Waiter> | undefined): void {
@@ -223,7 +223,7 @@ export class ReplicaLifecycle<Waiter> {
     shard.lastMembershipCheckAt = now;
     const peers = new Set([...localReplica.group.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
     peers.delete(this.#options.id);
-    for (const peer of peers) this.#options.controlMessages.send(peer, { what: 'whether', group, replica: members.id });
+    for (const peer of peers) this.#options.controlMessages.send(peer, { type: 'whether', group, replica: members.id });
   }
 
   /**
@@ -241,7 +241,7 @@ export class ReplicaLifecycle<Waiter> {
     if (!isVoter) localReplica.onPeerLostLog(node);
     const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
-    this.#options.controlMessages.sendThrottled(node, { what: 'summons', group, replica, votes: isVoter, index, conf: bytes, start });
+    this.#options.controlMessages.sendThrottled(node, { type: 'summons', group, replica, isVoter, index, confIndex: bytes, start });
   }
 
   /**
@@ -254,8 +254,8 @@ export class ReplicaLifecycle<Waiter> {
     this.#options.schedule(localReplica);
   }
 
-  #onCreateRequest(from: number, message: GroupWord & { what: 'summons' }, existing: LocalShard<Waiter> | undefined): void {
-    const { group, replica, votes: isVoter, index, conf, start } = message;
+  #onCreateRequest(from: number, message: ControlMessage & { type: 'summons' }, existing: LocalShard<Waiter> | undefined): void {
+    const { group, replica, isVoter, index, confIndex, start } = message;
     if (nodeOf(replica) !== this.#options.id || group === this.#options.metaGroupId || this.#deleting.has(group)) return;
     if (existing !== undefined || this.#lost.has(group)) {
       this.#onRemovalNotice(group, replica - 1, existing);
@@ -269,10 +269,10 @@ export class ReplicaLifecycle<Waiter> {
     if (this.#options.storage.hasUnreportedSplitChild()) return;
     // A split has just created the group, and the next turn starts its replica.
     if (stateMachine.keyRange(group) !== null) return;
-    const members = decodeGroupConf(Buffer.from(conf, 'base64'));
+    const members = decodeGroupConf(Buffer.from(confIndex, 'base64'));
     const isTombstoned = replica <= (this.#tombstones.get(group) ?? 0);
     if (isTombstoned || (isVoter && !this.#creationGuard.mayInheritId(members.parent, replica))) {
-      this.#options.controlMessages.sendThrottled(from, { what: 'lost', group, replica });
+      this.#options.controlMessages.sendThrottled(from, { type: 'lost', group, replica });
       return;
     }
     log.saveConf(group, index, encodeGroupConf(members));
@@ -295,7 +295,7 @@ export class ReplicaLifecycle<Waiter> {
     if (replica === 0) {
       // This node joined the parent after the split, or has left this group. The local data belongs to no current
       // member.
-      this.#deleteReplica(group, replicaOn(node, Math.max(0, countOf(conf.nextId) - 1)));
+      this.#deleteReplica(group, makeReplicaId(node, Math.max(0, ordinalOf(conf.nextId) - 1)));
       return null;
     }
     const members = new ShardMembers(replica, build, conf, index);
@@ -312,7 +312,7 @@ export class ReplicaLifecycle<Waiter> {
     logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
     this.#options.onReplicaAdded(localReplica);
     const leader = this.#earlyMessages.takeLeader(group);
-    if (leader !== 0) this.#options.controlMessages.send(leader, { what: 'here', group });
+    if (leader !== 0) this.#options.controlMessages.send(leader, { type: 'here', group });
     return localReplica;
   }
 

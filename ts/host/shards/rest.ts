@@ -1,5 +1,5 @@
 import type { Clock } from '../../base/clock.js';
-import type { GroupWord } from '../../proto/group-words.js';
+import type { ControlMessage } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Message } from '../../raft/messages.js';
 import type { Replica } from '../hosted.js';
@@ -17,7 +17,7 @@ export interface QuiescenceOptions {
   readonly isConnected: (node: number) => boolean;
 }
 
-export type QuiesceMessage = GroupWord & { what: 'rest' | 'rests' | 'woken' };
+export type QuiesceMessage = ControlMessage & { type: 'rest' | 'rests' | 'woken' };
 
 /** The message types that unquiesce a follower, because they need more than a reply. */
 const UNQUIESCING_MESSAGES: ReadonlySet<Message['type']> = new Set(['append', 'snapshot', 'preVote', 'vote', 'timeoutNow']);
@@ -79,7 +79,7 @@ export class Quiescence<Waiter> {
     this.unquiesce(replica);
     // The candidate may be unable to reach the leader, which would stay quiescent and be deposed without noticing.
     if (type === 'preVote' && raft.role === 'follower' && raft.leader !== 0)
-      this.#options.controlMessages.send(nodeOf(raft.leader), { what: 'woken', group });
+      this.#options.controlMessages.send(nodeOf(raft.leader), { type: 'woken', group });
   }
 
   /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
@@ -149,20 +149,20 @@ export class Quiescence<Waiter> {
   }
 
   onControlMessage(from: number, message: QuiesceMessage, replica: Replica<Waiter>): void {
-    if (message.what === 'woken') {
+    if (message.type === 'woken') {
       this.onWork(replica);
       return;
     }
     const { raft, id: group } = replica.group;
     const { term, index } = message;
-    if (message.what === 'rest') {
+    if (message.type === 'rest') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
       if (!replica.isCaughtUp) {
         replica.group.applyNow(); // so that it can agree to the next request
         return;
       }
       this.#quiesce(replica);
-      this.#options.controlMessages.send(from, { what: 'rests', group, term, index });
+      this.#options.controlMessages.send(from, { type: 'rests', group, term, index });
       return;
     }
     const request = this.#requests.get(replica);
@@ -181,7 +181,7 @@ export class Quiescence<Waiter> {
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
     if (raft.conf.verdict(isReachable) !== 'won') return;
     this.#requests.set(replica, { index, term, pendingNodes });
-    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { what: 'rest', group, term, index });
+    for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'rest', group, term, index });
     if (pendingNodes.size === 0) this.#quiesce(replica);
   }
 

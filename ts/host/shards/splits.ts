@@ -1,6 +1,6 @@
 import type { GroupConf } from '../../proto/group-conf.js';
 import { ROLE } from '../../proto/group-conf.js';
-import { replicaOn } from '../../proto/replica-ids.js';
+import { makeReplicaId } from '../../proto/replica-ids.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 
 /** The parent's view of a group that a split has created. */
@@ -64,7 +64,7 @@ export function childConf(conf: GroupConf, parent: number, origin: ShardOrigin):
   return {
     ...conf,
     members: new Map(members),
-    nextId: Math.max(conf.nextId, replicaOn(0, 1)),
+    nextId: Math.max(conf.nextId, makeReplicaId(0, 1)),
     parent,
     origin,
     splitLimits: undefined,

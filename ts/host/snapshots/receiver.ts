@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import { encodeSnapshotWant, type SnapshotChunk, type SnapshotOffer } from '../../proto/snapshot-frames.js';
+import { encodeSnapshotAck, type SnapshotChunk, type SnapshotOffer } from '../../proto/snapshot-frames.js';
 import type { SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { SnapshotPoint } from '../../raft/ready.js';
@@ -86,15 +86,15 @@ export class SnapshotReceiver {
     });
   }
 
-  onChunk(from: number, { transfer, number }: SnapshotChunk, chunk: Uint8Array): void {
+  onChunk(from: number, { transfer, chunkIndex }: SnapshotChunk, chunk: Uint8Array): void {
     const incoming = this.#incoming;
     if (incoming === null || incoming.from !== from || incoming.offer.transfer !== transfer) return;
     // Ignore duplicate and out-of-order chunks. The sender times out, offers again, and learns where to resume.
-    if (number !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
+    if (chunkIndex !== incoming.nextChunk || incoming.pendingChunks >= PENDING_CHUNKS_MAX) return;
     incoming.nextChunk += 1;
     incoming.pendingChunks += 1;
     this.#options.snapshotTraffic.receivedBytes += chunk.length;
-    this.#options.files.receiveChunk(number, chunk, (error, next) => {
+    this.#options.files.receiveChunk(chunkIndex, chunk, (error, next) => {
       incoming.pendingChunks -= 1;
       if (next === null || this.#incoming !== incoming) this.#abandon(incoming, error);
       else this.#acknowledge(incoming, next);
@@ -188,8 +188,8 @@ export class SnapshotReceiver {
     logger.warn('refused a snapshot', { peer: from, group, index: offer.index, error });
   }
 
-  #reply(to: number, transfer: number, next: number, refused: string): void {
-    if (this.#options.network.send(to, encodeSnapshotWant({ group: this.#options.group, transfer, next, refused }), []))
+  #reply(to: number, transfer: number, nextChunk: number, rejection: string): void {
+    if (this.#options.network.send(to, encodeSnapshotAck({ group: this.#options.group, transfer, nextChunk, rejection }), []))
       this.#options.requestNetworkFlush();
   }
 }

@@ -1,9 +1,9 @@
 import type { Clock, Random } from '../../base/clock.js';
 import { KiB } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
-import { firstNumber } from '../../proto/peer-frames.js';
+import { randomInitialId } from '../../proto/peer-frames.js';
 import { nodeOf } from '../../proto/replica-ids.js';
-import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotWant } from '../../proto/snapshot-frames.js';
+import { encodeSnapshotChunk, encodeSnapshotOffer, type SnapshotAck } from '../../proto/snapshot-frames.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { Network } from '../../transport/network.js';
@@ -83,7 +83,7 @@ export class SnapshotSender {
 
   constructor(options: SnapshotSenderOptions) {
     this.#options = options;
-    this.#lastTransferId = firstNumber(options.random);
+    this.#lastTransferId = randomInitialId(options.random);
   }
 
   /** True while any follower needs a snapshot. */
@@ -130,25 +130,25 @@ export class SnapshotSender {
    * Handles a follower's acknowledgement or refusal.
    * @param from - The follower's node id.
    */
-  onResponse(from: number, { transfer: number, next, refused }: SnapshotWant): void {
+  onResponse(from: number, { transfer: number, nextChunk, rejection }: SnapshotAck): void {
     const transfer = [...this.#transfers.values()].find(({ to }) => nodeOf(to) === from);
     const { snapshot, phase } = transfer ?? { snapshot: null, phase: 'queued' };
     if (transfer === undefined || snapshot === null || phase === 'queued') return;
     // The follower sends transfer id 0 if it has lost both the snapshot and the transfer.
     const refersToAnyTransfer = number === 0 && phase === 'held';
     if (!refersToAnyTransfer && number !== transfer.id) return;
-    if (refused !== '') {
-      this.#fail(transfer, refused);
+    if (rejection !== '') {
+      this.#fail(transfer, rejection);
       return;
     }
-    if (phase === 'held' || next > snapshot.chunks || (phase === 'sending' && next < transfer.ackedChunks)) return;
-    if (phase === 'offered') transfer.nextChunk = next;
+    if (phase === 'held' || nextChunk > snapshot.chunks || (phase === 'sending' && nextChunk < transfer.ackedChunks)) return;
+    if (phase === 'offered') transfer.nextChunk = nextChunk;
     this.#setPhase(transfer, 'sending');
     transfer.unansweredOffers = 0;
-    transfer.ackedChunks = next;
-    transfer.nextChunk = Math.max(transfer.nextChunk, next);
+    transfer.ackedChunks = nextChunk;
+    transfer.nextChunk = Math.max(transfer.nextChunk, nextChunk);
     transfer.lastActivityAt = this.#options.clock.now();
-    if (next === snapshot.chunks) this.#complete(transfer, snapshot);
+    if (nextChunk === snapshot.chunks) this.#complete(transfer, snapshot);
     else this.#sendNextChunk(transfer, snapshot);
   }
 
@@ -233,7 +233,7 @@ export class SnapshotSender {
       this.#options.snapshotTraffic.rateLimiter.spend(bytes.length / this.logRetention.rateLimitFactor(to));
       transfer.nextChunk = chunk + 1;
       if (
-        this.#sendFrame(to, encodeSnapshotChunk({ group: this.#options.group, transfer: id, number: chunk }, bytes.length), [
+        this.#sendFrame(to, encodeSnapshotChunk({ group: this.#options.group, transfer: id, chunkIndex: chunk }, bytes.length), [
           bytes,
         ])
       ) {

@@ -140,7 +140,7 @@ export class SnapshotManager {
   onFrame(from: number, frame: SnapshotFrame, tail: Uint8Array): void {
     if ('offer' in frame) this.receiver.onOffer(from, frame.offer);
     else if ('chunk' in frame) this.receiver.onChunk(from, frame.chunk, tail);
-    else this.sender.onResponse(from, frame.want);
+    else this.sender.onResponse(from, frame.ack);
   }
 
   mayStep(message: SnapshotMessage): boolean {

@@ -10,7 +10,7 @@
 import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { bytesOfPrefix, hashOfToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
+import { prefixToBytes, hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
 import { type AccessPolicy, ANYBODY, type Identity, type KeyRange, type Need, OneKey, UNRESTRICTED } from './access.js';
 import { Allowance, Share } from './allowance.js';
 import { infoOf, ROOT, type StoredUser } from './user-table.js';
@@ -42,7 +42,7 @@ export class Accounts {
   readonly #isInDoubt = (): boolean => this.#clock.now() - this.#confirmedAt > TRUST_MS;
 
   constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
-    this.#rootHash = rootToken === undefined ? undefined : hashOfToken(rootToken);
+    this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
     this.#clock = clock;
     this.#unixMs = unixMs;
   }
@@ -56,7 +56,7 @@ export class Accounts {
     if (door === 'shared') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
-    const found = secret === '' ? this.#ofCertificate(certificate) : this.#ofHash(hashOfToken(secret));
+    const found = secret === '' ? this.#ofCertificate(certificate) : this.#ofHash(hashToken(secret));
     if (found === undefined && this.#byName === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
     return EraftError.is(found) || user === '' || user === found?.name ? found : undefined;
@@ -116,8 +116,8 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
 
 function accountOf(name: string, rights: Rights, clock: Clock): Account {
   const { admin, monitor, limits } = rights;
-  const write = rights.write.map(bytesOfPrefix);
-  const fence = { write, read: [...write, ...rights.read.map(bytesOfPrefix)] };
+  const write = rights.write.map(prefixToBytes);
+  const fence = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
   const may = (need: Need): boolean =>
     'keys' in need
       ? fence[need.right].some((prefix) => covers(prefix, need.keys))

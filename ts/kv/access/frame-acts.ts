@@ -3,11 +3,11 @@ import { jsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
 import { decodeError } from '../../proto/control-frames.js';
-import { FRAME, frameBody, requestOf } from '../../proto/frame.js';
+import { FRAME, frameBody, readRequestId } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
-import { decodeUsersRequest, idOfHash, type UsersRequest } from '../../proto/users.js';
+import { decodeUsersRequest, tokenIdFromHash, type UsersRequest } from '../../proto/users.js';
 import type { Caller } from './access.js';
 import type { Act } from './audit.js';
 
@@ -25,17 +25,17 @@ export class FrameActs {
   begin(caller: Caller, frame: Uint8Array): void {
     try {
       const act = this.#actOf(caller, frame);
-      if (act !== undefined) this.#open.set(requestOf(frame), caller.acts(act));
+      if (act !== undefined) this.#open.set(readRequestId(frame), caller.acts(act));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#open.set(requestOf(frame), caller.acts({ act: 'unreadable', details: { kind: frame[0] } }));
+      this.#open.set(readRequestId(frame), caller.acts({ act: 'unreadable', details: { kind: frame[0] } }));
     }
   }
 
   /** Logs the outcome if `response` completes an audited action, and returns whether it does. */
   end(answer: Uint8Array): boolean {
     if (this.isEmpty) return false;
-    const request = requestOf(answer);
+    const request = readRequestId(answer);
     this.#open.get(request)?.(answer[0] === FRAME.error ? decodeError(frameBody(answer)).code : 'ok');
     return this.#open.delete(request);
   }
@@ -53,7 +53,7 @@ export class FrameActs {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
-        return changeOf(request.what === 'limits' ? 'shards' : 'nodes', request, 'list');
+        return changeOf(request.type === 'limits' ? 'shards' : 'nodes', request, 'list');
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
@@ -63,7 +63,7 @@ export class FrameActs {
       case FRAME.users:
         return actOfUsers(decodeUsersRequest(frameBody(frame)));
       case FRAME.backup:
-        return decodeBackupRequest(frameBody(frame)).part === 0 ? { act: 'backup' } : undefined;
+        return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { act: 'backup' } : undefined;
       case FRAME.compact: {
         const before = this.#compaction;
         this.#compaction = decodeCompactRequest(frameBody(frame));
@@ -82,12 +82,12 @@ export class FrameActs {
 }
 
 /** Returns the audit action for a request, or undefined if its operation is `readOnlyOperation`. */
-function changeOf(subject: string, { what, ...details }: { readonly what: string }, question: string): Act | undefined {
-  return what === question ? undefined : { act: `${subject}.${what}`, details };
+function changeOf(subject: string, { type, ...details }: { readonly type: string }, question: string): Act | undefined {
+  return type === question ? undefined : { act: `${subject}.${type}`, details };
 }
 
 function actOfUsers(request: UsersRequest): Act | undefined {
   if (!('change' in request)) return undefined;
-  const { what, change: _, hash, ...details } = { hash: '', ...request };
-  return { act: `users.${what}`, details: hash === '' ? details : { ...details, id: idOfHash(hash) } };
+  const { type, change: _, hash, ...details } = { hash: '', ...request };
+  return { act: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
 }

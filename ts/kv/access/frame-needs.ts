@@ -2,11 +2,11 @@
 import { compareBytes } from '../../base/bytes.js';
 import { CHANGE, type ChangeRequest, decodeChangeRequest } from '../../proto/change-frames.js';
 import { COMMAND, type DecodedCommand, decodeCommands } from '../../proto/command-batch.js';
-import { decodeCutRequest, keysOf } from '../../proto/cut-frames.js';
+import { decodeCrossShardSnapshotRequest, decodeRange } from '../../proto/cut-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
-import { decodeReadHead, decodeReadKeys } from '../../proto/read-batch.js';
+import { decodeReadSummary, decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
@@ -30,7 +30,7 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
   switch (kind) {
     case FRAME.hello:
     case FRAME.shards:
-    case FRAME.closeView:
+    case FRAME.closeReadSnapshot:
       return [];
     case FRAME.write:
       return decodeCommands(body)
@@ -38,27 +38,27 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
         .map(needOfCommand);
     case FRAME.read: {
       const needs = decodeReadKeys(body).map((key) => needOfKey('read', key));
-      return decodeReadHead(body).linearizable ? needs : asStale(needs);
+      return decodeReadSummary(body).linearizable ? needs : asStale(needs);
     }
     case FRAME.scan: {
       const { first, end, linearizable } = decodeScanRequest(body);
       return [{ right: 'read', keys: { first, end }, isStale: !linearizable }];
     }
-    case FRAME.cut: {
-      const request = decodeCutRequest(body);
-      if (request.what === 'open') return request.ranges.map((range) => ({ right: 'read', keys: keysOf(range) }));
-      return request.what === 'close' ? [] : [ADMIN];
+    case FRAME.crossShardSnapshot: {
+      const request = decodeCrossShardSnapshotRequest(body);
+      if (request.type === 'open') return request.ranges.map((range) => ({ right: 'read', keys: decodeRange(range) }));
+      return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
       return needsOfWatch(decodeChangeRequest(body, group));
     case FRAME.status:
       return [OBSERVE];
     case FRAME.members:
-      return [decodeMembersRequest(body).what === 'list' ? OBSERVE : ADMIN];
+      return [decodeMembersRequest(body).type === 'list' ? OBSERVE : ADMIN];
     case FRAME.placement:
-      return [decodePlacementRequest(body).what === 'shards' ? OBSERVE : ADMIN];
+      return [decodePlacementRequest(body).type === 'shards' ? OBSERVE : ADMIN];
     case FRAME.users:
-      return decodeUsersRequest(body).what === 'whoami' ? [] : [ADMIN];
+      return decodeUsersRequest(body).type === 'whoami' ? [] : [ADMIN];
     default:
       return [ADMIN];
   }
@@ -70,10 +70,10 @@ function needOfCommand({ kind, key, value }: DecodedCommand): Need {
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
-function needsOfWatch({ first, end, unsent, kinds }: ChangeRequest): Need[] {
+function needsOfWatch({ first, end, nextUnsentKey, kinds }: ChangeRequest): Need[] {
   const range: Need = { right: 'read', keys: (kinds & ~OF_KEYS) === 0 ? { first, end } : ALL_KEYS };
-  if (unsent.length > 0) return [range, { right: 'read', keys: { first: unsent, end } }];
+  if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A lock waiter watches the secret id of its own lock request instead of a data key, so it needs no permission.
-  const isOwnTurn = kinds === 1 << CHANGE.turn && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+  const isOwnTurn = kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
   return isOwnTurn ? [] : [range];
 }

@@ -2,7 +2,7 @@
 import { EraftError } from '../../base/errors.js';
 import { encodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
-import { decodeMembersRequest, tokenOfMembersRequest } from '../../proto/members.js';
+import { decodeMembersRequest, decodeJoinToken } from '../../proto/members.js';
 import { malformed } from '../../proto/table.js';
 import type { Guest } from '../../transport/network.js';
 import type { Requester } from '../requester.js';
@@ -23,7 +23,7 @@ interface Service {
 export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): void {
   const { kind, group, request } = readFrameHeader(frame);
   const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
-  if (asked?.what !== 'join') throw malformed('a request other than join on the peer port');
+  if (asked?.type !== 'join') throw malformed('a request other than join on the peer port');
   const caller = guest.node ? asNode(service, guest.node, asked.id) : asAnybody(service, frame);
   if (EraftError.is(caller)) guest.answer(encodeError(caller, group, request));
   else pass(service, frame, guest, caller);
@@ -55,7 +55,7 @@ function asNode({ access }: Service, node: number, asked: number | undefined): C
 }
 
 function asAnybody({ access }: Service, frame: Uint8Array): Caller | EraftError {
-  const secret = tokenOfMembersRequest(frameBody(frame));
+  const secret = decodeJoinToken(frameBody(frame));
   const caller = access.identify({ door: 'peer', from: {}, credentials: secret ? { user: '', secret } : undefined });
   if (EraftError.is(caller)) return caller;
   const refusal = caller.refusal(needsOfFrame, frame);

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { DEFAULT_GROUP, FRAME } from '../../proto/frame.js';
+import { META_GROUP, FRAME } from '../../proto/frame.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
 import type { KvContext } from '../context.js';
@@ -81,8 +81,8 @@ export class UserDesk {
       await this.#tellAll();
       return { users: users.filter(({ name }) => name === request.name).map(userOf) };
     }
-    if (request.what === 'whoami') return pending.from.caller?.whoami ?? ANYBODY;
-    if (request.what === 'list') return { users: (await this.#row.newest()).table.users.map(userOf) };
+    if (request.type === 'whoami') return pending.from.caller?.whoami ?? ANYBODY;
+    if (request.type === 'list') return { users: (await this.#row.newest()).table.users.map(userOf) };
     await this.#news?.refresh();
     return {};
   }
@@ -119,7 +119,7 @@ export class UserDesk {
     const { id, ids } = this.#context.host.membership;
     const tell = (node: number): Promise<void> =>
       new Promise((resolve) => {
-        const frame = encodeJson({ what: 'refresh' }, FRAME.users, DEFAULT_GROUP, 0);
+        const frame = encodeJson({ what: 'refresh' }, FRAME.users, META_GROUP, 0);
         if (!this.#askPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
       });
     await Promise.allSettled([this.#news?.refresh(), ...ids.filter((node) => node !== id).map(tell)]);

@@ -4,7 +4,7 @@ import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
 import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import { answerTo } from '../admin/system-rows.js';
 import type { KvContext } from '../context.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
@@ -24,7 +24,7 @@ export class UserRow {
 
   /** Reads the table linearizably, which requires a quorum of the meta group. */
   async newest(): Promise<UserVersion> {
-    return this.#versionOf(await answerTo(this.#context.ask, encodeUsersScan(false), FRAME.page));
+    return this.#versionOf(await answerTo(this.#context.ask, encodeUsersScan(false), FRAME.scanPage));
   }
 
   /** Reads the table as this node has applied it. */
@@ -37,13 +37,13 @@ export class UserRow {
   }
 
   async newestRevision(): Promise<number> {
-    return revisionOf(await answerTo(this.#context.ask, encodeUsersScan(true), FRAME.page));
+    return revisionOf(await answerTo(this.#context.ask, encodeUsersScan(true), FRAME.scanPage));
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
   async replace(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
-    const results = new ResultReader(await answerTo(this.#context.ask, frame, FRAME.written));
+    const results = new ResultReader(await answerTo(this.#context.ask, frame, FRAME.writeReply));
     return results.next() && results.number === 1;
   }
 
@@ -52,7 +52,7 @@ export class UserRow {
     const { host, machine } = this.#context;
     return new Promise((resolve, reject) => {
       const tag = host.tags.register((status, bytes, start, end) => {
-        if (status === 0) resolve(copyOf(bytes, start, end - start));
+        if (status === 0) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);

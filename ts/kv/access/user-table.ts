@@ -2,9 +2,9 @@
 import { EraftError } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import {
-  checkedName,
-  checkedRights,
-  idOfHash,
+  validateUserName,
+  validateRights,
+  tokenIdFromHash,
   NO_RIGHTS,
   type Rights,
   type TokenInfo,
@@ -40,7 +40,7 @@ const CHANGES_KEPT = 1_024;
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
 export function infoOf({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
-  return { id: idOfHash(hash), createdAt, expiresAt };
+  return { id: tokenIdFromHash(hash), createdAt, expiresAt };
 }
 
 export function userOf({ name, rights, tokens }: StoredUser): User {
@@ -57,8 +57,8 @@ export function decodeUserTable(row: Uint8Array): UserTable | undefined {
       expiresAt: expiresAt === null ? null : Number(expiresAt) || 0,
     });
     const checked = users.map(({ name, rights, tokens }) => ({
-      name: checkedName(name),
-      rights: { ...NO_RIGHTS, ...checkedRights(rights) },
+      name: validateUserName(name),
+      rights: { ...NO_RIGHTS, ...validateRights(rights) },
       tokens: tokens.map(tokenOf),
     }));
     return { users: checked, changes: changes.map(String) };
@@ -86,10 +86,10 @@ function changedUser({ users }: UserTable, request: UserChange, now: number): St
   const user = users.find((each) => each.name === name);
   if (RESERVED.includes(name)) refuse(`the name ${name} is reserved: choose another`);
   if (user === undefined) {
-    if (request.what !== 'add') refuse(`user ${name} does not exist`);
+    if (request.type !== 'add') refuse(`user ${name} does not exist`);
     return { name, rights: { ...NO_RIGHTS, ...request.rights }, tokens: [] };
   }
-  switch (request.what) {
+  switch (request.type) {
     case 'add':
       return refuse(`user ${name} already exists`);
     case 'update':
@@ -100,14 +100,14 @@ function changedUser({ users }: UserTable, request: UserChange, now: number): St
       if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash))) refuse('the token is already in use');
       return { ...user, tokens: issued(user, request, now) };
     case 'revoke': {
-      const tokens = user.tokens.filter(({ hash }) => idOfHash(hash) !== request.id);
+      const tokens = user.tokens.filter(({ hash }) => tokenIdFromHash(hash) !== request.id);
       return tokens.length < user.tokens.length ? { ...user, tokens } : refuse(`${name} has no token ${request.id}`);
     }
   }
 }
 
 /** Returns the user's tokens with the new token added and expired tokens removed. */
-function issued(user: StoredUser, request: UserChange & { readonly what: 'issue' }, now: number): StoredToken[] {
+function issued(user: StoredUser, request: UserChange & { readonly type: 'issue' }, now: number): StoredToken[] {
   const { hash, ttlMs, retireMs } = request;
   const retired = (token: StoredToken): StoredToken =>
     retireMs === undefined

@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import { type GroupConf, ROLE } from '../../proto/group-conf.js';
 import {
-  type Change,
+  type MembershipChange,
   decodeMembersRequest,
   encodeMembersReply,
   type MembersReply,
@@ -39,26 +39,26 @@ export class MemberDesk {
   take(body: Uint8Array, pending: Pending): boolean {
     const request = decodeMembersRequest(body);
     const { host } = this.#context;
-    if (request.what === 'lead' && request.id !== host.membership.id) {
+    if (request.type === 'lead' && request.id !== host.membership.id) {
       this.#handOverTo(request.id);
       return false;
     }
-    if (request.what === 'list' || request.what === 'lead') {
+    if (request.type === 'list' || request.type === 'lead') {
       // Respond at the end of the turn, so that an in-process client that polls in a loop cannot starve the event loop.
       this.#context.clock.endOfTurn(() => this.#reply(pending, host.membership.conf));
       return true;
     }
     const kind = kindOf(this.#founders);
-    if (request.what === 'join' && (request.kind ?? 'store') !== kind)
+    if (request.type === 'join' && (request.kind ?? 'store') !== kind)
       throw new EraftError(
         'ERAFT_WRONG_CLUSTER',
         `cannot join: the cluster at this address runs ${KIND_NAMES[kind]}. Check the address`,
       );
-    if (request.what === 'join' && host.membership.addressOf(host.membership.id) === '') {
+    if (request.type === 'join' && host.membership.addressOf(host.membership.id) === '') {
       const why = `peers cannot reach node ${host.membership.id}, because it was started without --peer-listen (option: listen)`;
       throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${why}. Restart that node with the option`);
     }
-    if (request.what === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
+    if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
       throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
     pending.waitsFor = this.#whatFor(this.#takesAway(request) ? request.id : 0);
     pending.fate = 'in-doubt';
@@ -69,7 +69,7 @@ export class MemberDesk {
     };
     const change = (): void => {
       const isUsed = (node: number): boolean => this.#placement.isUsed(node);
-      const wanted = request.what === 'join' ? { ...request, hostsShards: isUsed } : request;
+      const wanted = request.type === 'join' ? { ...request, hostsShards: isUsed } : request;
       // The change may be queued for a long time behind a joining node. During that time the first split can place
       // shards on the drained node, so the last argument checks again that the node is empty.
       host.changes.request(wanted, isWanted, done, () => !this.#takesAway(request) || !isUsed(request.id));
@@ -86,9 +86,9 @@ export class MemberDesk {
     return true;
   }
 
-  #takesAway(request: Change): request is Change & { what: 'remove' | 'replace' } {
+  #takesAway(request: MembershipChange): request is MembershipChange & { type: 'remove' | 'replace' } {
     const { members } = this.#context.host.membership.conf;
-    return (request.what === 'remove' || request.what === 'replace') && members.has(request.id);
+    return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
   }
 
   #empty(node: number, isWanted: () => boolean, pending: Pending, then: () => void): void {
@@ -141,7 +141,7 @@ export class MemberDesk {
     const { clusterId, index } = this.#context.host.membership;
     const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#node(conf, id));
     const { nextId, voters, level, splitLimits } = conf;
-    const reply: MembersReply = { cluster: clusterId, founders: this.#founders, index, nextId, voters, level, splitLimits, nodes };
+    const reply: MembersReply = { cluster: clusterId, bootstrapId: this.#founders, index, nextId, voters, level, splitLimits, nodes };
     pending.reply(encodeMembersReply(reply, pending.group, pending.request));
   }
 

@@ -58,20 +58,20 @@ export class PlacementDesk {
     const isWanted = (): boolean => !pending.abandoned();
     this.#controller.ask(request, isWanted, (outcome) => {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, number));
-      else if (request.what === 'outgrown')
+      else if (request.type === 'outgrown')
         pending.fail(outcome); // an internal split request: the rejection metric counts only client requests
       else this.#context.reject(pending, outcome);
     });
   }
 
   #whyLate(request: PlacementRequest): string {
-    if (request.what !== 'move' && request.what !== 'lead') return `${LATE}. Retry`;
+    if (request.type !== 'move' && request.type !== 'lead') return `${LATE}. Retry`;
     const { shard } = request;
     if (this.#context.host.shardMap.find(shard)?.leader === 0)
       return `${LATE}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
-    if (request.what === 'lead' && this.#context.host.hasBrokenLink(request.node))
+    if (request.type === 'lead' && this.#context.host.hasBrokenLink(request.node))
       return `${LATE}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
-    const nodes = request.what === 'move' ? request.nodes : [request.node];
+    const nodes = request.type === 'move' ? request.nodes : [request.node];
     const obstacle = nodes.map((id) => this.#whyUnfit(id)).find((why) => why !== '');
     return obstacle === undefined ? `${LATE}. Retry` : `${LATE}: ${obstacle}, or choose another node`;
   }

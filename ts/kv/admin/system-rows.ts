@@ -23,7 +23,7 @@ export class SystemRows implements Rows {
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
       const count = Math.min(PAGE_ROWS, limit - rows.size);
-      const answer = await answerTo(this.#ask, encodeSystemScan(first, end, count, reverse), FRAME.page);
+      const answer = await answerTo(this.#ask, encodeSystemScan(first, end, count, reverse), FRAME.scanPage);
       const { entries, more } = decodeScanPage(answer);
       let last = '';
       while (entries.next()) {
@@ -47,7 +47,7 @@ export class SystemRows implements Rows {
   }
 
   async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
-    const results = new ResultReader(await answerTo(this.#ask, encodeSystemWrite(commands, absent), FRAME.written));
+    const results = new ResultReader(await answerTo(this.#ask, encodeSystemWrite(commands, absent), FRAME.writeReply));
     if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { type BackupRequest, encodeBackupReply, NO_PART } from '../../proto/backup-frames.js';
+import { type BackupRequest, encodeBackupReply, END_OF_BACKUP } from '../../proto/backup-frames.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
 import type { Requester } from '../requester.js';
@@ -93,18 +93,18 @@ export class Backups {
   }
 
   /** Handles a backup request that is addressed to this node, or to no particular node. */
-  take({ backup: id, part, cut = 0 }: BackupRequest, pending: Pending): void {
+  take({ backup: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: Pending): void {
     const { clock, host } = this.#context;
     const answer = (data: Uint8Array): void =>
-      pending.reply(encodeBackupReply({ replica: host.membership.id, data }, pending.group, pending.request));
-    if (part === NO_PART) {
+      pending.reply(encodeBackupReply({ node: host.membership.id, data }, pending.group, pending.request));
+    if (chunkIndex === END_OF_BACKUP) {
       this.#end(id);
       answer(new Uint8Array(0));
       return;
     }
-    const backup = this.#backups.get(id) ?? this.#begin(id, part, cut, pending.group);
+    const backup = this.#backups.get(id) ?? this.#begin(id, chunkIndex, crossShardSnapshotId, pending.group);
     backup.askedBy(pending, clock.now());
-    backup.part(part).then(answer, (error: EraftError) => {
+    backup.part(chunkIndex).then(answer, (error: EraftError) => {
       this.#end(id);
       this.#context.reject(pending, error);
     });

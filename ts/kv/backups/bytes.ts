@@ -1,8 +1,8 @@
 import { EraftError } from '../../base/errors.js';
-import { type BackupReply, decodeBackupReply, encodeBackupRequest, NO_PART } from '../../proto/backup-frames.js';
+import { type BackupReply, decodeBackupReply, encodeBackupRequest, END_OF_BACKUP } from '../../proto/backup-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
-import { isOfCluster } from '../../proto/snapshot-header.js';
+import { holdsSystemKeys } from '../../proto/snapshot-header.js';
 import { UserRow } from '../access/user-row.js';
 import { answerTo } from '../answer.js';
 import type { KvContext } from '../context.js';
@@ -58,7 +58,7 @@ export class BackupBytes {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
     const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && goOn();
     const begin = yield* this.#patiently(() => this.#ofFirstGroup(), mayRetry);
-    if (begin !== undefined && !isOfCluster(begin)) return;
+    if (begin !== undefined && !holdsSystemKeys(begin)) return;
     const { id, shards } = await this.#cutter.take([{ first: '', end: '' }], goOn, onShard);
     try {
       for (const { group, node } of shards) {
@@ -130,14 +130,14 @@ export class BackupBytes {
     const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
     let isWhole = false;
     try {
-      for (let part = 0; ; part++) {
-        const reply = await this.#part(encodeBackupRequest({ backup, replica, part, cut }, group), part);
+      for (let chunkIndex = 0; ; chunkIndex++) {
+        const reply = await this.#part(encodeBackupRequest({ backup, node: replica, chunkIndex, crossShardSnapshotId: cut }, group), chunkIndex);
         isWhole = reply.data.length === 0;
         if (isWhole) return;
         yield reply.data;
       }
     } finally {
-      const end = encodeBackupRequest({ backup, replica, part: NO_PART }, group);
+      const end = encodeBackupRequest({ backup, node: replica, chunkIndex: END_OF_BACKUP }, group);
       if (!isWhole) this.#context.ask(end, { alive: true, reply: () => undefined });
     }
   }
@@ -148,7 +148,7 @@ export class BackupBytes {
     const until = clock.now() + SILENCE_MS;
     for (;;) {
       try {
-        return await this.#answer(frame, FRAME.backupPart, (body) => {
+        return await this.#answer(frame, FRAME.backupChunk, (body) => {
           const reply = decodeBackupReply(body);
           return { ...reply, data: reply.data.slice() };
         });
@@ -167,7 +167,7 @@ export class BackupBytes {
 
   /** Sends a revision probe, and returns the revision in its response. */
   #look(frame: Uint8Array): Promise<number> {
-    return this.#answer(frame, FRAME.page, (body) => decodeScanPage(body).revision);
+    return this.#answer(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
   }
 
   #answer<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {

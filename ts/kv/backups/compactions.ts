@@ -34,15 +34,15 @@ export class Compactions {
       known.askedAt = now;
       return known.found;
     }
-    const { id: replica } = this.#context.host.membership;
-    const begun: Job = { askedAt: now, found: { replica, state: 'making' } };
+    const { id: node } = this.#context.host.membership;
+    const begun: Job = { askedAt: now, found: { node, state: 'making' } };
     this.#jobs.set(job, begun);
     this.#desk.compact().then(
       ({ index, bytes }) => {
-        begun.found = { replica, state: 'made', index, bytes };
+        begun.found = { node, state: 'made', index, bytes };
       },
       (error: Error) => {
-        begun.found = { replica, state: 'failed', problem: error.message };
+        begun.found = { node, state: 'failed', problem: error.message };
       },
     );
     return begun.found;
@@ -60,10 +60,10 @@ export class Compactions {
   }
 
   #of(replica: ReplicaId, job: number, timeoutMs: number): Promise<Compaction> {
-    const silent: Compaction = { replica, state: 'unreachable' };
+    const silent: Compaction = { node: replica, state: 'unreachable' };
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void => {
-        const [found] = frame[0] === FRAME.compacted ? decodeCompactReply(frameBody(frame)) : [];
+        const [found] = frame[0] === FRAME.compactReply ? decodeCompactReply(frameBody(frame)) : [];
         resolve(found ?? silent);
       };
       if (!this.#ask(encodeCompactRequest(job), { alive: true, reply }, replica, timeoutMs)) resolve(silent);

@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import type { Callback, SnapshotFiles, SnapshotInfo } from '../../host/snapshots/files.js';
-import { DEFAULT_GROUP } from '../../proto/frame.js';
+import { META_GROUP } from '../../proto/frame.js';
 
 /** The part of `MultiRaft` that the handler uses. */
 export interface SnapshotMaker {
@@ -33,7 +33,7 @@ export class SnapshotDesk {
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */
   async *backup(group: number, cut = 0): AsyncGenerator<Uint8Array, void, undefined> {
-    const files = this.#host.snapshotsOf(cut === 0 ? group : DEFAULT_GROUP)?.files;
+    const files = this.#host.snapshotsOf(cut === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
     const stream = await settled<number>((done) => files.openStream(done, { cut, group }));
     try {

@@ -1,9 +1,9 @@
 // Handles cross-shard snapshot requests, and tracks the snapshots that clients hold. Clients take no part in the
 // snapshot protocol itself, so a slow client cannot block writes.
 import { EraftError } from '../../base/errors.js';
-import { type Cut, type CutRange, type CutRequest, encodeCut, NO_CUT } from '../../proto/cut-frames.js';
+import { type CrossShardSnapshot, type HexKeyRange, type CrossShardSnapshotRequest, encodeCrossShardSnapshot, EMPTY_SNAPSHOT } from '../../proto/cut-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { decodeReadHead } from '../../proto/read-batch.js';
+import { decodeReadSummary } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { malformed } from '../../proto/table.js';
 import { asEraftError } from '../answer.js';
@@ -55,27 +55,27 @@ export class CutDesk {
   }
 
   /** @throws ERAFT_BAD_REQUEST */
-  take(request: CutRequest, pending: Pending): void {
+  take(request: CrossShardSnapshotRequest, pending: Pending): void {
     const node = pending.from instanceof PeerRequester ? pending.from.reader.node : 0;
-    if (node === 0 && !['open', 'look', 'close'].includes(request.what))
+    if (node === 0 && !['open', 'look', 'close'].includes(request.type))
       throw malformed('a cross-shard snapshot step, which only nodes may send');
     this.#answer(request, pending, node)
-      .then((cut) => pending.reply(encodeCut(cut, pending.group, pending.request)))
+      .then((cut) => pending.reply(encodeCrossShardSnapshot(cut, pending.group, pending.request)))
       .catch((error) => this.#context.reject(pending, asEraftError(error)));
   }
 
   /** @param node - The requesting node. Zero if the request comes from a client. */
-  async #answer(request: CutRequest, pending: Pending, node: number): Promise<Cut> {
-    if (request.what === 'open') return await this.#open(request.ranges, request.brief, pending);
-    if (request.what === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
-    if (request.what === 'close') {
-      this.#end(this.#ticketsOf(pending.from, request.id).find(({ brief }) => brief === request.brief));
-      return NO_CUT;
+  async #answer(request: CrossShardSnapshotRequest, pending: Pending, node: number): Promise<CrossShardSnapshot> {
+    if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
+    if (request.type === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
+    if (request.type === 'close') {
+      this.#end(this.#ticketsOf(pending.from, request.id).find(({ brief }) => brief === request.isShortLived));
+      return EMPTY_SNAPSHOT;
     }
-    return { ...NO_CUT, makers: await this.#holds.step(request, node) };
+    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#holds.step(request, node) };
   }
 
-  async #open(ranges: readonly CutRange[], brief: boolean, pending: Pending): Promise<Cut> {
+  async #open(ranges: readonly HexKeyRange[], brief: boolean, pending: Pending): Promise<CrossShardSnapshot> {
     if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
     const ticket = { from: pending.from, brief, id: 0, until: 0 };
     this.#admit(ticket);
@@ -122,8 +122,8 @@ export class CutDesk {
     const { host, clock } = this.#context;
     const { forwards, shards, viewIdleMs } = this.#parts;
     const body = frameBody(frame);
-    const head = pending.kind === FRAME.read ? decodeReadHead(body) : null;
-    if (head === null ? pending.kind !== FRAME.scan : !head.ofCut) return false;
+    const head = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
+    if (head === null ? pending.kind !== FRAME.scan : !head.isFromCrossShardSnapshot) return false;
     const id = head?.minRevision ?? decodeScanRequest(body).snapshot;
     const node = this.cutter.nodeOf(id, pending.group) ?? (this.#holds.has(id) ? host.membership.id : 0);
     if (node === 0) return false;

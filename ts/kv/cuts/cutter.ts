@@ -5,13 +5,13 @@
 // request frames and tracks which client holds which snapshot.
 import { EraftError } from '../../base/errors.js';
 import {
-  byFirst,
-  type Cut,
-  type CutRange,
-  type CutShard,
-  type CutStep,
-  decodeCut,
-  encodeCutRequest,
+  compareByFirstKey,
+  type CrossShardSnapshot,
+  type HexKeyRange,
+  type PinnedShard,
+  type SnapshotStep,
+  decodeCrossShardSnapshot,
+  encodeCrossShardSnapshotRequest,
 } from '../../proto/cut-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { answerTo } from '../answer.js';
@@ -37,7 +37,7 @@ export type AskPeer = (frame: Uint8Array, from: Requester, to: number, deadlineM
 
 /** A caller that is waiting for the next snapshot. */
 interface Wish {
-  readonly shards: readonly CutShard[];
+  readonly shards: readonly PinnedShard[];
   readonly goOn: () => boolean;
   readonly resolve: (id: number) => void;
   readonly reject: (error: unknown) => void;
@@ -77,7 +77,7 @@ export class Cutter {
    * @param isWanted - Called before each retry. Returns false to give up.
    * @param onShard - Called with the shard that is being waited for, or with zero if there is none.
    */
-  async take(ranges: readonly CutRange[], goOn: () => boolean, onShard: (group: number) => void): Promise<Cut> {
+  async take(ranges: readonly HexKeyRange[], goOn: () => boolean, onShard: (group: number) => void): Promise<CrossShardSnapshot> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
         const shards = await survey(this.#context, ranges, onShard);
@@ -99,7 +99,7 @@ export class Cutter {
     const made = this.#made.get(id);
     if (made === undefined || --made.users > 0) return;
     this.#made.delete(id);
-    this.#tell(made.nodes.values(), { what: 'drop', id });
+    this.#tell(made.nodes.values(), { type: 'drop', id });
   }
 
   /** Returns the node that holds the read snapshot of `group`. */
@@ -115,7 +115,7 @@ export class Cutter {
     for (const [id, made] of this.#made) {
       if (now - made.keptAt < KEPT_MS / 10) continue;
       made.keptAt = now;
-      this.#tell(made.nodes.values(), { what: 'keep', id });
+      this.#tell(made.nodes.values(), { type: 'keep', id });
     }
   }
 
@@ -158,17 +158,17 @@ export class Cutter {
   // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
   //          barrier that times out early invalidates the snapshot.
   // Tested:  test/scenarios/shards/cuts.test.ts
-  async #make(shards: readonly CutShard[], users: number): Promise<number> {
+  async #make(shards: readonly PinnedShard[], users: number): Promise<number> {
     const { clock, random } = this.#context;
     const id = ID_MIN + Math.floor(random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
     const leaders = [...new Set(shards.map(({ node }) => node))];
-    const all = (step: (node: number) => CutStep) => Promise.all(leaders.map((node) => this.#ask(node, step(node))));
+    const all = (step: (node: number) => SnapshotStep) => Promise.all(leaders.map((node) => this.#ask(node, step(node))));
     try {
-      await all((leader) => ({ what: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
-      await all(() => ({ what: 'pin', id }));
-      this.#makers = Math.max(1, ...(await all(() => ({ what: 'confirm', id }))));
+      await all((leader) => ({ type: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
+      await all(() => ({ type: 'pin', id }));
+      this.#makers = Math.max(1, ...(await all(() => ({ type: 'confirm', id }))));
     } catch (error) {
-      this.#tell(leaders, { what: 'drop', id });
+      this.#tell(leaders, { type: 'drop', id });
       throw error;
     }
     const nodes = new Map(shards.map(({ group, node }) => [group, node]));
@@ -177,18 +177,18 @@ export class Cutter {
   }
 
   /** Runs one step on `node`. Returns the number of active coordinators that the node has seen. */
-  async #ask(node: number, step: CutStep): Promise<number> {
+  async #ask(node: number, step: SnapshotStep): Promise<number> {
     if (this.#closed !== null) throw this.#closed;
     if (node === this.#context.host.membership.id) return await this.#holds.step(step, node);
     const ask = (from: Requester): void => {
-      if (!this.#askPeer(encodeCutRequest(step), from, node, HOLD_MS))
+      if (!this.#askPeer(encodeCrossShardSnapshotRequest(step), from, node, HOLD_MS))
         throw new EraftError('ERAFT_UNAVAILABLE', `cannot take a cross-shard snapshot: node ${node}, which leads one of the shards, is unreachable`);
     };
-    return await answerTo(ask, FRAME.cutReply, (body) => decodeCut(body).makers ?? 1);
+    return await answerTo(ask, FRAME.crossShardSnapshotReply, (body) => decodeCrossShardSnapshot(body).activeCoordinators ?? 1);
   }
 
   /** Sends a step without waiting for responses. A node that misses it drops the snapshot after a timeout. */
-  #tell(nodes: Iterable<number>, step: CutStep): void {
+  #tell(nodes: Iterable<number>, step: SnapshotStep): void {
     for (const node of new Set(nodes)) this.#ask(node, step).catch(() => undefined);
   }
 
@@ -202,13 +202,13 @@ export class Cutter {
  *
  * @throws EraftError if two requests disagree on a shard's leader or range.
  */
-function unionOf(wishes: readonly Wish[]): CutShard[] {
-  const all = new Map<number, CutShard>();
+function unionOf(wishes: readonly Wish[]): PinnedShard[] {
+  const all = new Map<number, PinnedShard>();
   for (const shard of wishes.flatMap(({ shards }) => shards)) {
     const { node, end } = all.get(shard.group) ?? shard;
     if (node !== shard.node || end !== shard.end)
       throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split or changed its leader`);
     all.set(shard.group, shard);
   }
-  return [...all.values()].sort(byFirst);
+  return [...all.values()].sort(compareByFirstKey);
 }

@@ -2,9 +2,9 @@
 // and the safety argument.
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
-import { type CutShard, type CutStep, hexOf } from '../../proto/cut-frames.js';
+import { type PinnedShard, type SnapshotStep, toHex } from '../../proto/cut-frames.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
-import { CONSISTENCY, ReadScratch } from '../../proto/read-batch.js';
+import { CONSISTENCY, ReadKeyBuffer } from '../../proto/read-batch.js';
 import { answerTo } from '../answer.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
@@ -21,7 +21,7 @@ const CUTS_MAX = 4_096;
 /** A node counts as an active coordinator for this long after it last started a snapshot. */
 const MAKER_MS = 3 * HOLD_MS;
 
-const NO_KEYS = new ReadScratch().frame(CONSISTENCY.linearizable, 0, 0);
+const NO_KEYS = new ReadKeyBuffer().frame(CONSISTENCY.linearizable, 0, 0);
 
 /** A shard, and the term in which this node leads it. */
 interface Led {
@@ -80,7 +80,7 @@ export class Holds {
    * Checks, without blocking writes, that the shard could join a snapshot promptly. When it resolves, keys whose TTL
    * has passed have expired.
    */
-  async look(group: number): Promise<CutShard> {
+  async look(group: number): Promise<PinnedShard> {
     const { clock, host } = this.#context;
     const led = this.#led(group);
     const { raft, applier } = led.shard.group;
@@ -107,19 +107,19 @@ export class Holds {
    * @returns The number of active coordinators that this node has seen.
    * @throws EraftError (rejects) if the snapshot is invalid.
    */
-  async step(step: CutStep, maker: number): Promise<number> {
+  async step(step: SnapshotStep, maker: number): Promise<number> {
     const { id } = step;
-    if (step.what === 'drain') this.#makers.set(maker, this.#context.clock.now());
-    if (step.what === 'drain') await this.#drain(id, step.shards);
-    else if (step.what === 'pin') await this.#pin(id);
-    else if (step.what === 'confirm') await this.#confirm(id);
-    else if (step.what === 'drop') this.#drop(id);
+    if (step.type === 'drain') this.#makers.set(maker, this.#context.clock.now());
+    if (step.type === 'drain') await this.#drain(id, step.shards);
+    else if (step.type === 'pin') await this.#pin(id);
+    else if (step.type === 'confirm') await this.#confirm(id);
+    else if (step.type === 'drop') this.#drop(id);
     else if (this.has(id)) this.#keep(id);
     return this.#makers.size;
   }
 
   /** Stops granting transaction locks, and waits until the existing ones are resolved. Other writes continue. */
-  async #drain(id: number, shards: readonly CutShard[]): Promise<void> {
+  async #drain(id: number, shards: readonly PinnedShard[]): Promise<void> {
     const { clock } = this.#context;
     if (this.#holds.has(id) || this.#holds.size + this.#kept.size >= CUTS_MAX)
       throw new EraftError('ERAFT_OVERLOADED', `too many snapshot scans and backups are open on this node (limit: ${CUTS_MAX}). Retry later`);
@@ -229,7 +229,7 @@ export class Holds {
     writeFrameHeader(frame, 0, FRAME.read, id, 0, HOLD_MS);
     await answerTo(
       (from) => this.#context.ask(frame, from),
-      FRAME.values,
+      FRAME.readReply,
       () => undefined,
     );
     if (!leads(led)) throw deposed(id);
@@ -238,7 +238,7 @@ export class Holds {
   /** Returns the names of the transaction locks that the shard holds as a participant. */
   #lentBy(group: number): string[] {
     const loans = this.#context.machine.transactionLocks(group);
-    return loans.filter(({ home }) => home !== group).map(({ name }) => hexOf(name));
+    return loans.filter(({ home }) => home !== group).map(({ name }) => toHex(name));
   }
 
   #led(group: number): Led {
@@ -250,7 +250,7 @@ export class Holds {
   #rangeOf(group: number): { readonly first: string; readonly end: string } {
     const place = this.#context.machine.keyRange(group);
     if (place === null || place.system) throw spoilt(group, 'has split');
-    return { first: hexOf(place.start), end: hexOf(place.end) };
+    return { first: toHex(place.start), end: toHex(place.end) };
   }
 
   #holdOf(id: number): Hold {

@@ -3,16 +3,16 @@
 import { compareBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import {
-  byFirst,
-  type CutRange,
-  type CutShard,
-  decodeCut,
-  encodeCutRequest,
-  keysOf,
-  shardWith,
+  compareByFirstKey,
+  type HexKeyRange,
+  type PinnedShard,
+  decodeCrossShardSnapshot,
+  encodeCrossShardSnapshotRequest,
+  decodeRange,
+  findShardForKey,
 } from '../../proto/cut-frames.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
-import { placeOf, type ShardMap } from '../../proto/shard-map.js';
+import { shardIndexOf, type ShardMap } from '../../proto/shard-map.js';
 import { answerTo } from '../answer.js';
 import type { KvContext } from '../context.js';
 import { HOLD_MS } from './holds.js';
@@ -26,20 +26,20 @@ import { HOLD_MS } from './holds.js';
  */
 export async function survey(
   context: KvContext,
-  ranges: readonly CutRange[],
+  ranges: readonly HexKeyRange[],
   onShard: (group: number) => void,
-): Promise<CutShard[]> {
+): Promise<PinnedShard[]> {
   const groups = groupsOf(context.host.shardMap.map, ranges);
-  const shards: CutShard[] = [];
+  const shards: PinnedShard[] = [];
   let isOver = false;
   const tell = (): void => {
     const [group] = groups;
     if (group !== undefined && !isOver) onShard(group);
   };
   const look = async (group: number): Promise<void> => {
-    const frame = encodeCutRequest({ what: 'look' });
-    writeFrameHeader(frame, 0, FRAME.cut, group, 0, HOLD_MS);
-    const found = await answerTo((from) => context.ask(frame, from), FRAME.cutReply, decodeCut);
+    const frame = encodeCrossShardSnapshotRequest({ type: 'look' });
+    writeFrameHeader(frame, 0, FRAME.crossShardSnapshot, group, 0, HOLD_MS);
+    const found = await answerTo((from) => context.ask(frame, from), FRAME.crossShardSnapshotReply, decodeCrossShardSnapshot);
     shards.push(...found.shards);
     groups.delete(group);
     tell();
@@ -48,15 +48,15 @@ export async function survey(
   await Promise.all([...groups].map(look)).finally(() => {
     isOver = true;
   });
-  shards.sort(byFirst);
+  shards.sort(compareByFirstKey);
   if (ranges.every((range) => covers(shards, range))) return shards;
   throw new EraftError('ERAFT_UNAVAILABLE', 'a shard has split, and the shard map of this node does not include the new shard yet');
 }
 
-function groupsOf(map: ShardMap, ranges: readonly CutRange[]): Set<number> {
+function groupsOf(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
   const groups = new Set<number>();
-  for (const { first, end } of ranges.map(keysOf)) {
-    for (let i = placeOf(map, first); ; i++) {
+  for (const { first, end } of ranges.map(decodeRange)) {
+    for (let i = shardIndexOf(map, first); ; i++) {
       const shard = map.shards[i];
       if (shard === undefined || (end.length > 0 && compareBytes(shard.start, end) >= 0)) break;
       groups.add(shard.group);
@@ -65,8 +65,8 @@ function groupsOf(map: ShardMap, ranges: readonly CutRange[]): Set<number> {
   return groups;
 }
 
-function covers(shards: readonly CutShard[], { first, end }: CutRange): boolean {
-  for (let shard = shardWith(shards, first); shard !== undefined; shard = shardWith(shards, shard.end)) {
+function covers(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
+  for (let shard = findShardForKey(shards, first); shard !== undefined; shard = findShardForKey(shards, shard.end)) {
     if (shard.end === '' || (end !== '' && end <= shard.end)) return true;
   }
   return false;

@@ -13,7 +13,7 @@
 import type { Timer } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
-import { encodeWishes, LEND } from '../../proto/loans.js';
+import { encodeLockRequests, PREPARE_MODE } from '../../proto/loans.js';
 import { Claim } from './claims.js';
 import { type LoanParts, proposesIn } from './parts.js';
 import { giveBack, type Loan } from './settle.js';
@@ -111,7 +111,7 @@ export class Attempt {
         this.#inTurn();
       }
     };
-    for (const share of rest) this.#get(share, LEND.atOnce, () => answered(share));
+    for (const share of rest) this.#get(share, PREPARE_MODE.tryLock, () => answered(share));
   }
 
   #inTurn(): void {
@@ -119,7 +119,7 @@ export class Attempt {
     const next = this.#shares.find(({ isComplete }) => !isComplete);
     if (!proposesIn(group, this.#term)) this.fail(group.id);
     else if (next !== undefined)
-      this.#get(next, LEND.inTurn, () => (next.isComplete ? this.#goOn() : this.fail(next.group)));
+      this.#get(next, PREPARE_MODE.wait, () => (next.isComplete ? this.#goOn() : this.fail(next.group)));
     else {
       this.#isOver = true;
       this.#listener.onHeld(this.#shares.flatMap(({ held }) => held.splice(0)));
@@ -136,7 +136,7 @@ export class Attempt {
     const { claims, context } = this.#parts;
     share.claim = new Claim(true, share.keys);
     share.isComplete = claims.enter(share.claim);
-    if (share.isComplete || how === LEND.atOnce) {
+    if (share.isComplete || how === PREPARE_MODE.tryLock) {
       then();
       return;
     }
@@ -151,8 +151,8 @@ export class Attempt {
   #ask(share: Share, keys: readonly string[], flags: number, then: () => void): void {
     const { context, group: home } = this.#parts;
     const [first = ''] = keys;
-    const value = encodeWishes(keys, (key) => this.#bytes < ENTRIES_BYTES_MAX && this.#keys.get(key) === true);
-    send(context, share.group, { kind: COMMAND.lend, flags, key: first, value, number: home.id }, (answer) => {
+    const value = encodeLockRequests(keys, (key) => this.#bytes < ENTRIES_BYTES_MAX && this.#keys.get(key) === true);
+    send(context, share.group, { kind: COMMAND.prepare, flags, key: first, value, number: home.id }, (answer) => {
       const parcel = parcelIn(answer);
       if (parcel === undefined || this.#recalled.has(parcel.name)) return this.#isOver ? undefined : then();
       const loan = { ...parcel, home: home.id, first, last: keys[parcel.count - 1] ?? first };
@@ -161,7 +161,7 @@ export class Attempt {
       this.#bytes += parcel.bytes.length;
       share.isComplete = parcel.count >= keys.length;
       if (share.isComplete) then();
-      else this.#ask(share, keys.slice(parcel.count), LEND.rest, then);
+      else this.#ask(share, keys.slice(parcel.count), PREPARE_MODE.continuation, then);
     });
   }
 

@@ -2,13 +2,13 @@
 // before another transaction can lock the key.
 
 import { toLatin1 } from '../../base/bytes.js';
-import { COMMAND, decodeBatchHead, decodeCommands } from '../../proto/command-batch.js';
+import { COMMAND, decodeBatchSummary, decodeCommands } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import type { Pending } from '../pending.js';
 import { Claim, type KeyRange } from './claims.js';
 import type { LoanParts } from './parts.js';
@@ -47,14 +47,14 @@ export class HeldUp {
   /** Called before a request is served. Keeps a copy of the frame, so that it can be retried if it hits a lock. */
   watch(frame: Uint8Array, pending: Pending): void {
     if (pending.divert !== null) return; // this is already the retry
-    const copy = copyOf(frame, 0, frame.length);
+    const copy = copySlice(frame, 0, frame.length);
     pending.divert = (answer) => this.#isHeldUp(copy, answer) && this.#wait(copy, pending, answer);
   }
 
   #isHeldUp(frame: Uint8Array, answer: Uint8Array): boolean {
     if (answer[0] === FRAME.error) return decodeError(frameBody(answer)).code === 'ERAFT_KEY_LENT';
     const status = statusIn(answer);
-    return status === BATCH_STATUS.heldUp || (status === BATCH_STATUS.gap && this.#sessions.has(sessionOf(frame)));
+    return status === BATCH_STATUS.blocked || (status === BATCH_STATUS.sequenceGap && this.#sessions.has(sessionOf(frame)));
   }
 
   #wait(frame: Uint8Array, pending: Pending, refusal: Uint8Array): boolean {
@@ -65,7 +65,7 @@ export class HeldUp {
       claim,
       session,
       since: context.clock.now(),
-      refusal: copyOf(refusal, 0, refusal.length),
+      refusal: copySlice(refusal, 0, refusal.length),
     });
     pending.fate = 'held';
     pending.waitsFor = 'some of the keys are locked by a cross-shard transaction';
@@ -101,7 +101,7 @@ export class HeldUp {
 }
 
 function sessionOf(frame: Uint8Array): number {
-  return frame[0] === FRAME.write ? decodeBatchHead(frameBody(frame)).session : 0;
+  return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
 }
 
 function claimOf(frame: Uint8Array): Claim {

@@ -5,11 +5,11 @@ import { fromLatin1 } from '../../base/bytes.js';
 import type { Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { COMMAND, decodeBatchHead } from '../../proto/command-batch.js';
+import { COMMAND, decodeBatchSummary } from '../../proto/command-batch.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeBatchKeys } from '../../proto/loans.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import { Pending } from '../pending.js';
 import { Attempt, type Held } from './attempt.js';
 import { type LoanParts, proposesIn } from './parts.js';
@@ -65,10 +65,10 @@ export class Home {
   /** Queues a cross-shard batch. `frame` is valid only during the call. */
   take(frame: Uint8Array, pending: Pending): void {
     if (this.#parts.writes.admit(frame, pending, this.#parts.gauge) === 0) return;
-    const { session } = decodeBatchHead(frameBody(frame));
+    const { session } = decodeBatchSummary(frameBody(frame));
     pending.waitsFor = 'the transaction timed out while locking keys in other shards';
     this.#line.push({
-      frame: copyOf(frame, 0, frame.length),
+      frame: copySlice(frame, 0, frame.length),
       pending,
       session,
       triedAt: Number.POSITIVE_INFINITY,
@@ -177,7 +177,7 @@ export class Home {
     this.forget();
     for (const loan of loans) {
       group.raiseRevision(loan.revision);
-      this.#propose({ kind: COMMAND.borrow, value: loan.bytes, number: group.raft.term }, (answer) => {
+      this.#propose({ kind: COMMAND.import, value: loan.bytes, number: group.raft.term }, (answer) => {
         // for example on a full disk, where the decide step would fail too
         if (answer === 'refused') giveBack(context, loan);
       });
@@ -237,7 +237,7 @@ export class Home {
     if (pending.abandoned()) return;
     pending.waitsFor = null;
     pending.divert = (answer) => {
-      if (statusIn(answer) !== BATCH_STATUS.heldUp) return false;
+      if (statusIn(answer) !== BATCH_STATUS.blocked) return false;
       pending.fate = 'held';
       onHeldUp();
       return true;

@@ -85,9 +85,9 @@ export class Loans {
   #step(frame: Uint8Array, pending: Pending): void {
     const [step] = decodeCommands(frameBody(frame));
     pending.isOfLoan = true;
-    if (step?.kind === COMMAND.lend) this.#owner.lend(frame, pending, step);
-    else if (step?.kind === COMMAND.return) this.#owner.takeBack(frame, pending, step);
-    else if (step?.kind !== COMMAND.release) throw malformed('a transaction step that only the coordinator itself may propose');
+    if (step?.kind === COMMAND.prepare) this.#owner.lend(frame, pending, step);
+    else if (step?.kind === COMMAND.resolve) this.#owner.takeBack(frame, pending, step);
+    else if (step?.kind !== COMMAND.decide) throw malformed('a transaction step that only the coordinator itself may propose');
     else if (this.#home.recall(toLatin1(step.value))) this.#parts.writes.take(frame, pending);
     else refuse(pending);
   }

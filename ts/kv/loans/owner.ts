@@ -1,8 +1,8 @@
 // The participant's side of cross-shard transactions. It grants locks in queue order, and resolves them.
 import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
-import { decodeParcelHead, decodeWishes, LEND } from '../../proto/loans.js';
-import { copyOf } from '../../proto/table.js';
+import { decodeTxnPayloadHeader, decodeLockRequests, PREPARE_MODE } from '../../proto/loans.js';
+import { copySlice } from '../../proto/table.js';
 import type { Pending } from '../pending.js';
 import { Claim } from './claims.js';
 import { type LoanParts, proposesIn } from './parts.js';
@@ -37,7 +37,7 @@ export class Owner {
 
   lend(frame: Uint8Array, pending: Pending, { flags, value }: DecodedCommand): void {
     const { claims, group } = this.#parts;
-    const claim = new Claim(true, decodeWishes(value));
+    const claim = new Claim(true, decodeLockRequests(value));
     this.#asked.set(pending, claim);
     pending.divert = (answer) => {
       const parcel = parcelIn(answerIn(answer));
@@ -46,10 +46,10 @@ export class Owner {
       else claims.leave(claim);
       return false;
     };
-    if (claims.enter(claim) || flags === LEND.rest) this.#propose(frame, pending);
-    else if (flags === LEND.atOnce) refuse(pending);
+    if (claims.enter(claim) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
+    else if (flags === PREPARE_MODE.tryLock) refuse(pending);
     else {
-      const copy = copyOf(frame, 0, frame.length);
+      const copy = copySlice(frame, 0, frame.length);
       claim.onTurn = () => this.#propose(copy, pending);
     }
   }
@@ -61,7 +61,7 @@ export class Owner {
   }
 
   takeBack(frame: Uint8Array, pending: Pending, { value, number }: DecodedCommand): void {
-    const { name, count } = decodeParcelHead(value);
+    const { name, count } = decodeTxnPayloadHeader(value);
     pending.divert = (answer) => {
       if (count === 0 && typeof answerIn(answer) !== 'string') this.#end(name);
       return false;

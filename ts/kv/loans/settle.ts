@@ -10,7 +10,7 @@
 
 import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { COMMAND } from '../../proto/command-batch.js';
-import { emptyParcel } from '../../proto/loans.js';
+import { emptyWriteSet } from '../../proto/loans.js';
 import type { KvContext } from '../context.js';
 import { type Answer, type Done, parcelIn, type Step, send } from './steps.js';
 
@@ -26,7 +26,7 @@ export interface Loan {
 type Then = (isBack: boolean) => void;
 
 export function releaseOf({ name }: Loan, parcel = 0): Step {
-  return { kind: COMMAND.release, value: fromLatin1(name), number: parcel };
+  return { kind: COMMAND.decide, value: fromLatin1(name), number: parcel };
 }
 
 export function settle(context: KvContext, loan: Loan, then: Then, parcel = 0): void {
@@ -46,12 +46,12 @@ export function settleReleased(context: KvContext, loan: Loan, answer: Answer, t
 
 /** Releases a lock without writes. Only valid for a lock that has not been imported and never will be. */
 export function giveBack(context: KvContext, loan: Loan): void {
-  deliver(context, loan, { revision: 0, bytes: emptyParcel(loan.name) }, () => undefined);
+  deliver(context, loan, { revision: 0, bytes: emptyWriteSet(loan.name) }, () => undefined);
 }
 
 function deliver(context: KvContext, { first, last }: Pick<Loan, 'first' | 'last'>, parcel: Done, then: Then): void {
   const owner = context.host.shardMap.shardOf(first);
-  const step = { kind: COMMAND.return, key: first, value: parcel.bytes, number: parcel.revision };
+  const step = { kind: COMMAND.resolve, key: first, value: parcel.bytes, number: parcel.revision };
   if (owner === undefined) then(false);
   else
     send(context, owner.group, step, (answer) => {

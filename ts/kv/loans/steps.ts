@@ -2,10 +2,10 @@
 // group.
 
 import { fromLatin1 } from '../../base/bytes.js';
-import { loneCommandFrame, stampRequest } from '../../proto/command-batch.js';
+import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { decodeParcelHead } from '../../proto/loans.js';
+import { decodeTxnPayloadHeader } from '../../proto/loans.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
@@ -32,7 +32,7 @@ export function patienceMs({ host }: KvContext): number {
 }
 
 export function frameOfStep(group: number, { kind, key = '', ...rest }: Step): Buffer {
-  return loneCommandFrame(group, kind, fromLatin1(key), rest);
+  return encodeSingleCommand(group, kind, fromLatin1(key), rest);
 }
 
 /** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
@@ -53,21 +53,21 @@ export function answerIn(frame: Uint8Array): Answer {
     const result = new ResultReader(frameBody(frame));
     if (result.status !== BATCH_STATUS.applied || !result.next() || result.commandStatus !== COMMAND_STATUS.ok)
       return 'refused';
-    return result.leftOut ? 'unknown' : { revision: result.revision, bytes: result.copyValue() };
+    return result.isValueOmitted ? 'unknown' : { revision: result.revision, bytes: result.copyValue() };
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends
   }
 }
 
 /** A chunk of a read set or a write set. */
-export type Parcel = Done & ReturnType<typeof decodeParcelHead>;
+export type Parcel = Done & ReturnType<typeof decodeTxnPayloadHeader>;
 
 /**
  * Decodes the read set from a prepare step, or the write set from a decide step. Returns undefined if the step failed.
  */
 export function parcelIn(answer: Answer): Parcel | undefined {
   try {
-    return typeof answer === 'string' ? undefined : { ...answer, ...decodeParcelHead(answer.bytes) };
+    return typeof answer === 'string' ? undefined : { ...answer, ...decodeTxnPayloadHeader(answer.bytes) };
   } catch {
     return undefined;
   }
@@ -75,5 +75,5 @@ export function parcelIn(answer: Answer): Parcel | undefined {
 
 /** Returns the status of the ResultBatch in a write response, or undefined for any other frame. */
 export function statusIn(frame: Uint8Array): number | undefined {
-  return frame[0] === FRAME.written ? ResultReader.statusOf(frameBody(frame)) : undefined;
+  return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

@@ -1,8 +1,8 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import type { RaftDriver } from '../../host/group.js';
-import type { ReadHead } from '../../proto/read-batch.js';
-import { copyOf } from '../../proto/table.js';
+import type { ReadSummary } from '../../proto/read-batch.js';
+import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
 import type { Expiry } from '../expiry.js';
 import { keysOfRead, keysOfScan } from '../keys-asked.js';
@@ -75,15 +75,15 @@ export class Reads {
    * Queues a ReadBatch. `body` is valid only during the call. Linearizable reads ignore `minRevision`, because they see
    * all committed writes.
    */
-  takeRead(body: Uint8Array, { linearizable, minRevision, keys }: ReadHead, pending: Pending): void {
+  takeRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: Pending): void {
     if (!this.#admit(pending, body.length)) return;
-    if (linearizable) this.#meter.onRead(body, keys);
+    if (linearizable) this.#meter.onRead(body, keyCount);
     this.#context.counters.reads++;
-    this.#context.counters.readKeys += keys;
+    this.#context.counters.readKeys += keyCount;
     if (linearizable) this.#put(this.#ofTurn(), body, pending);
     else if (this.#has(minRevision)) this.#put(this.#staleOfTurn(), body, pending);
     else {
-      const copy = copyOf(body, 0, body.length);
+      const copy = copySlice(body, 0, body.length);
       const go = (): void => this.#put(this.#staleOfTurn(), copy, pending);
       this.#waits.add({ pending, minRevision, keys: keysOfRead(copy), go });
     }
@@ -107,7 +107,7 @@ export class Reads {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#meter.onScan(body);
     this.#context.counters.scans++;
-    const scan = { pending, body: copyOf(body, 0, body.length), onViewLost };
+    const scan = { pending, body: copySlice(body, 0, body.length), onViewLost };
     if (linearizable) this.#ofTurn().scans.push(scan);
     else if (this.#has(minRevision)) this.#staleOfTurn().scans.push(scan);
     else {

@@ -134,7 +134,7 @@ export class RevisionWaits {
     const reply = (answer: Uint8Array): void => {
       if (answer[0] === FRAME.leader) return;
       this.#isAsking = false;
-      if (answer[0] === FRAME.page) this.#lower(asked, decodeScanPage(frameBody(answer)).revision);
+      if (answer[0] === FRAME.scanPage) this.#lower(asked, decodeScanPage(frameBody(answer)).revision);
       else this.#unasked = this.#unasked.concat(asked); // retry on the next tick
     };
     this.#isAsking = true;

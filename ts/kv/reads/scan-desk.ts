@@ -1,8 +1,8 @@
-import { decodeCloseView, encodeCloseView } from '../../proto/control-frames.js';
-import { FRAME, frameBody, frameOf } from '../../proto/frame.js';
+import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/control-frames.js';
+import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
 import type { Forwards } from '../routing/forwards.js';
@@ -53,18 +53,18 @@ export class ScanDesk {
     }
     let elsewhere: (() => boolean) | null = null;
     if (pinned && !pending.isForeign) {
-      const copy = copyOf(frame, 0, frame.length);
+      const copy = copySlice(frame, 0, frame.length);
       elsewhere = () => this.#scanElsewhere(copy, pending, shard);
     }
     shard.reads.takeScan(body, false, pinned ? -1 : minRevision, pending, elsewhere);
   }
 
   closeView(frame: Uint8Array, pending: Pending, shard: Shard): void {
-    const view = decodeCloseView(frameBody(frame));
+    const view = decodeCloseReadSnapshot(frameBody(frame));
     this.views.forget(view);
     if (pending.isForeign) this.#parts.context.machine.closeReadSnapshot(view);
     else this.#close(view, shard.group.id);
-    pending.reply(frameOf(FRAME.viewClosed, pending.group, pending.request, 0, NOTHING));
+    pending.reply(encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.request, 0, NOTHING));
   }
 
   /** Handles a read snapshot that is not on this node. The leader opened it if the first page was forwarded. */
@@ -78,6 +78,6 @@ export class ScanDesk {
     const { context, shards } = this.#parts;
     context.machine.closeReadSnapshot(view);
     const { role = 'leader', leader = 0 } = shards.get(group)?.group.raft ?? {};
-    if (role !== 'leader' && leader !== 0) this.#tell(encodeCloseView(view, group, 0), nodeOf(leader));
+    if (role !== 'leader' && leader !== 0) this.#tell(encodeCloseReadSnapshot(view, group, 0), nodeOf(leader));
   }
 }

@@ -118,7 +118,7 @@ export class ReadServing {
       if (body !== undefined) this.#doubtful.delete(pending);
       const large = end - start > SMALL_ANSWER_BYTES;
       const fits = status !== 0 || hasRoom(pending.reader, large);
-      if (body === undefined || fits) this.answer(pending, round, FRAME.values, status, bytes, start, end);
+      if (body === undefined || fits) this.answer(pending, round, FRAME.readReply, status, bytes, start, end);
       else {
         this.#onBack(pending);
         const tag = this.tagFor(pending, round);
@@ -313,7 +313,7 @@ export class ReadServing {
       this.#scanning -= 1;
       const lost = errorCodeOf(status) === 'ERAFT_SNAPSHOT_LOST';
       if (lost && onViewLost?.() === true) return;
-      this.answer(pending, round, pending.isWatch ? FRAME.changes : FRAME.page, status, bytes, start, end);
+      this.answer(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
     });
     if (pending.isWatch) machine.readChanges(round.group.id, tag, body);
     else machine.scan(round.group.id, tag, body, 0, body.length);

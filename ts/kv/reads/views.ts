@@ -92,7 +92,7 @@ export class Views {
 
   #onReply(pending: Pending, asked: number, frame: Uint8Array, heard: boolean): void {
     this.#opening.delete(pending);
-    if (frame[0] !== FRAME.page) return;
+    if (frame[0] !== FRAME.scanPage) return;
     const { more, snapshot } = decodeScanPage(frameBody(frame));
     if (!more) this.#open.delete(asked);
     else if (heard) this.#open.set(snapshot, { group: pending.group, from: pending.from, usedAt: this.#clock.now() });

@@ -1,8 +1,8 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
 import { FRAME } from '../../proto/frame.js';
-import { decodeForward, encodeForward, firstNumber, PEER_FRAME } from '../../proto/peer-frames.js';
-import { copyOf } from '../../proto/table.js';
+import { decodeForward, encodeForward, randomInitialId, PEER_FRAME } from '../../proto/peer-frames.js';
+import { copySlice } from '../../proto/table.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
@@ -33,7 +33,7 @@ export class Forwards {
 
   constructor(context: KvContext) {
     this.#context = context;
-    this.#next = firstNumber(context.random);
+    this.#next = randomInitialId(context.random);
   }
 
   /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
@@ -56,8 +56,8 @@ export class Forwards {
     if (!network.connected(to)) return false;
     const request = this.#next;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
-    const copy = copyOf(frame, 0, frame.length);
-    if (!network.send(to, encodeForward(PEER_FRAME.forward, { request, deadlineMs }, copy), [copy])) return false;
+    const copy = copySlice(frame, 0, frame.length);
+    if (!network.send(to, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy])) return false;
     this.#next += 1;
     this.#pending.add(request, { pending, to });
     if (pending.isWatch) this.#watches.add(request);

@@ -137,7 +137,7 @@ function welcomeFrame(options: GreetingOptions, cluster: string, hello: Hello): 
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
     features: hello.features & FEATURE.direct,
     cluster,
-    replica,
+    node: replica,
     server: `eraft ${version}`,
     keyBytesMax: LIMITS.keyBytesMax,
     valueBytesMax: LIMITS.valueBytesMax,

@@ -1,7 +1,7 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { encodeLeader } from '../../proto/control-frames.js';
-import { DEFAULT_GROUP } from '../../proto/frame.js';
+import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Requester } from '../requester.js';
 
@@ -74,7 +74,7 @@ export class LeaderHints {
 /** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
 export function notLeader(leader: LeaderHint, here: ReplicaId, group: number): EraftError {
   const { id } = leader;
-  const of = group === DEFAULT_GROUP ? '' : ` of shard ${group}`;
+  const of = group === META_GROUP ? '' : ` of shard ${group}`;
   const message = id === 0 ? `there is no leader${of}` : `node ${id} is the leader${of}`;
   const elsewhere = id !== 0 && id !== here;
   return new EraftError('ERAFT_NOT_LEADER', message, elsewhere ? { leader } : {});

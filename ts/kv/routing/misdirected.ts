@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { neighbourOf } from '../../proto/frame.js';
+import { readNeighbor } from '../../proto/frame.js';
 import type { KvContext } from '../context.js';
 import type { Pending } from '../pending.js';
 
@@ -13,7 +13,7 @@ import type { Pending } from '../pending.js';
 // Tested:  test/scenarios/shards/old-maps.test.ts
 /** Rejects a request that was routed with an outdated shard map. Returns false if the route matches this node's map. */
 export function refuseMisdirected(context: KvContext, frame: Uint8Array, pending: Pending): boolean {
-  if (!context.host.shardMap.hasSplit(pending.group, neighbourOf(frame))) return false;
+  if (!context.host.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
   context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split. Refresh the shard map`));
   return true;
 }

@@ -60,5 +60,5 @@ export function whyNoneElsewhere(around: Around, group: number): string | undefi
 function named(id: ReplicaId, { host }: Around): string {
   const { ms, wasConnected } = host.disconnectedFor(id);
   const since = wasConnected ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
-  return `node ${id} (${host.peers.get(id)?.error?.why ?? host.membership.addressOf(id)}; ${since})`;
+  return `node ${id} (${host.peers.get(id)?.error?.reason ?? host.membership.addressOf(id)}; ${since})`;
 }

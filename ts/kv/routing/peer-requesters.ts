@@ -2,7 +2,7 @@
 import { MiB } from '../../base/limits.js';
 import { type Room, SMALL_ANSWER_BYTES } from '../../base/room.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
 import type { Reader, Requester } from '../requester.js';
 
@@ -52,8 +52,8 @@ class PeerReader implements Reader {
 
   answer(request: number, frame: Uint8Array): void {
     const { network, host } = this.#context;
-    const copy = copyOf(frame, 0, frame.length);
-    const head = encodeForward(PEER_FRAME.forwarded, { request, deadlineMs: 0 }, copy);
+    const copy = copySlice(frame, 0, frame.length);
+    const head = encodeForward(PEER_FRAME.forwardReply, { request, deadlineMs: 0 }, copy);
     network.send(this.node, head, [copy], frame.length > SMALL_ANSWER_BYTES ? this.#onRoom : undefined);
     host.requestNetworkFlush();
   }

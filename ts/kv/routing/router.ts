@@ -4,12 +4,12 @@ import type { MultiRaft } from '../../host/host.js';
 import { decodeBackupRequest, decodeCompactRequest, encodeCompactReply } from '../../proto/backup-frames.js';
 import { decodeChangeRequest } from '../../proto/change-frames.js';
 import { encodeError, encodeStatusReply } from '../../proto/control-frames.js';
-import { decodeCutRequest } from '../../proto/cut-frames.js';
-import { FRAME, type FrameHeader, frameBody, readFrameHeader, requestOf } from '../../proto/frame.js';
+import { decodeCrossShardSnapshotRequest } from '../../proto/cut-frames.js';
+import { FRAME, type FrameHeader, frameBody, readFrameHeader, readRequestId } from '../../proto/frame.js';
 import { decodeBatchKind } from '../../proto/loans.js';
 import { decodeMembersRequest } from '../../proto/members.js';
 import { decodePlacementRequest } from '../../proto/placement.js';
-import { decodeReadHead } from '../../proto/read-batch.js';
+import { decodeReadSummary } from '../../proto/read-batch.js';
 import { encodeShardMap } from '../../proto/shard-map.js';
 import { malformed } from '../../proto/table.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -97,7 +97,7 @@ export class Router {
       if (header.kind === FRAME.write && !isOwn && decodeBatchKind(frameBody(frame)) === 'loan')
         throw malformed('a transaction step, which only nodes may send');
     } catch (error) {
-      const request = frame.length >= 12 ? requestOf(frame) : 0;
+      const request = frame.length >= 12 ? readRequestId(frame) : 0;
       from.reply(encodeError(asEraftError(error), this.#parts.host.group.id, request));
       return;
     }
@@ -177,7 +177,7 @@ export class Router {
       const isHere = shard !== undefined && (shard.group.id === first || shard.group.applier.applied > 0);
       if (header.kind === FRAME.backup) this.#onBackup(frame, pending);
       else if (header.kind === FRAME.watch) this.#onWatch(frame, pending, isHere ? shard : undefined);
-      else if (header.kind === FRAME.cut) this.#onCut(frame, pending, isHere ? shard : undefined);
+      else if (header.kind === FRAME.crossShardSnapshot) this.#onCut(frame, pending, isHere ? shard : undefined);
       else if (!isHere) this.#toOthers(frame, pending);
       else this.#dispatch(frame, pending, shard);
     } catch (error) {
@@ -211,11 +211,11 @@ export class Router {
       case FRAME.status:
         this.#onStatus(pending);
         break;
-      case FRAME.closeView:
+      case FRAME.closeReadSnapshot:
         this.#scans.closeView(frame, pending, shard);
         break;
       case FRAME.members:
-        pending.isChange = decodeMembersRequest(frameBody(frame)).what !== 'list';
+        pending.isChange = decodeMembersRequest(frameBody(frame)).type !== 'list';
         this.#toLeader.pass(frame, pending, shard, () => {
           if (!this.#parts.members.take(frameBody(frame), pending)) shard.waiting.take(frame, pending);
         });
@@ -224,7 +224,7 @@ export class Router {
         pending.reply(encodeShardMap(this.#parts.host.shardMap.map, pending.group, pending.request));
         break;
       case FRAME.placement:
-        pending.isChange = decodePlacementRequest(frameBody(frame)).what !== 'shards';
+        pending.isChange = decodePlacementRequest(frameBody(frame)).type !== 'shards';
         this.#toLeader.pass(frame, pending, shard, () => this.#parts.placement.take(frameBody(frame), pending));
         break;
       case FRAME.compact:
@@ -240,9 +240,9 @@ export class Router {
 
   #onRead(frame: Uint8Array, pending: Pending, shard: Shard): void {
     const body = frameBody(frame);
-    const head = decodeReadHead(body);
+    const head = decodeReadSummary(body);
     shard.loans.watch(frame, pending);
-    if (head.ofCut) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the cross-shard snapshot is no longer open on this node. Retry the read');
+    if (head.isFromCrossShardSnapshot) throw new EraftError('ERAFT_SNAPSHOT_LOST', 'the cross-shard snapshot is no longer open on this node. Retry the read');
     if (head.linearizable) this.#toLeader.pass(frame, pending, shard, () => shard.reads.takeRead(body, head, pending));
     else shard.reads.takeRead(body, head, pending);
   }
@@ -252,9 +252,9 @@ export class Router {
    * client reach the peer-only steps.
    */
   #onCut(frame: Uint8Array, pending: Pending, shard: Shard | undefined): void {
-    const request = decodeCutRequest(frameBody(frame));
+    const request = decodeCrossShardSnapshotRequest(frameBody(frame));
     const take = (): void => this.#parts.cuts.take(request, pending);
-    if (request.what !== 'look') take();
+    if (request.type !== 'look') take();
     else if (shard === undefined) this.#toOthers(frame, pending);
     else this.#toLeader.pass(frame, pending, shard, take);
   }
@@ -283,11 +283,11 @@ export class Router {
   #onBackup(frame: Uint8Array, pending: Pending): void {
     const request = decodeBackupRequest(frameBody(frame));
     const { host, backups, forwards } = this.#parts;
-    if (request.replica === host.membership.id || request.replica === 0) backups.take(request, pending);
-    else if (pending.isForeign || !forwards.take(frame, pending, request.replica)) {
+    if (request.node === host.membership.id || request.node === 0) backups.take(request, pending);
+    else if (pending.isForeign || !forwards.take(frame, pending, request.node)) {
       throw new EraftError(
         'ERAFT_UNAVAILABLE',
-        `node ${request.replica}, which is producing the backup, is unreachable`,
+        `node ${request.node}, which is producing the backup, is unreachable`,
       );
     }
   }

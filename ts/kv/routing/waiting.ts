@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
 import type { Gauge, Pending } from '../pending.js';
 import { refuseMisdirected } from './misdirected.js';
@@ -40,7 +40,7 @@ export class WaitingForLeader {
       return;
     }
     pending.charge(this.#gauge, frame.length);
-    this.#frames.push({ frame: copyOf(frame, 0, frame.length), pending });
+    this.#frames.push({ frame: copySlice(frame, 0, frame.length), pending });
     this.#expect();
   }
 

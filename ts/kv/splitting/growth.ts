@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { FRAME } from '../../proto/frame.js';
 import { encodePlacementRequest } from '../../proto/placement.js';
-import { type Excess, type SplitLimits, splitLimitsOf, type Unsplit } from '../../proto/splitting.js';
+import { type ExceededLimit, type SplitLimits, effectiveSplitLimits, type BlockedSplit } from '../../proto/splitting.js';
 import type { GroupRange } from '../../storage/index.js';
 import { answerTo } from '../admin/system-rows.js';
 import type { KvContext } from '../context.js';
@@ -27,7 +27,7 @@ export class Growth {
   readonly #limits: SplitLimits;
   readonly #load: ByLoad;
   readonly #size: BySize | null;
-  readonly #unsplit = new Map<Excess['by'], Unsplit>();
+  readonly #unsplit = new Map<ExceededLimit['by'], BlockedSplit>();
   /**
    * The time of the last attempt to split by size. Null if there was none, or if it found the shard within the limit.
    */
@@ -41,7 +41,7 @@ export class Growth {
     this.#start = toLatin1(start);
     this.#end = toLatin1(end);
     this.#term = group.raft.term;
-    this.#limits = splitLimitsOf(context.host.membership.conf.splitLimits);
+    this.#limits = effectiveSplitLimits(context.host.membership.conf.splitLimits);
     const has = (key: string): boolean => key >= this.#start && (this.#end === '' || key < this.#end);
     this.#load = new ByLoad(meter, has, context.clock.now());
     this.#size = this.#limits.size === null ? null : new BySize(context, group.id, meter, this.#limits.size);
@@ -50,14 +50,14 @@ export class Growth {
   get holds(): boolean {
     const { host } = this.#context;
     const { isEstablishedLeader, isStopped, raft, id } = this.#shard.group;
-    const { size, load } = splitLimitsOf(host.membership.conf.splitLimits);
+    const { size, load } = effectiveSplitLimits(host.membership.conf.splitLimits);
     const facts = host.shardMap.find(id);
     const isSame =
       facts?.end === this.#end && !facts.system && size === this.#limits.size && load === this.#limits.load;
     return isSame && isEstablishedLeader && !isStopped && raft.term === this.#term;
   }
 
-  get unsplit(): Iterable<Unsplit> {
+  get unsplit(): Iterable<BlockedSplit> {
     return this.#unsplit.values();
   }
 
@@ -94,11 +94,11 @@ export class Growth {
     return this.#context.limits.splitAfterMs / PERIODS;
   }
 
-  async #follow(excess: Excess, verdict: Verdict | null): Promise<void> {
+  async #follow(excess: ExceededLimit, verdict: Verdict | null): Promise<void> {
     if (!this.holds) return;
     const why = verdict === null ? '' : 'why' in verdict ? verdict.why : await this.#ask(excess, verdict.key);
     if (why === '') this.#unsplit.delete(excess.by);
-    else this.#unsplit.set(excess.by, { shard: this.#shard.group.id, ...excess, why });
+    else this.#unsplit.set(excess.by, { shard: this.#shard.group.id, ...excess, reason: why });
   }
 
   /**
@@ -106,12 +106,12 @@ export class Growth {
    *
    * @returns The reason for a rejection, or an empty string on success.
    */
-  async #ask(excess: Excess, key: string): Promise<string> {
+  async #ask(excess: ExceededLimit, key: string): Promise<string> {
     const keys = { start: base64Of(this.#start), end: base64Of(this.#end), key: base64Of(key) };
     try {
       await answerTo(
         this.#context.ask,
-        encodePlacementRequest({ what: 'outgrown', ...excess, ...keys }),
+        encodePlacementRequest({ type: 'outgrown', ...excess, ...keys }),
         FRAME.configuration,
       );
       return '';

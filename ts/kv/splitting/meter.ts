@@ -2,7 +2,7 @@ import { toLatin1 } from '../../base/bytes.js';
 import type { Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { decodeCommands, FIRST_KEY } from '../../proto/command-batch.js';
+import { decodeCommands, SMALLEST_KEY } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
@@ -90,7 +90,7 @@ const ofRead: Operations = (body) => decodeReadKeys(body).map((key) => (key.leng
 const ofScan: Operations = (body) => {
   const { first, end, reverse } = decodeScanRequest(body);
   const start = reverse && end.length > 0 ? end : first;
-  return [[start.length > 0 ? start : FIRST_KEY]];
+  return [[start.length > 0 ? start : SMALLEST_KEY]];
 };
 
 const ofWrite: Operations = (frame) => {

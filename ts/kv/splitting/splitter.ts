@@ -5,7 +5,7 @@
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
 // - meter.ts: counts and samples operations.
 // - middle.ts: chooses the split key.
-import type { Unsplit } from '../../proto/splitting.js';
+import type { BlockedSplit } from '../../proto/splitting.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
 import { Growth } from './growth.js';
@@ -35,7 +35,7 @@ export class Splitter {
   }
 
   /** The shards that exceed a limit but cannot be split, for the status. The list is truncated. */
-  get unsplit(): readonly Unsplit[] {
+  get unsplit(): readonly BlockedSplit[] {
     const growths = [...this.#shards.values()].map((shard) => this.#growths.get(shard));
     return growths.flatMap((growth) => (growth?.holds ? [...growth.unsplit] : [])).slice(0, UNSPLIT_MAX);
   }

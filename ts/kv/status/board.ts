@@ -1,19 +1,19 @@
 import { highestOf } from '../../base/feature-level.js';
 import { decodeStatusReply } from '../../proto/control-frames.js';
-import { FRAME, frameBody, frameOf } from '../../proto/frame.js';
+import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
-import { splitLimitsOf } from '../../proto/splitting.js';
+import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { worstOf } from '../../tls/status.js';
 import type { Trouble } from '../../transport/trouble.js';
 import type { Requester } from '../requester.js';
 import type { KvServiceOptions } from '../service-options.js';
 import { shardList, shardsHere } from './shard-list.js';
-import { type ClusterStatus, type PeerStatus, type ReplicaRole, type ReplicaStatus, unreachable } from './status.js';
+import { type ClusterStatus, type PeerStatus, type NodeRole, type ReplicaStatus, unreachable } from './status.js';
 
 const NOTHING = new Uint8Array(0);
 
-type OfShards = () => Pick<ReplicaStatus, 'unsplit' | 'stuckLoans'>;
+type OfShards = () => Pick<ReplicaStatus, 'blockedSplits' | 'blockedTransactions'>;
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
 export type Ask = (frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs: number) => boolean;
@@ -44,7 +44,7 @@ export class StatusBoard {
     this.#down = true;
   }
 
-  get role(): ReplicaRole {
+  get role(): NodeRole {
     const { host } = this.#o;
     if (this.#failed) return 'failed';
     const { membershipState } = host;
@@ -93,11 +93,11 @@ export class StatusBoard {
   /** Returns the local status plus vital signs and shard problems, as it appears in the cluster status. */
   measured(): ReplicaStatus {
     const vitals = this.#down ? undefined : this.#o.vitals?.read();
-    const { unsplit = [], stuckLoans = [] } = this.#down ? {} : this.#ofShards();
+    const { blockedSplits = [], blockedTransactions = [] } = this.#down ? {} : this.#ofShards();
     return {
       ...this.own(),
-      ...(unsplit.length > 0 && { unsplit }),
-      ...(stuckLoans.length > 0 && { stuckLoans }),
+      ...(blockedSplits.length > 0 && { blockedSplits }),
+      ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),
     };
   }
@@ -142,7 +142,7 @@ export class StatusBoard {
       replicas,
       learners,
       ...shards,
-      splitLimits: splitLimitsOf(conf.splitLimits),
+      splitLimits: effectiveSplitLimits(conf.splitLimits),
     };
   }
 
@@ -160,7 +160,7 @@ export class StatusBoard {
           connected: network.connected(id),
           uid: host.membership.uidOf(id) ?? null,
           ...(trouble === null ? {} : troubleWith(trouble)),
-          ...(seen === undefined ? {} : { match: seen.match, sending: seen.state, outrun: seen.outrun }),
+          ...(seen === undefined ? {} : { match: seen.match, replicationState: seen.state, beyondRetention: seen.outrun }),
         };
       });
   }
@@ -184,7 +184,7 @@ export class StatusBoard {
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? read(frame, silent) : silent);
       const asked = this.#ask(
-        frameOf(FRAME.status, host.group.id, 0, 0, NOTHING),
+        encodeFrame(FRAME.status, host.group.id, 0, 0, NOTHING),
         { alive: true, reply },
         id,
         timeoutMs,
@@ -194,8 +194,8 @@ export class StatusBoard {
   }
 }
 
-function troubleWith({ by, code, why }: Trouble): Pick<PeerStatus, 'refused' | 'unreachable'> {
-  return by === 'network' ? { unreachable: why } : { refused: `${code}: ${why}` };
+function troubleWith({ by, code, reason }: Trouble): Pick<PeerStatus, 'refused' | 'unreachable'> {
+  return by === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
 }
 
 function read(frame: Uint8Array, otherwise: ReplicaStatus): ReplicaStatus {

@@ -1,10 +1,10 @@
-import type { SplitLimits, Unsplit } from '../../proto/splitting.js';
-import type { PeerStatus, ReplicaRole, ShardStatus } from '../../proto/status.js';
+import type { SplitLimits, BlockedSplit } from '../../proto/splitting.js';
+import type { PeerStatus, NodeRole, ShardStatus } from '../../proto/status.js';
 import type { Vitals } from '../../proto/vitals.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { TlsStatus } from '../../tls/status.js';
 
-export type { PeerStatus, ReplicaRole };
+export type { PeerStatus, NodeRole };
 
 /**
  * The status of one node. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
@@ -14,7 +14,7 @@ export interface ReplicaStatus {
   /** The node's client address. */
   readonly address: string;
   readonly reachable: boolean;
-  readonly role: ReplicaRole;
+  readonly role: NodeRole;
   readonly peerAddress: string;
   readonly term: number;
   readonly leader: ReplicaId;
@@ -36,12 +36,12 @@ export interface ReplicaStatus {
   readonly shardsLed: number;
   /** The number of the node's replicas that have no known leader or lag behind it. */
   readonly shardsBehind: number;
-  readonly unsplit?: readonly Unsplit[];
+  readonly blockedSplits?: readonly BlockedSplit[];
   /**
    * The shards that the node leads and in which keys have been locked for seconds by a transaction of the shard
    * `coordinator`.
    */
-  readonly stuckLoans?: readonly { readonly shard: number; readonly home: number }[];
+  readonly blockedTransactions?: readonly { readonly shard: number; readonly coordinator: number }[];
   readonly uid: string;
   readonly version: string;
   /** The highest feature level that the node supports. */

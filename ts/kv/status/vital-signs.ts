@@ -2,7 +2,7 @@
 // only when a status is requested.
 import { readdir, readFile, statfs } from 'node:fs/promises';
 import { nodeOf } from '../../proto/replica-ids.js';
-import type { Lag, Vitals } from '../../proto/vitals.js';
+import type { FollowerLag, Vitals } from '../../proto/vitals.js';
 import type { Storage } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 
@@ -81,8 +81,8 @@ export class VitalSigns {
     return this.#marks[0] ?? now;
   }
 
-  #lags(): Lag[] {
-    const lags: Lag[] = [];
+  #lags(): FollowerLag[] {
+    const lags: FollowerLag[] = [];
     for (const { id: shard, raft } of this.#o.host.groups) {
       for (const { id, match, state } of raft.progress()) {
         const snapshot = state === 'snapshot';

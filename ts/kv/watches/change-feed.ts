@@ -4,7 +4,7 @@ import { KiB, LIMITS } from '../../base/limits.js';
 import { isUnhealthy } from '../../host/disk-health.js';
 import type { RaftDriver } from '../../host/group.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
-import { COMMAND, FIRST_KEY, loneCommandFrame } from '../../proto/command-batch.js';
+import { COMMAND, SMALLEST_KEY, encodeSingleCommand } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
@@ -33,7 +33,7 @@ const NEAR_BYTES = 256 * KiB;
 const BYTES_PER_MS = 4 * KiB;
 
 const OPEN = new Uint8Array(0);
-const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, unsent: OPEN, kinds: 0xff, pageBytes: 128 * KiB };
+const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, nextUnsentKey: OPEN, kinds: 0xff, pageBytes: 128 * KiB };
 
 /**
  * Serves watches from one group's change log, as far as the local replica has applied it.
@@ -81,14 +81,14 @@ export class ChangeFeed {
   take(request: ChangeRequest, pending: Pending): void {
     const refusal = stateRefusal(this.#context.host);
     if (refusal !== null) throw refusal;
-    const bytes = request.first.length + request.end.length + request.unsent.length;
+    const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
     if (!this.#gauge.admits(bytes))
       throw new EraftError(
         'ERAFT_OVERLOADED',
         `too many watchers on this node (${this.#gauge.frames}). Retry later`,
       );
     pending.charge(this.#gauge, bytes);
-    if (request.waits && request.unsent.length === 0) this.#watchers.add(request, pending);
+    if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
     else this.#serve(request, pending);
     this.#keep();
     this.#hurry();
@@ -124,7 +124,7 @@ export class ChangeFeed {
     const { id } = this.#group;
     const place = machine.keyRange(id);
     if (place === null || place.system) return;
-    this.#context.ask(loneCommandFrame(id, COMMAND.keep, place.start.length > 0 ? place.start : FIRST_KEY), NOBODY);
+    this.#context.ask(encodeSingleCommand(id, COMMAND.retainChanges, place.start.length > 0 ? place.start : SMALLEST_KEY), NOBODY);
   }
 
   /** Requests an apply of the committed entries. A cooldown keeps apply batches large under load. */
@@ -158,7 +158,7 @@ export class ChangeFeed {
       this.#isLooking = false;
       this.#look();
     });
-    const request = { ...ALL_KEYS, group, position, keysOnly: true, waits: false };
+    const request = { ...ALL_KEYS, group, position, keysOnly: true, longPoll: false };
     machine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
   }
 
@@ -175,13 +175,13 @@ export class ChangeFeed {
   }
 
   #onPage(body: Buffer, applied: number): void {
-    const { last } = this.#watchers.walk(body, ({ request, pending }, position) =>
+    const { endPosition } = this.#watchers.walk(body, ({ request, pending }, position) =>
       this.#serve({ ...request, position }, pending),
     );
-    if (this.#seen < 0) this.#pausedAt = last;
-    this.#last = last;
+    if (this.#seen < 0) this.#pausedAt = endPosition;
+    this.#last = endPosition;
     this.#seen = applied;
-    if (last - this.#sweptAt >= SWEEP_BYTES) this.#sweep();
+    if (endPosition - this.#sweptAt >= SWEEP_BYTES) this.#sweep();
   }
 
   #sweepLater(): void {

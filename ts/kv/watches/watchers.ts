@@ -85,16 +85,16 @@ export class Watchers {
       party = this.#meet(party, position);
       if (party.members.size === 0) continue;
       if (kind === CHANGE.split) for (const watcher of party.members) found.push(watcher);
-      else if (this.#stems.mayHave(body, page.keyAt, page.valueAt))
-        this.#index.find(body.toString('latin1', page.keyAt, page.valueAt), found);
+      else if (this.#stems.mayHave(body, page.keyStart, page.valueStart))
+        this.#index.find(body.toString('latin1', page.keyStart, page.valueStart), found);
       for (let watcher = found.pop(); watcher !== undefined; watcher = found.pop()) {
         if (watcher.party !== party || !wants(watcher, kind)) continue;
         this.delete(watcher);
         onChange(watcher, position);
       }
     }
-    party = this.#meet(party, page.onward);
-    party.position = page.onward;
+    party = this.#meet(party, page.nextPosition);
+    party.position = page.nextPosition;
     if (party.members.size > 0) this.#parties.set(party.position, party);
     return page;
   }

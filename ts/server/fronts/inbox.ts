@@ -1,5 +1,5 @@
 // Queues frames that arrive while a connection is paused. Neither uWebSockets.js nor ws can stop at a frame boundary.
-import { copyOf } from '../../proto/table.js';
+import { copySlice } from '../../proto/table.js';
 import { type Held, ITEM_BYTES } from '../held.js';
 
 /** Delivers frames in order. While paused, it queues up to `bytesMax` bytes of them. */
@@ -31,7 +31,7 @@ export class FrameInbox {
     const cost = bytes.length + ITEM_BYTES;
     if (this.#keptBytes + cost > this.#bytesMax || !this.#held.take(cost, this.#keptBytes)) return false;
     this.#keptBytes += cost;
-    this.#kept.push({ bytes: copyOf(bytes, 0, bytes.length), binary });
+    this.#kept.push({ bytes: copySlice(bytes, 0, bytes.length), binary });
     return true;
   }
 

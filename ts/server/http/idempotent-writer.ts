@@ -18,21 +18,21 @@ import type { Requester } from '../../kv/requester.js';
 import {
   COMMAND,
   COMMAND_FLAG,
-  CommandScratch,
-  drawSecret,
-  emptyWriteFrame,
-  registerFrame,
-  type SessionName,
+  CommandBuffer,
+  generateSessionSecret,
+  allocateWriteFrame,
+  encodeRegisterFrame,
+  type SessionCredentials,
   stampRequest,
   stampSession,
-  WRITE_FRAME_HEADERS_AT,
-  writeFrameDataAt,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
 } from '../../proto/command-batch.js';
 import { decodeError } from '../../proto/control-frames.js';
-import { DEFAULT_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
+import { META_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
-import { decodeShardMap, encodeShardsRequest, FIRST_MAP, placeOf, type ShardMap } from '../../proto/shard-map.js';
-import { copyOf } from '../../proto/table.js';
+import { decodeShardMap, encodeShardsRequest, INITIAL_SHARD_MAP, shardIndexOf, type ShardMap } from '../../proto/shard-map.js';
+import { copySlice } from '../../proto/table.js';
 import type { ServedService } from '../served.js';
 import { HttpProblem } from './problem.js';
 import { badRequest } from './text.js';
@@ -46,7 +46,7 @@ const EXPIRED = 'the session of this Idempotency-Key has expired, so it is unkno
 
 export interface IdempotencyKey {
   readonly group: number;
-  readonly session: SessionName;
+  readonly session: SessionCredentials;
   readonly sequence: number;
 }
 
@@ -61,7 +61,7 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
     header.length <= KEY_BYTES_MAX
       ? /^"?(?:(\d{1,10})\.)?(\d{1,16})-([0-9a-f]{16})-(\d{1,16})"?$/.exec(header.trim())
       : null;
-  const group = Number(match?.[1] ?? DEFAULT_GROUP);
+  const group = Number(match?.[1] ?? META_GROUP);
   const id = Number(match?.[2] ?? Number.NaN);
   const secret = Buffer.from(match?.[3] ?? '', 'hex');
   const sequence = Number(match?.[4] ?? Number.NaN);
@@ -98,7 +98,7 @@ export class IdempotentWriter implements Requester {
   readonly #waiting = new NumberMap<Waiting>();
   #lastRequest = 0;
   /** The most recently fetched shard map. */
-  #map: ShardMap = FIRST_MAP;
+  #map: ShardMap = INITIAL_SHARD_MAP;
 
   /** `random` generates the session secrets. Tests replace it and `clock` to run deterministically. */
   constructor(service: Pick<ServedService, 'handle'>, random?: Random, clock = systemClock({ keepAlive: false })) {
@@ -127,18 +127,18 @@ export class IdempotentWriter implements Requester {
 
   /** Returns the new session's name, or undefined if the group no longer has any user keys. */
   async #open(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
-    const group = this.#map.shards[placeOf(this.#map, key)]?.group ?? DEFAULT_GROUP;
-    const secret = drawSecret(this.#random);
-    const answer = await this.#write(registerFrame(secret), group, timeoutMs);
-    if (answer.status === BATCH_STATUS.notHere) return undefined;
+    const group = this.#map.shards[shardIndexOf(this.#map, key)]?.group ?? META_GROUP;
+    const secret = generateSessionSecret(this.#random);
+    const answer = await this.#write(encodeRegisterFrame(secret), group, timeoutMs);
+    if (answer.status === BATCH_STATUS.wrongShard) return undefined;
     const { firstRevision } = answer;
     const name = `${firstRevision}-${Buffer.from(secret).toString('hex')}`;
-    return group === DEFAULT_GROUP ? name : `${group}.${name}`;
+    return group === META_GROUP ? name : `${group}.${name}`;
   }
 
   async #askMap(timeoutMs: number): Promise<void> {
     const frame = encodeShardsRequest(0, 0);
-    const [kind, answerKind, group] = [FRAME.shards, FRAME.shardMap, DEFAULT_GROUP];
+    const [kind, answerKind, group] = [FRAME.shards, FRAME.shardMap, META_GROUP];
     const map = await this.#ask({ frame, kind, answerKind, group, timeoutMs, decode: decodeShardMap });
     this.#map = map;
   }
@@ -155,7 +155,7 @@ export class IdempotentWriter implements Requester {
     try {
       return outcomeOf(await this.#execute(key, write, timeoutMs), write);
     } catch (error) {
-      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === DEFAULT_GROUP) throw error;
+      if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === META_GROUP) throw error;
       await this.#askMap(timeoutMs);
       if (this.#map.shards.some(({ group }) => group === key.group)) throw error;
       // Groups are never deleted, so the session belongs to the cluster from which this one was restored.
@@ -169,13 +169,13 @@ export class IdempotentWriter implements Requester {
    */
   async #execute(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
-    for (let flags = 0, leftMs = timeoutMs; ; flags = COMMAND_FLAG.wide) {
+    for (let flags = 0, leftMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
       const frame = frameOfWrite(write, flags);
       stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - KEYS_REMEMBERED));
       try {
         const result = await this.#write(frame, key.group, leftMs);
-        if (result.status !== BATCH_STATUS.notHere && result.status !== BATCH_STATUS.heldUp) return result;
-        if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.notHere))
+        if (result.status !== BATCH_STATUS.wrongShard && result.status !== BATCH_STATUS.blocked) return result;
+        if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.wrongShard))
           throw new EraftError('ERAFT_UNAVAILABLE', 'the keys are temporarily locked or moving to another shard; retry');
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
@@ -189,7 +189,7 @@ export class IdempotentWriter implements Requester {
     const waiting = this.#waiting.remove(request);
     if (waiting === undefined) return;
     try {
-      if (kind === waiting.answerKind) waiting.answer(frameBody(copyOf(frame, 0, frame.length)));
+      if (kind === waiting.answerKind) waiting.answer(frameBody(copySlice(frame, 0, frame.length)));
       else if (kind === FRAME.error) waiting.reject(decodeError(frameBody(frame)));
       else waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `unexpected response frame of kind ${kind}`));
     } catch (error) {
@@ -199,7 +199,7 @@ export class IdempotentWriter implements Requester {
 
   #write(frame: Buffer, group: number, timeoutMs: number): Promise<ResultReader> {
     const decode = (body: Uint8Array): ResultReader => new ResultReader(body);
-    return this.#ask({ frame, kind: FRAME.write, answerKind: FRAME.written, group, timeoutMs, decode });
+    return this.#ask({ frame, kind: FRAME.write, answerKind: FRAME.writeReply, group, timeoutMs, decode });
   }
 
   #ask<T>({ frame, kind, answerKind, group, timeoutMs, decode }: Question<T>): Promise<T> {
@@ -215,26 +215,26 @@ export class IdempotentWriter implements Requester {
 
 /** The encoding is deterministic, so a retried write produces identical bytes. */
 function frameOfWrite({ operations, when }: Write, flags: number): Buffer {
-  const scratch = new CommandScratch();
+  const scratch = new CommandBuffer();
   const parts = operations.length + when.length;
   if (parts > 1) scratch.add(COMMAND.transact, flags, parts, NOTHING);
   for (const condition of when) addCondition(scratch, condition);
   for (const operation of operations) addOperation(scratch, operation, parts > 1 ? 0 : flags);
-  const headers = scratch.headers;
-  const frame = emptyWriteFrame(headers, scratch.dataBytes);
-  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_AT, 0, headers);
-  scratch.copyData(frame, writeFrameDataAt(headers), 0, scratch.dataBytes);
+  const headers = scratch.headerCount;
+  const frame = allocateWriteFrame(headers, scratch.dataBytes);
+  scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headers);
+  scratch.copyData(frame, writeFrameDataOffset(headers), 0, scratch.dataBytes);
   return frame;
 }
 
-function addCondition(scratch: CommandScratch, condition: Condition): void {
+function addCondition(scratch: CommandBuffer, condition: Condition): void {
   const { key } = condition;
   if ('revision' in condition) scratch.add(COMMAND.revisionIs, 0, 0, key, NOTHING, condition.revision);
   else if ('value' in condition) scratch.add(COMMAND.valueIs, 0, 0, key, condition.value);
   else scratch.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
 }
 
-function addOperation(scratch: CommandScratch, operation: Operation, flags: number): void {
+function addOperation(scratch: CommandBuffer, operation: Operation, flags: number): void {
   const { kind, key, value, number } = operationCommand(operation);
   scratch.add(kind, flags, 0, key, value, number);
 }
@@ -243,16 +243,16 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
   if (result.status === BATCH_STATUS.sessionUnknown) {
     throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED);
   }
-  if (result.status === BATCH_STATUS.foreign) {
+  if (result.status === BATCH_STATUS.wrongSecret) {
     const text =
       'this Idempotency-Key belongs to the session of another client, and nothing was written; open your own session with POST /v1/sessions';
     throw new HttpProblem(403, 'SESSION_FOREIGN', 'not-applied', text);
   }
-  if (result.status === BATCH_STATUS.gap) {
+  if (result.status === BATCH_STATUS.sequenceGap) {
     const text = `this Idempotency-Key skips a number; the next key of the session must end in ${result.lastSequence + 1}`;
     throw new EraftError('ERAFT_SEQUENCE_GAP', text);
   }
-  if (result.status === BATCH_STATUS.forgotten) {
+  if (result.status === BATCH_STATUS.resultsDiscarded) {
     const text = `the write was executed once, but its result is no longer retained, because it is large or ${KEYS_REMEMBERED} later keys were used`;
     throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', text);
   }
@@ -268,7 +268,7 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
       );
     case COMMAND_STATUS.overLimit:
       throw new EraftError('ERAFT_OUT_OF_RANGE', 'the result would exceed the value size limit or the safe integer range; nothing was written');
-    case COMMAND_STATUS.tooMuchWork:
+    case COMMAND_STATUS.retryLater:
       throw new EraftError(
         'ERAFT_OVERLOADED',
         'other writes in the same log entry exhausted its cost budget; retry with the next Idempotency-Key of the session',
@@ -294,5 +294,5 @@ function failedConditions(result: ResultReader, when: readonly Condition[]): Fai
 }
 
 function currentEntry(key: Uint8Array, result: ResultReader): FailedCondition['current'] {
-  return { key, value: result.leftOut ? undefined : result.copyValue(), revision: result.revision };
+  return { key, value: result.isValueOmitted ? undefined : result.copyValue(), revision: result.revision };
 }

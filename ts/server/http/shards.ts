@@ -5,7 +5,7 @@ import type { Cluster, Configuration } from '../../client/admin/cluster.js';
 import { configurationJson, moveWarning } from '../../client/admin/placement.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
-import { chosenOf, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
+import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
 import { type Exchange, timeoutOf } from './exchange.js';
 import { type Answer, json } from './problem.js';
 import { badRequest, integerIn, Query } from './text.js';
@@ -68,7 +68,7 @@ function answer(configuration: Configuration): Answer {
 function limitsOf(query: Query): Partial<SplitLimits> {
   const limit = (by: keyof SplitLimits) =>
     query.text(by) === 'off' ? null : query.integer(by, SPLIT_LIMITS_MIN[by], SPLIT_LIMIT_MAX);
-  return chosenOf({ size: limit('size'), load: limit('load') });
+  return pickSplitLimits({ size: limit('size'), load: limit('load') });
 }
 
 function nodesOf(query: Query): number[] {

@@ -3,7 +3,7 @@
 import type { Users } from '../../client/admin/users.js';
 import { KeyValueClient } from '../../client/linked-key-value.js';
 import { LocalTransport } from '../../client/local-link.js';
-import { checkedRights, type Rights, TOKEN_MS_MAX } from '../../proto/users.js';
+import { validateRights, type Rights, TOKEN_MS_MAX } from '../../proto/users.js';
 import { type Exchange, timeoutOf } from './exchange.js';
 import { type Answer, json } from './problem.js';
 import { badRequest, Query } from './text.js';
@@ -57,7 +57,7 @@ async function change(users: Users, { request, body, signal }: Exchange): Promis
 /** @throws ERAFT_BAD_REQUEST */
 export function rightsOf(body: Uint8Array): Partial<Rights> {
   try {
-    return checkedRights(JSON.parse(Buffer.from(body).toString()));
+    return validateRights(JSON.parse(Buffer.from(body).toString()));
   } catch (error) {
     throw error instanceof SyntaxError
       ? badRequest('the body must be a JSON object of rights, such as {"read":["a/"]}')
