@@ -54,7 +54,7 @@ async function gathering(seed: number, puts: number, value: string) {
   const sim = await Simulation.start({ seed });
   const leader = sim.untilLeader();
   sim.run(1_000);
-  for (const other of sim.ids) if (other !== leader) sim.hub.cut(other, leader);
+  for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
   sim.process(leader).stalled = true;
   const asker = new Asker(sim);
   const log = () => sim.node(leader).service.status();
@@ -101,7 +101,7 @@ test("a shard's commands wait for another shard's WAL write, but for at most one
   const lasts = (): (number | undefined)[] => [2, 3].map((id) => groupAt(sim, leader, id)?.raft.lastIndex);
   await until(sim, () => [2, 3].every((id) => groupAt(sim, leader, id)?.isEstablishedLeader === true), 'both shards have a leader');
   const [left = 0, right = 0] = lasts();
-  for (const other of sim.ids) if (other !== leader) sim.hub.cut(other, leader);
+  for (const other of sim.ids) if (other !== leader) sim.hub.partitionOneWay(other, leader);
   sim.process(leader).stalled = true;
   const asker = new Asker(sim);
   asker.send(leader, of(2, putFrame([{ key: 'a', value: '1' }])));

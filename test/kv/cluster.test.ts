@@ -21,7 +21,7 @@ async function story(seed: number): Promise<string> {
   await using sim = await Simulation.start({ seed });
   const asker = new Asker(sim);
   sim.untilLeader();
-  sim.hub.loss = 0.02;
+  sim.hub.lossRate = 0.02;
   for (let i = 0; i < 60; i++) {
     const to = sim.ids[Math.floor(sim.random() * sim.ids.length)] ?? 1;
     if (sim.process(to).node !== null) {

@@ -2,32 +2,32 @@
 // vote.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Trouble } from '../../ts/transport/trouble.js';
+import type { PeerError } from '../../ts/transport/trouble.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { Simulation } from '../support/simulated/simulation.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const TWICE: Trouble = {
-  by: 'them',
+const TWICE: PeerError = {
+  source: 'them',
   code: 'ERAFT_REPLICA_TWICE',
   subjectNode: 0,
   reason: 'two processes run as replica 2',
-  proven: true,
+  isAuthenticated: true,
 };
 
 test('a node that a peer reports as a duplicate does not vote until the report is cleared', async () => {
   await using sim = await Simulation.start({ seed: 401 });
   const leader = sim.untilLeader();
   const [told = 0, other = 0] = sim.ids.filter((id) => id !== leader);
-  const host = sim.process(told).endpoint?.host;
-  host?.onTrouble(leader, TWICE);
+  const host = sim.process(told).endpoint?.handler;
+  host?.onPeerError(leader, TWICE);
   assertGolden('status of a replica that runs twice', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(leader);
   sim.run(10_000);
   assert.equal(sim.leader([told, other]), 0, 'a leader was elected with the vote of a duplicate node');
-  host?.onTrouble(leader, null);
+  host?.onPeerError(leader, null);
   sim.untilLeader([told, other]);
   assert.equal(sim.node(told).service.status().problem, undefined);
 });
@@ -36,7 +36,7 @@ test('a leader that is reported as a duplicate steps down, and the other nodes e
   await using sim = await Simulation.start({ seed: 402 });
   const leader = sim.untilLeader();
   const others = sim.ids.filter((id) => id !== leader);
-  sim.process(leader).endpoint?.host?.onTrouble(others[0] ?? 0, TWICE);
+  sim.process(leader).endpoint?.handler?.onPeerError(others[0] ?? 0, TWICE);
   sim.until(() => sim.node(leader).service.role !== 'leader', 'the leader to step down');
   sim.untilLeader(others);
 });
@@ -45,7 +45,7 @@ test('a duplicate-node report from an unauthenticated peer does not stop a node 
   await using sim = await Simulation.start({ seed: 403 });
   const leader = sim.untilLeader();
   const others = sim.ids.filter((id) => id !== leader);
-  for (const id of others) sim.process(id).endpoint?.host?.onTrouble(leader, { ...TWICE, proven: false });
+  for (const id of others) sim.process(id).endpoint?.handler?.onPeerError(leader, { ...TWICE, isAuthenticated: false });
   await sim.crash(leader);
   sim.untilLeader(others);
 });

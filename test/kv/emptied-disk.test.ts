@@ -82,8 +82,8 @@ test('a node stays uninitialized until enough peers record its directory id, eve
   const asker = new Asker(sim);
   for (const id of [1, 2, 3, 4]) {
     if (id === leader) continue;
-    sim.hub.cut(id, 5);
-    sim.hub.cut(5, id);
+    sim.hub.partitionOneWay(id, 5);
+    sim.hub.partitionOneWay(5, id);
   }
   await sim.start(5);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');

@@ -292,12 +292,12 @@ test('a crashed follower holds back log compaction, and catches up from the log 
 test('when nodes restart after voting but with empty logs, the first write still gets revision 1', async () => {
   await using sim = await Simulation.start({ seed: 98 });
   const voted = (): boolean => sim.ids.every((id) => sim.process(id).holdings.first.image.durableHard.term > 0);
-  for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.loss = 0.5;
+  for (const id of sim.ids) for (const other of sim.ids) if (id !== other) sim.hub.lossRate = 0.5;
   sim.until(voted, 'votes');
   const blank = sim.ids.filter((id) => sim.process(id).holdings.first.image.log.length === 0);
   for (const id of sim.ids) await sim.crash(id);
   assert.ok(blank.length > 0);
-  sim.hub.loss = 0;
+  sim.hub.lossRate = 0;
   for (const id of sim.ids) await sim.start(id);
   const answer = new Asker(sim).ask(sim.untilLeader(), putFrame([{ key: 'a', value: '1' }]));
   assert.equal(answer.kind === 'written' && answer.revision, 1);

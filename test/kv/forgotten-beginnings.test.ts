@@ -61,8 +61,8 @@ async function putBack(sim: Simulation, { leader, away, old }: Trio): Promise<vo
   await put(sim, leader, 'confirmed');
   await sim.process(old).stop();
   sim.process(old).putBack();
-  sim.hub.cut(leader, away);
-  sim.hub.cut(away, leader);
+  sim.hub.partitionOneWay(leader, away);
+  sim.hub.partitionOneWay(away, leader);
 }
 
 /**
@@ -71,8 +71,8 @@ async function putBack(sim: Simulation, { leader, away, old }: Trio): Promise<vo
  */
 async function demandWaiting(sim: Simulation, { leader, away }: Trio): Promise<void> {
   await sim.crash(leader);
-  sim.hub.mend(leader, away);
-  sim.hub.mend(away, leader);
+  sim.hub.healOneWay(leader, away);
+  sim.hub.healOneWay(away, leader);
   await pass(sim, 5_000);
   assert.equal(groupAt(sim, away, SHARD)?.raft.leader, 0, 'elected a leader that lacks an acknowledged write');
   await sim.start(leader);

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Message } from '../../ts/raft/index.js';
-import { byThem, type Trouble } from '../../ts/transport/trouble.js';
+import { refusedByPeer, type PeerError } from '../../ts/transport/trouble.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
@@ -83,10 +83,10 @@ test('when unauthenticated peers claim that a node was removed, the node shows t
   const leader = sim.untilLeader();
   const [told = 0, third = 0] = sim.ids.filter((id) => id !== leader);
   const reason = `replica ${told} is no member of this cluster`;
-  const tell = (trouble: Trouble | null): void => {
-    for (const id of [leader, third]) sim.process(told).events?.onTrouble(id, trouble);
+  const tell = (trouble: PeerError | null): void => {
+    for (const id of [leader, third]) sim.process(told).events?.onPeerError(id, trouble);
   };
-  tell(byThem({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 0, reason }, false));
+  tell(refusedByPeer({ code: 'ERAFT_REPLICA_UNKNOWN', subjectNode: 0, reason }, false));
   assertGolden('status after peers report a removal', maskNumbers(sim.node(told).service.status().problem ?? ''));
   await sim.crash(third);
   assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'k', value: 'v' }]))), 'written');

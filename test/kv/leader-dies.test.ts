@@ -28,7 +28,7 @@ test('a leader that loses its connection to one follower keeps its leadership an
   simulation.run(500);
   const { term } = simulation.process(leader).raft ?? assert.fail();
   const follower = simulation.ids.find((id) => id !== leader) ?? 0;
-  simulation.hub.sever(leader, follower);
+  simulation.hub.disconnect(leader, follower);
   simulation.until(() => simulation.process(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
   simulation.run(100);
   simulation.hub.heal();

@@ -12,7 +12,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
     await using sim = await Simulation.start({ seed });
     const clients = ['a', 'b', 'c', 'd', 'e'].map((name) => new MarkClient(sim, name));
     sim.untilLeader();
-    sim.hub.loss = 0.03;
+    sim.hub.lossRate = 0.03;
     for (let phase = 0; phase < 8; phase++) {
       for (let i = 0; i < 150; i++) {
         sim.run(8 * sim.random());
@@ -36,7 +36,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
       } else sim.hub.heal();
     }
     sim.hub.heal();
-    sim.hub.loss = 0;
+    sim.hub.lossRate = 0;
     sim.run(5_000);
     for (const client of clients) client.step();
     const leader = sim.untilLeader();

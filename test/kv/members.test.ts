@@ -86,7 +86,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       }
     };
     sim.untilLeader();
-    sim.hub.loss = 0.02;
+    sim.hub.lossRate = 0.02;
     for (let phase = 0; phase < 8; phase++) {
       work(60);
       const newcomer = await join(sim, asker);
@@ -104,7 +104,7 @@ for (const seed of seeds(511, 512, 513, 514, 515, 516)) {
       work(60);
       sim.hub.heal();
     }
-    sim.hub.loss = 0;
+    sim.hub.lossRate = 0;
     work(100);
     const final = asker.ask(sim.untilLeader(), readFrame(['log']));
     assert.ok(final.kind === 'values', codeOf(final));

@@ -31,7 +31,7 @@ function watchFrame(): Buffer {
  * each direction has its own connection.
  */
 function mute(sim: Simulation, from: number, to: number): void {
-  sim.hub.cut(from, to);
+  sim.hub.partitionOneWay(from, to);
   const network = sim.process(from).endpoint ?? assert.fail('the node is down');
   const connected = network.connected.bind(network);
   network.connected = (id) => id !== to && connected(id);
@@ -40,7 +40,7 @@ function mute(sim: Simulation, from: number, to: number): void {
   sim.hub.onSend = (sender, receiver, frame) => {
     onSend?.(sender, receiver, frame);
     if (sender !== to || receiver !== from) return;
-    sim.time.at(sim.time.now() + 1, () => network.receiver.poll(() => network.arrive(to, frame)));
+    sim.time.at(sim.time.now() + 1, () => network.receiver.poll(() => network.receive(to, frame)));
   };
 }
 

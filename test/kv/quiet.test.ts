@@ -62,7 +62,7 @@ test('a shard stays quiesced when the nodes of its leader and a follower exchang
 test('a shard quiesces even if latency is so high that heartbeat responses are always in flight', async () => {
   await using sim = await Simulation.start({ seed: 924 });
   await place(sim, sim.untilLeader(), { type: 'split', key: base64('m') });
-  sim.hub.weather = () => ({ delays: [120], inOrder: true });
+  sim.hub.faultModel = () => ({ delays: [120], inOrder: true });
   const asker = new Asker(sim);
   for (const key of ['a', 'x']) asker.ask(sim.untilLeader(), of(key < 'm' ? 2 : 3, putFrame([{ key, value: '1' }])));
   const rests = (): boolean => sim.ids.every((id) => sim.process(id).host?.quiescentCount === 2);

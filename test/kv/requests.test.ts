@@ -89,7 +89,7 @@ test('when the connection to the leader breaks, a forwarded write has an unknown
   const asker = new Asker(sim);
   const write = asker.send(follower, putFrame([{ key: 'a', value: '1' }]));
   const read = asker.send(follower, readFrame(['a']));
-  sim.hub.sever(leader, follower);
+  sim.hub.disconnect(leader, follower);
   sim.run(1);
   const codes = [write, read].map((r) => asker.answers.get(r)).map((a) => (a === undefined ? '' : codeOf(a)));
   assert.deepEqual(codes, ['ERAFT_OUTCOME_UNKNOWN', 'ERAFT_UNAVAILABLE']);

@@ -79,7 +79,7 @@ test('a backup from a node that missed a split has the current values of the key
   sim.run(1_000);
   const [behind = 0] = sim.ids.filter((id) => id !== leader);
   const held = (): number | undefined => sim.node(behind).service.status().shardsHeld;
-  for (const other of sim.ids) if (other !== behind) sim.hub.cut(other, behind);
+  for (const other of sim.ids) if (other !== behind) sim.hub.partitionOneWay(other, behind);
   const known = held();
   const { shards } = await place(sim, leader, { type: 'split', key: base64('t') });
   const newest = shards.at(-1)?.shard ?? 0;
@@ -99,7 +99,7 @@ test('a partition while a remote shard is transferred fails the backup, and the 
     const begun = Buffer.concat(parts).toString('latin1').split('ERAFTSNP').length - 1;
     if (begun < 4 || isCut) return;
     isCut = true;
-    for (const other of sim.ids) if (other !== by) sim.hub.cut(other, by);
+    for (const other of sim.ids) if (other !== by) sim.hub.partitionOneWay(other, by);
   });
   assert.equal(broken, 'ERAFT_SNAPSHOT_LOST');
   sim.hub.partition();

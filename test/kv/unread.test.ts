@@ -262,7 +262,7 @@ test('large forwarded responses are throttled by the peer connection, and none i
   const leader = sim.untilLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
   assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
-  sim.hub.weather = () => ({ delays: [50], inOrder: true });
+  sim.hub.faultModel = () => ({ delays: [50], inOrder: true });
   const client = new Client(sim, sim.ids.find((id) => id !== leader) ?? 0);
   for (let n = 0; n < 128; n += 1) client.send(readFrame(['large']));
   assert.deepEqual(new Set(await client.answered()), new Set(['values']));

@@ -79,7 +79,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
     const trouble = sim.process(1).host?.peers.get(id)?.error;
-    assert.equal(trouble?.by, 'them');
+    assert.equal(trouble?.source, 'them');
     assert.match(`${trouble.code} ${trouble.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
   await restart(sim, 1, NEXT);
@@ -138,10 +138,10 @@ for (let seed = 621; seed < 627; seed++) {
     const clients = ['a', 'b', 'c'].map((name) => new MarkClient(sim, name));
     // A node that is downgraded just as the level rises closes the connection on which it receives that entry, and its
     // peers then reject it. This protocol error is expected.
-    const { onGarbage } = sim.hub;
-    sim.hub.onGarbage = (from, to, error) => {
+    const { onInvalidFrame } = sim.hub;
+    sim.hub.onInvalidFrame = (from, to, error) => {
       const asksForUpgrade = String(error).includes(NEXT.version);
-      if (!asksForUpgrade) onGarbage?.(from, to, error);
+      if (!asksForUpgrade) onInvalidFrame?.(from, to, error);
     };
     const work = (times: number): void => {
       for (let i = 0; i < times; i++) {

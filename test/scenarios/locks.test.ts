@@ -73,7 +73,7 @@ test('a waiter that times out, aborts or closes its client does not block later 
 
 test('a ttlMs that is too short for the network latency fails the call and leaves the lock free', async () => {
   await using store = await ShardedStore.open({ seed: 4, nodes: 3, splits: '' });
-  store.sim.hub.weather = () => ({ delays: [30], inOrder: true });
+  store.sim.hub.faultModel = () => ({ delays: [30], inOrder: true });
   await assert.rejects(
     store.wait(store.text.lock('m', { ttlMs: 100 })),
     goldenError('ttlMs too short', 'ERAFT_UNAVAILABLE', { mentions: ['ttlMs'], mask: maskNumbers }),

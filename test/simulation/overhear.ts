@@ -15,10 +15,10 @@ export interface Listeners {
  */
 export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners): void {
   const { hub } = cluster;
-  hub.weather = (from, to, frame) => weather.fate(from, to, frame);
+  hub.faultModel = (from, to, frame) => weather.fate(from, to, frame);
   hub.onSend = (from, _, frame) => watch().sent(cluster.process(from), frame);
   let damage: Damage | null = null; // the corruption of the frame being delivered
-  hub.damage = (from, to, frame) => {
+  hub.corrupt = (from, to, frame) => {
     damage = weather.damage(from, to, frame);
     if (damage === null) return null;
     const { byte, bit } = damage;
@@ -26,11 +26,11 @@ export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners)
       wire[byte] = (wire[byte] ?? 0) ^ bit;
     };
   };
-  hub.onOverlooked = (from, to) => {
+  hub.onCorruptionUndetected = (from, to) => {
     if (damage?.ownChecksum === false)
       watch().fail('DamageNoticed', `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`);
   };
-  hub.onGarbage = (from, to, error) => {
+  hub.onInvalidFrame = (from, to, error) => {
     if (damage === null) watch().fail('NoGarbage', `node ${to} rejects an intact frame from node ${from}: ${error}`);
   };
   hub.onDelivery = (from, to, frame) => {

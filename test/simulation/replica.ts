@@ -123,7 +123,7 @@ export class Replica extends Disk {
 
   /** The receiver of the node's peer network events. */
   get events(): PeerEvents<Pending> | null {
-    return (this.endpoint?.host ?? null) as PeerEvents<Pending> | null;
+    return (this.endpoint?.handler ?? null) as PeerEvents<Pending> | null;
   }
 
   get raft(): RaftNode | null {
@@ -206,7 +206,7 @@ export class Replica extends Disk {
 
   resume(): void {
     this.clock?.resume();
-    if (this.endpoint?.host != null) this.#in.hub.join(this.endpoint);
+    if (this.endpoint?.handler != null) this.#in.hub.join(this.endpoint);
   }
 
   /** Simulates a power failure: unsynced writes are lost or torn. */

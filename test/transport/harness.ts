@@ -5,10 +5,10 @@ import { systemClock } from '../../ts/base/clock.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { stampPeerFrameSequence } from '../../ts/proto/peer-frames.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
-import { judgeHello } from '../../ts/transport/handshake.js';
-import type { NetworkHost } from '../../ts/transport/network.js';
+import { validateHello } from '../../ts/transport/handshake.js';
+import type { NetworkHandler } from '../../ts/transport/network.js';
 import { TcpNetwork } from '../../ts/transport/tcp-network.js';
-import type { Refusal, Trouble } from '../../ts/transport/trouble.js';
+import type { Refusal, PeerError } from '../../ts/transport/trouble.js';
 
 const GIVE_UP_MS = 20_000;
 
@@ -24,7 +24,7 @@ export interface Note {
 }
 
 /** A handler that validates hellos as a real node does, and records every callback. */
-export class NotingHost implements NetworkHost {
+export class NotingHost implements NetworkHandler {
   readonly notes: Note[] = [];
   readonly members = new Map<number, string | null>();
   readonly #news = new EventEmitter();
@@ -57,7 +57,7 @@ export class NotingHost implements NetworkHost {
     for (const member of [1, 2, 3]) this.members.set(member, null);
   }
 
-  onGuest(): void {
+  onJoinRequest(): void {
     // The transport tests send no join requests.
   }
 
@@ -65,11 +65,11 @@ export class NotingHost implements NetworkHost {
     return { ...this.own, to };
   }
 
-  judge(theirs: PeerHello, dialled: number | null): Refusal | null {
-    const { bootstrapId, cluster, node, uid } = this.own;
-    return judgeHello(
+  validateHello(theirs: PeerHello, dialled: number | null): Refusal | null {
+    const { bootstrapId, cluster: clusterId, node, uid } = this.own;
+    return validateHello(
       {
-        ...{ founders: bootstrapId, cluster, replica: node, uid, newestId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
+        ...{ bootstrapId, clusterId, nodeId: node, uid, highestNodeId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
         memberUid: (id) => this.members.get(id),
       },
       theirs,
@@ -85,11 +85,11 @@ export class NotingHost implements NetworkHost {
     this.#note({ what: 'connected', id, value: connected });
   }
 
-  onTrouble(id: number, trouble: Trouble | null): void {
+  onPeerError(id: number, trouble: PeerError | null): void {
     this.#note({ what: 'peerError', id, value: trouble });
   }
 
-  onListening(problem: string): void {
+  onListenStatus(problem: string): void {
     this.#note({ what: 'listening', id: this.own.node, value: problem });
   }
 
@@ -111,10 +111,10 @@ export class NotingHost implements NetworkHost {
     return this.until((n) => n.what === 'connected' && n.id === id && n.value === true);
   }
 
-  async trouble(code: string): Promise<Trouble> {
-    const fits = (t: Trouble | null): boolean => t?.code === code;
-    const note = await this.until((n) => n.what === 'peerError' && fits(n.value as Trouble | null));
-    return note.value as Trouble;
+  async trouble(code: string): Promise<PeerError> {
+    const fits = (t: PeerError | null): boolean => t?.code === code;
+    const note = await this.until((n) => n.what === 'peerError' && fits(n.value as PeerError | null));
+    return note.value as PeerError;
   }
 
   #note(note: Note): void {

@@ -4,10 +4,10 @@ import { test } from 'node:test';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
-import type { NetworkHost } from '../../ts/transport/network.js';
+import type { NetworkHandler } from '../../ts/transport/network.js';
 
 /** A handler that sends its term in each hello, and records the terms in the hellos that it receives. */
-class Speaker implements NetworkHost {
+class Speaker implements NetworkHandler {
   term = 0;
   readonly heard: number[] = [];
   readonly #id: number;
@@ -33,19 +33,19 @@ class Speaker implements NetworkHost {
     };
   }
 
-  judge(): null {
+  validateHello(): null {
     return null;
   }
 
-  onGuest(): void {}
+  onJoinRequest(): void {}
 
   onHello({ term }: PeerHello): void {
     this.heard.push(term);
   }
 
   onConnected(): void {}
-  onTrouble(): void {}
-  onListening(): void {}
+  onPeerError(): void {}
+  onListenStatus(): void {}
   onFrame(): void {}
 }
 
@@ -64,12 +64,12 @@ for (const mendAll of [false, true]) {
     await network.start(one);
     await hub.endpoint(2).start(two);
     assert.deepEqual(two.heard, [0, 0], 'a second hello must follow the initial exchange');
-    hub.cut(1, 2);
+    hub.partitionOneWay(1, 2);
     for (one.term = 1; one.term < 3; one.term++) network.announce();
     time.runTo(10);
     assert.deepEqual(two.heard, [0, 0], 'no hello may arrive during the partition');
     if (mendAll) hub.heal();
-    else hub.mend(1, 2);
+    else hub.healOneWay(1, 2);
     hub.heal();
     time.runTo(20);
     assert.deepEqual(two.heard, [0, 0, 3], 'the hello must carry the current term');

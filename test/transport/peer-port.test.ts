@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Clock } from '../../ts/base/clock.js';
 import { SILENT } from '../../ts/base/logger.js';
-import { PeerPort } from '../../ts/transport/peer-port.js';
-import type { LinkEvents } from '../../ts/transport/tcp-link.js';
+import { PeerListener } from '../../ts/transport/peer-port.js';
+import type { ConnectionEvents } from '../../ts/transport/tcp-link.js';
 
 test('retrying to bind an unavailable address does not leak event listeners', async () => {
   const warnings: string[] = [];
@@ -19,8 +19,8 @@ test('retrying to bind an unavailable address does not leak event listeners', as
     };
     const clock: Clock = { now: () => 0, after, endOfTurn: setImmediate };
     // An address that is reserved for documentation (RFC 5737), and so is never local.
-    const options = { listen: '203.0.113.1:4000', clock, logger: SILENT, keepAlive: false, events: {} as LinkEvents };
-    void new PeerPort({ ...options, onListening: () => undefined }).open();
+    const options = { listen: '203.0.113.1:4000', clock, logger: SILENT, keepAlive: false, events: {} as ConnectionEvents };
+    void new PeerListener({ ...options, onListenStatus: () => undefined }).open();
   });
   await done;
   process.off('warning', onWarning);

@@ -6,7 +6,7 @@ import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { encodeForward, encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerRefusal, encodePeerHello, PEER_HELLO_BYTES_MAX } from '../../ts/proto/peer-hello.js';
-import type { Trouble } from '../../ts/transport/trouble.js';
+import type { PeerError } from '../../ts/transport/trouble.js';
 import { CLUSTER, closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire } from './harness.js';
 
 const helloOf = (host: NotingHost, to = 1): Buffer => wire(encodePeerHello(host.hello(to)));
@@ -80,7 +80,7 @@ test('a second process with the same node id is rejected, naming both, until the
   await twin.network.start(twin.host);
   twin.network.setAddress(1, `127.0.0.1:${a.network.port}`);
   for (const told of await Promise.all([a, twin].map(({ host }) => host.trouble('ERAFT_REPLICA_TWICE')))) {
-    assert.ok(told.proven);
+    assert.ok(told.isAuthenticated);
     assert.match(told.reason, /client-2.*client-of-the-copy/);
   }
   assert.ok(a.network.connected(2) && !twin.network.connected(1));
@@ -154,7 +154,7 @@ test('before the hello, a frame that exceeds the hello size limit is rejected', 
   });
   await a.network.start(a.host);
   a.network.setAddress(2, address);
-  while ((a.network.counters().find((c) => c.id === 2)?.garbage ?? 0) === 0) await once(server, 'connection');
+  while ((a.network.counters().find((c) => c.id === 2)?.invalidFrames ?? 0) === 0) await once(server, 'connection');
   await closeAll(a);
   server.close();
 });
@@ -166,8 +166,8 @@ test('an unresolvable listen address or peer address is reported without failing
   const listening = await a.host.until((n) => n.what === 'listening');
   assert.match(String(listening.value), /nowhere\.invalid:2470/);
   const trouble = await a.host.until(
-    (n) => n.what === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as Trouble).reason),
+    (n) => n.what === 'peerError' && n.id === 2 && /nobody\.invalid/.test((n.value as PeerError).reason),
   );
-  assert.match((trouble.value as Trouble).reason, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
+  assert.match((trouble.value as PeerError).reason, /nobody\.invalid:2470.*\b(ENOTFOUND|EAI_\w+)\b/);
   await closeAll(a);
 });

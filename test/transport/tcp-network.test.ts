@@ -6,7 +6,7 @@ import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
 import { encodePeerHello, encodePeerRefusal } from '../../ts/proto/peer-hello.js';
-import type { Trouble } from '../../ts/transport/trouble.js';
+import type { PeerError } from '../../ts/transport/trouble.js';
 import { closeAll, dial, impostor, meet, NotingHost, place, uidOf, wire } from './harness.js';
 
 const forward = (request: number, tail: string): Uint8Array =>
@@ -97,7 +97,7 @@ for (const [name, host, code] of refusals) {
     await a.host.trouble(code);
     if (host.own.node === 2) await b.host.trouble(code);
     a.network.disconnect(2); // Forces another attempt. The same rejection must not be reported again.
-    const told = a.host.notes.filter((n) => n.what === 'peerError' && (n.value as Trouble | null)?.code === code).length;
+    const told = a.host.notes.filter((n) => n.what === 'peerError' && (n.value as PeerError | null)?.code === code).length;
     assert.ok(told <= 2, `the error was reported ${told} times`);
     assert.ok(!a.network.connected(2) && !b.network.connected(1));
     assert.ok(!a.host.notes.some((n) => n.what === 'hello' && n.id === 2));
@@ -134,7 +134,7 @@ for (const [name, bytes] of rubbish) {
     socket.resume();
     socket.write(bytes);
     await once(socket, 'close');
-    assert.ok(!a.host.notes.some((n) => n.what === 'peerError' && (n.value as Trouble | null)?.by === 'them'));
+    assert.ok(!a.host.notes.some((n) => n.what === 'peerError' && (n.value as PeerError | null)?.source === 'them'));
     await closeAll(a, b);
   });
 }
@@ -158,7 +158,7 @@ test('invalid frames from a dialled peer are counted and logged once, and the no
   a.network.setAddress(2, address);
   while (connections < 4) await once(server, 'connection');
   const counters = a.network.counters().find((c) => c.id === 2);
-  assert.ok((counters?.garbage ?? 0) >= 1);
+  assert.ok((counters?.invalidFrames ?? 0) >= 1);
   assert.equal(a.logger.events.filter((event) => event === 'invalid-frame').length, 1);
   await closeAll(a);
   server.close();
@@ -175,7 +175,7 @@ test('a missing or duplicated frame closes the connection', async () => {
     const { server, address } = await impostor((socket) => socket.once('data', () => socket.write(bytes)));
     await a.network.start(a.host);
     a.network.setAddress(2, address);
-    while ((a.network.counters().find((c) => c.id === 2)?.garbage ?? 0) === 0) await once(server, 'connection');
+    while ((a.network.counters().find((c) => c.id === 2)?.invalidFrames ?? 0) === 0) await once(server, 'connection');
     await closeAll(a);
     server.close();
   }

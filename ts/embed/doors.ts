@@ -11,7 +11,7 @@ import { loadTls } from '../tls/load.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
 import type { Tls } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
-import { checkExposure, type Protection } from '../transport/exposure.js';
+import { validateExposure, type Protection } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
 
 /** Options for {@link Store.serve}. */
@@ -198,7 +198,7 @@ function check(options: ServeOptions, settings: DoorSettings): void {
 
 function checkAddress(address: string, options: ServeOptions, { shared, protection }: DoorSettings): void {
   const { tls = protection.tls, insecure = protection.insecure } = options;
-  checkExposure(address, 'clients', { ...protection, tls, insecure });
+  validateExposure(address, 'clients', { ...protection, tls, insecure });
   if (shared && parseHostPort(address).port === 0)
     refuse('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
 }

@@ -8,7 +8,7 @@ import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from 
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
 import type { Tls } from '../tls/tls.js';
-import { askAsGuest } from '../transport/guest.js';
+import { sendJoinRequest } from '../transport/guest.js';
 import { isLoopbackAddress, isOfOtherMachine, LoopbackRefusal } from './loopback.js';
 
 const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
@@ -122,7 +122,7 @@ async function askAtPeerPort(
 ): Promise<MembersReply | null> {
   const question = encodeMembersRequest({ type: 'join', ...newcomer }, token);
   writeFrameHeader(question, 0, FRAME.members, META_GROUP, 1, PATIENCE_MS);
-  const answer = await askAsGuest(address, question, PATIENCE_MS, tls).catch((error: unknown) => {
+  const answer = await sendJoinRequest(address, question, PATIENCE_MS, tls).catch((error: unknown) => {
     if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
     return null;
   });

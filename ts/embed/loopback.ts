@@ -2,7 +2,7 @@
 // too.
 import { createServer } from 'node:net';
 import { EraftError } from '../base/errors.js';
-import { hostPortOf, isLoopback } from '../transport/address.js';
+import { tryParseHostPort, isLoopback } from '../transport/address.js';
 
 export class LoopbackRefusal extends EraftError {
   /** @param memberAddress - The address of a member on another machine. */
@@ -17,7 +17,7 @@ export class LoopbackRefusal extends EraftError {
 }
 
 export function isLoopbackAddress(address: string): boolean {
-  return isLoopback(hostPortOf(address)?.host ?? '');
+  return isLoopback(tryParseHostPort(address)?.host ?? '');
 }
 
 /**
@@ -25,7 +25,7 @@ export function isLoopbackAddress(address: string): boolean {
  * example for a name that does not resolve.
  */
 export async function isOfOtherMachine(address: string): Promise<boolean> {
-  const host = hostPortOf(address)?.host;
+  const host = tryParseHostPort(address)?.host;
   if (host === undefined || isLoopback(host)) return false;
   // Try to bind the address. Listing the network interfaces would miss those whose link is down.
   return await new Promise((resolve) => {

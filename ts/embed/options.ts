@@ -8,7 +8,7 @@ import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
 import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
 import type { Tls } from '../tls/tls.js';
-import { checkExposure } from '../transport/exposure.js';
+import { validateExposure } from '../transport/exposure.js';
 import { askToJoin } from './joining.js';
 
 /**
@@ -141,7 +141,7 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
   if (options.tls !== undefined) checkTls(who, options.tls, listen !== undefined);
-  if (listen) checkExposure(listen, 'nodes', options);
+  if (listen) validateExposure(listen, 'nodes', options);
 }
 
 /** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */

@@ -6,7 +6,7 @@ import type { Logger } from '../base/logger.js';
 import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
-import type { Guest, Network } from '../transport/network.js';
+import type { JoinRequest, Network } from '../transport/network.js';
 import type { RaftDriver } from './group.js';
 import type { ReplicaListener } from './group-listener.js';
 import type { RaftTimeouts, NodeLimits } from './options.js';
@@ -37,7 +37,7 @@ export interface MultiRaftService<Waiter> {
   onTick(now: number): void;
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /** Called with a client frame that a joining node has sent to the peer port. */
-  onJoinRequest(frame: Uint8Array, request: Guest): void;
+  onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /** Called when a peer connects or disconnects. */
   onConnected(node: number, connected: boolean): void;
   /** Called when the node has failed. No pending request will complete. */

@@ -7,7 +7,7 @@ import { FEATURE, type Hello } from '../proto/control-frames.js';
 import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Guest } from '../transport/network.js';
+import type { JoinRequest } from '../transport/network.js';
 import { serveGuest } from './access/guests.js';
 import { UserDesk } from './access/user-desk.js';
 import { MemberDesk } from './admin/member-desk.js';
@@ -180,7 +180,7 @@ export class Desks implements MultiRaftService<Pending> {
     this.router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
   }
 
-  onJoinRequest(frame: Uint8Array, guest: Guest): void {
+  onJoinRequest(frame: Uint8Array, guest: JoinRequest): void {
     serveGuest({ access: this.users.access, handle: (asked, from) => this.router.take(asked, from) }, frame, guest);
   }
 

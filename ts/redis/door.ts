@@ -12,7 +12,7 @@ import type { Logger } from '../base/logger.js';
 import { LocalTransport } from '../client/local-link.js';
 import type { Gate } from '../tls/gate.js';
 import type { Tls } from '../tls/tls.js';
-import { type HostPort, hostPortOf, isWildcard } from '../transport/address.js';
+import { type HostPort, tryParseHostPort, isWildcard } from '../transport/address.js';
 import { Broker } from './broker.js';
 import { Connection } from './connection.js';
 import type { DoorStatus } from './other-doors.js';
@@ -132,7 +132,7 @@ export class RedisDoor {
       clock: this.#clock,
       logger,
     };
-    const told = isWildcard(listen.host) ? hostPortOf(service.status().address) : null;
+    const told = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
     const redisAddress = advertise ?? this.#addressAt((told ?? listen).host);
     service.addToStatus((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
     this.#stopListening = service.onLeaderChange(() => {

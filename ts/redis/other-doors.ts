@@ -1,5 +1,5 @@
 // Finds the cluster's Redis listeners. Each node publishes the address of its own in its status.
-import { type HostPort, hostPortOf } from '../transport/address.js';
+import { type HostPort, tryParseHostPort } from '../transport/address.js';
 import type { RedisService } from './service.js';
 
 /** Short, because Redis clients use short timeouts for Sentinel requests. */
@@ -24,7 +24,7 @@ export interface KnownDoor extends HostPort {
 export async function doorsOf(service: RedisService): Promise<KnownDoor[]> {
   const { replicas, leader } = await service.clusterStatus(STATUS_MS);
   return replicas.flatMap(({ id: node, redisAddress, hasRedisSubscribers, leader: its }) => {
-    const address = hostPortOf(String(redisAddress));
+    const address = tryParseHostPort(String(redisAddress));
     const facts = { node, isOwn: node === service.replica, leads: node === leader, isLed: its !== 0 };
     return address === null ? [] : [{ ...address, ...facts, hasSubscribers: hasRedisSubscribers === true }];
   });

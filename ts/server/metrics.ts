@@ -165,7 +165,7 @@ export class Metrics {
       'eraft_peer_malformed_frames_total',
       'Malformed frames from the peer',
       'counter',
-      peers((p) => p.garbage),
+      peers((p) => p.invalidFrames),
     );
   }
 

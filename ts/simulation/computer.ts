@@ -79,7 +79,7 @@ export class Computer {
   /** Resumes the process after a pause. */
   resume(): void {
     this.process?.clock.resume();
-    if (this.process !== null && this.#network?.host != null) this.#world.hub.join(this.#network);
+    if (this.process !== null && this.#network?.handler != null) this.#world.hub.join(this.#network);
   }
 
   /** Simulates a power failure. Writes that were not synced are lost or torn. */

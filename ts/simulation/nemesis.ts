@@ -81,9 +81,9 @@ export class Nemesis {
       const others = [...this.#computers].map((other) => other.id).filter((other) => other !== id);
       const all = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
       const ways = chance.subset(all, chance.pick([1, 1, 0.5]));
-      for (const way of ways) hub.cut(...way);
+      for (const way of ways) hub.partitionOneWay(...way);
       await this.#aWhile();
-      for (const way of ways) hub.mend(...way);
+      for (const way of ways) hub.healOneWay(...way);
     },
     pause: async (victim) => {
       victim.process?.clock.pause();

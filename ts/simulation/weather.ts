@@ -1,10 +1,10 @@
 // The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged links.
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
-import { type Fate, isRaftFrame } from '../transport/memory-network.js';
+import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
 import type { Chance } from './chance.js';
 
 const LATE_MS = 2_000;
-const LOST: Fate = { delays: [], inOrder: true };
+const LOST: DeliveryPlan = { delays: [], inOrder: true };
 
 export interface Damage {
   readonly byte: number;
@@ -66,7 +66,7 @@ export class Weather {
   }
 
   /** Decides when each copy of a frame is delivered. No copies means that the frame is lost. */
-  fate(from: number, to: number, frame: Uint8Array): Fate {
+  fate(from: number, to: number, frame: Uint8Array): DeliveryPlan {
     const { latencyMs, jitterMs, loss, duplication, reordering } = this.#options;
     const c = this.#chance;
     let delay = latencyMs + jitterMs * c.next();

@@ -33,7 +33,7 @@ export class World {
     this.weather.bad = false;
     const clock = new ProcessClock(this.time);
     this.hub = new MemoryHub({ clock, random: this.chance.next, delayMs: 0, jitterMs: 0, queueBytesMax: 64 * MiB });
-    this.hub.weather = (from, to, frame) => this.weather.fate(from, to, frame);
+    this.hub.faultModel = (from, to, frame) => this.weather.fate(from, to, frame);
     this.hub.onDelivery = (from, to, frame) => this.trace.bytes(from, to, frame);
   }
 

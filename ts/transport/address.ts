@@ -6,10 +6,10 @@ export interface HostPort {
 }
 
 /** Parses an address to dial. Returns null if `text` is invalid or has port 0. */
-export function hostPortOf(text: string): HostPort | null {
+export function tryParseHostPort(text: string): HostPort | null {
   try {
-    const found = parseHostPort(text);
-    return found.port === 0 ? null : found;
+    const address = parseHostPort(text);
+    return address.port === 0 ? null : address;
   } catch {
     return null;
   }

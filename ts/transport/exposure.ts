@@ -13,21 +13,21 @@ export interface Protection {
  * certificates.
  * @throws EraftError `ERAFT_CONFIG` if the address is exposed and unprotected.
  */
-export function checkExposure(
+export function validateExposure(
   address: string,
-  callers: 'nodes' | 'clients',
+  audience: 'nodes' | 'clients',
   { tls, auth, insecure }: Protection,
 ): void {
   if (isLoopback(parseHostPort(address).host) || insecure === true) return;
   const steps = [
     ...(tls === undefined ? ['set --tls-ca, --tls-cert and --tls-key (tls) to the files that eraft cert init creates'] : []),
     ...(tls?.optional === true ? ['remove --tls-optional (tls.optional)'] : []),
-    ...(callers === 'clients' && auth !== true ? ['enable access control with --auth (auth)'] : []),
+    ...(audience === 'clients' && auth !== true ? ['enable access control with --auth (auth)'] : []),
   ];
   if (steps.length === 0) return;
   throw new EraftError(
     'ERAFT_CONFIG',
-    `the address for ${callers}, ${address}, is reachable from other machines and not protected\n` +
+    `the address for ${audience}, ${address}, is reachable from other machines and not protected\n` +
       '  why:  anyone on that network could read and change all data\n' +
       `  do:   ${steps.join(', and ')}. Or listen on 127.0.0.1. On a trusted network, use --insecure (insecure)`,
   );

@@ -17,9 +17,9 @@ export class FrameReader {
   frameBytesMax: number;
   readonly #initialBytes: number;
   #buffer: Uint8Array;
-  #fill = 0;
+  #used = 0;
   #prefix: PeerPrefix | null = null; // the parsed prefix of the incomplete frame, if it has arrived
-  #number = 0;
+  #nextFrameNumber = 0;
 
   constructor(frameBytesMax: number) {
     this.frameBytesMax = frameBytesMax;
@@ -29,12 +29,12 @@ export class FrameReader {
 
   /** The total size of the partly received frame, as far as it is known. Zero if there is none. */
   get partialBytes(): number {
-    return this.#fill === 0 ? 0 : PEER_PREFIX_BYTES + (this.#prefix?.length ?? 0);
+    return this.#used === 0 ? 0 : PEER_PREFIX_BYTES + (this.#prefix?.length ?? 0);
   }
 
   /** Returns the part of the buffer into which the next bytes must be received. It is never empty. */
-  room(): Uint8Array {
-    return this.#buffer.subarray(this.#fill);
+  freeSpace(): Uint8Array {
+    return this.#buffer.subarray(this.#used);
   }
 
   /**
@@ -42,42 +42,42 @@ export class FrameReader {
    * valid only during that call.
    * @throws EraftError `ERAFT_BAD_REQUEST` if a frame is invalid.
    */
-  received(bytes: number, sink: FrameSink): void {
-    this.#fill += bytes;
+  onReceived(bytes: number, sink: FrameSink): void {
+    this.#used += bytes;
     let start = 0;
     for (;;) {
-      const available = this.#fill - start;
+      const available = this.#used - start;
       if (available < PEER_PREFIX_BYTES) break;
       this.#prefix ??= this.#nextPrefix(start);
       const { kind, length, headLength } = this.#prefix;
       if (available < PEER_PREFIX_BYTES + length) break;
-      const headAt = start + PEER_PREFIX_BYTES;
-      start = headAt + length;
-      const head = this.#buffer.subarray(headAt, headAt + headLength);
-      const tail = this.#buffer.subarray(headAt + headLength, start);
+      const headStart = start + PEER_PREFIX_BYTES;
+      start = headStart + length;
+      const head = this.#buffer.subarray(headStart, headStart + headLength);
+      const tail = this.#buffer.subarray(headStart + headLength, start);
       checkPeerBody(this.#prefix, head, tail);
       this.#prefix = null;
       sink(kind, head, tail);
     }
-    this.#keepRest(start);
+    this.#keepRemainder(start);
   }
 
   /** Like `onReceived`, for bytes that arrived in a separate buffer. */
   push(chunk: Uint8Array, sink: FrameSink): void {
-    let at = 0;
-    while (at < chunk.length) {
-      const room = this.room();
-      const count = Math.min(room.length, chunk.length - at);
-      room.set(chunk.subarray(at, at + count));
-      this.received(count, sink);
-      at += count;
+    let offset = 0;
+    while (offset < chunk.length) {
+      const freeSpace = this.freeSpace();
+      const count = Math.min(freeSpace.length, chunk.length - offset);
+      freeSpace.set(chunk.subarray(offset, offset + count));
+      this.onReceived(count, sink);
+      offset += count;
     }
   }
 
-  #nextPrefix(at: number): PeerPrefix {
-    const prefix = readPeerPrefix(this.#buffer, at, this.frameBytesMax);
-    if (prefix.sequence !== this.#number) throw malformed(`received frame number ${prefix.sequence}, expected ${this.#number}`);
-    this.#number = (this.#number + 1) >>> 0;
+  #nextPrefix(offset: number): PeerPrefix {
+    const prefix = readPeerPrefix(this.#buffer, offset, this.frameBytesMax);
+    if (prefix.sequence !== this.#nextFrameNumber) throw malformed(`received frame number ${prefix.sequence}, expected ${this.#nextFrameNumber}`);
+    this.#nextFrameNumber = (this.#nextFrameNumber + 1) >>> 0;
     return prefix;
   }
 
@@ -85,16 +85,16 @@ export class FrameReader {
    * Moves the incomplete frame to the start of a buffer that can hold all of it. Shrinks an oversized buffer that is
    * empty.
    */
-  #keepRest(start: number): void {
-    const rest = this.#fill - start;
+  #keepRemainder(start: number): void {
+    const remaining = this.#used - start;
     const needed = this.#prefix === null ? this.#initialBytes : PEER_PREFIX_BYTES + this.#prefix.length;
-    if (needed > this.#buffer.length || (rest === 0 && this.#buffer.length > 4 * this.#initialBytes)) {
-      const bigger = new Uint8Array(Math.max(needed, this.#initialBytes));
-      bigger.set(this.#buffer.subarray(start, this.#fill));
-      this.#buffer = bigger;
+    if (needed > this.#buffer.length || (remaining === 0 && this.#buffer.length > 4 * this.#initialBytes)) {
+      const resized = new Uint8Array(Math.max(needed, this.#initialBytes));
+      resized.set(this.#buffer.subarray(start, this.#used));
+      this.#buffer = resized;
     } else if (start > 0) {
-      this.#buffer.copyWithin(0, start, this.#fill);
+      this.#buffer.copyWithin(0, start, this.#used);
     }
-    this.#fill = rest;
+    this.#used = remaining;
   }
 }

@@ -6,7 +6,7 @@ import { tlsReason } from '../tls/reasons.js';
 import type { Tls } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
-import { TcpLink } from './tcp-link.js';
+import { TcpConnection } from './tcp-link.js';
 
 /**
  * Sends one request to a node's peer port, on behalf of a node that is not a member yet.
@@ -15,32 +15,32 @@ import { TcpLink } from './tcp-link.js';
  * @returns The client frame with the response.
  * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
  */
-export function askAsGuest(address: string, question: Uint8Array, timeoutMs: number, tls?: Tls): Promise<Uint8Array> {
+export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs: number, tls?: Tls): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const place = parseHostPort(address);
-    const socket = tls?.connect(place, 0) ?? connect(place);
+    const target = parseHostPort(address);
+    const socket = tls?.connect(target, 0) ?? connect(target);
     const unexpected = (): never => {
       throw new Error('unexpected frame instead of a join response');
     };
-    const link = new TcpLink(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
-      hello: unexpected,
-      refusal: (_, { code, reason: why }) => reject(new EraftError(code, `${address}: ${why}`)),
-      frame: unexpected,
-      guest: (_, kind, frame) => (kind === PEER_FRAME.joinReply ? resolve(frame.slice()) : unexpected()),
-      garbage: (_, error) => reject(error),
-      closed: ({ error }, why) => {
-        const fault = tlsReason(error);
+    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
+      onHello: unexpected,
+      onRefusal: (_, { code, reason }) => reject(new EraftError(code, `${address}: ${reason}`)),
+      onFrame: unexpected,
+      onJoinFrame: (_, kind, frame) => (kind === PEER_FRAME.joinReply ? resolve(frame.slice()) : unexpected()),
+      onInvalidFrame: (_, error) => reject(error),
+      onClosed: ({ error }, reason) => {
+        const tlsError = tlsReason(error);
         reject(
-          fault ? new EraftError('ERAFT_TLS', `${address}: ${fault}`) : new Error(why || 'the connection was closed'),
+          tlsError ? new EraftError('ERAFT_TLS', `${address}: ${tlsError}`) : new Error(reason || 'the connection was closed'),
         );
       },
     });
-    socket.on('data', (chunk) => link.push(chunk));
+    socket.on('data', (chunk) => connection.push(chunk));
     socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
-      link.send(encodeJoinFrame(PEER_FRAME.joinRequest, question), []);
-      link.flush();
+      connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), []);
+      connection.flush();
     });
-    const patience = setTimeout(() => link.close('timed out waiting for a response'), timeoutMs);
-    socket.once('close', () => clearTimeout(patience));
+    const timeout = setTimeout(() => connection.close('timed out waiting for a response'), timeoutMs);
+    socket.once('close', () => clearTimeout(timeout));
   });
 }

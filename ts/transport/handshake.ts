@@ -5,14 +5,14 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { Refusal } from './trouble.js';
 
 /** The local state against which a peer's hello is validated. */
-export interface OwnView {
-  readonly founders: string;
+export interface LocalView {
+  readonly bootstrapId: string;
   /** Empty if the cluster id is not known yet. */
-  readonly cluster: string;
-  readonly replica: ReplicaId;
+  readonly clusterId: string;
+  readonly nodeId: ReplicaId;
   readonly uid: Uid;
   /** The highest id that any member is known to have had. */
-  readonly newestId: ReplicaId;
+  readonly highestNodeId: ReplicaId;
   /**
    * The required feature level: on the leader, that at the end of the log that it replicates; otherwise the committed
    * one.
@@ -32,76 +32,76 @@ export interface OwnView {
  *
  * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
  */
-export function judgeHello(own: OwnView, theirs: PeerHello, dialled: ReplicaId | null): Refusal | null {
-  const { node } = theirs;
-  const stranger = judgeCluster(own, theirs);
-  if (stranger !== null) return stranger;
-  if (node === own.replica) {
-    const isItself = theirs.uid === own.uid;
+export function validateHello(local: LocalView, hello: PeerHello, dialled: ReplicaId | null): Refusal | null {
+  const { node } = hello;
+  const clusterMismatch = checkCluster(local, hello);
+  if (clusterMismatch !== null) return clusterMismatch;
+  if (node === local.nodeId) {
+    const isItself = hello.uid === local.uid;
     if (isItself && dialled !== null && dialled !== node)
-      return no('ERAFT_CONFIG', `the address of node ${dialled} leads back to this node (${node})`);
-    const who = isItself ? 'this node has connected to itself' : 'another node has the same id';
-    return no('ERAFT_CONFIG', `${who} (${node}): check the peer addresses and ids`);
+      return refusal('ERAFT_CONFIG', `the address of node ${dialled} leads back to this node (${node})`);
+    const problem = isItself ? 'this node has connected to itself' : 'another node has the same id';
+    return refusal('ERAFT_CONFIG', `${problem} (${node}): check the peer addresses and ids`);
   }
   if (dialled !== null && node !== dialled) {
-    const why = `the address of node ${dialled} leads to node ${node}`;
-    return no('ERAFT_CONFIG', why);
+    const reason = `the address of node ${dialled} leads to node ${node}`;
+    return refusal('ERAFT_CONFIG', reason);
   }
-  if (theirs.to !== own.replica) {
-    const why = `node ${node} dialled node ${theirs.to} but reached node ${own.replica}`;
-    return no(
+  if (hello.to !== local.nodeId) {
+    const reason = `node ${node} dialled node ${hello.to} but reached node ${local.nodeId}`;
+    return refusal(
       'ERAFT_CONFIG',
-      why,
-      `node ${own.replica} now runs at that address. If addresses have changed, update --peers on all nodes. Only if node ${theirs.to} is permanently lost, run: eraft node replace ${theirs.to} ${own.replica}`,
+      reason,
+      `node ${local.nodeId} now runs at that address. If addresses have changed, update --peers on all nodes. Only if node ${hello.to} is permanently lost, run: eraft node replace ${hello.to} ${local.nodeId}`,
     );
   }
-  return judgeUids(own, theirs) ?? judgeVersion(own, theirs);
+  return checkUids(local, hello) ?? checkVersion(local, hello);
 }
 
 /**
  * Compares the bootstrap ids, and the cluster ids if both sides know one. A node that has applied no entry yet has
  * none.
  */
-function judgeCluster(own: OwnView, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
-  const told = 'this node belongs to a different cluster';
-  if (bootstrapId !== own.founders) {
-    const why = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
-    return no('ERAFT_WRONG_CLUSTER', why, told);
+function checkCluster(local: LocalView, { node, bootstrapId, cluster }: PeerHello): Refusal | null {
+  const publicReason = 'this node belongs to a different cluster';
+  if (bootstrapId !== local.bootstrapId) {
+    const reason = `node ${node} belongs to a cluster with a different name, initial members, source backup or state machine type`;
+    return refusal('ERAFT_WRONG_CLUSTER', reason, publicReason);
   }
-  if (cluster === own.cluster || cluster === '' || own.cluster === '') return null;
-  return no('ERAFT_WRONG_CLUSTER', `node ${node} belongs to cluster ${cluster}, not ${own.cluster}`, told);
+  if (cluster === local.clusterId || cluster === '' || local.clusterId === '') return null;
+  return refusal('ERAFT_WRONG_CLUSTER', `node ${node} belongs to cluster ${cluster}, not ${local.clusterId}`, publicReason);
 }
 
-function judgeUids(own: OwnView, { node, uid, knownUid }: PeerHello): Refusal | null {
-  const known = own.memberUid(node);
+function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusal | null {
+  const recordedUid = local.memberUid(node);
   const code = 'ERAFT_REPLICA_UNKNOWN';
   // Check this first: a wiped node knows no members, and must not tell them that they were removed.
-  if (knownUid !== null && knownUid !== own.uid) {
-    const why = `node ${own.replica} has directory id ${own.uid}, but node ${node} expects ${knownUid}: ${EXCHANGED}`;
-    const told = `node ${own.replica} has a different data directory than node ${node} expects`;
-    return no(code, why, told, own.replica);
+  if (knownUid !== null && knownUid !== local.uid) {
+    const reason = `node ${local.nodeId} has directory id ${local.uid}, but node ${node} expects ${knownUid}: ${DIRECTORY_REPLACED}`;
+    const publicReason = `node ${local.nodeId} has a different data directory than node ${node} expects`;
+    return refusal(code, reason, publicReason, local.nodeId);
   }
   // A node that joined while this one was down is missing from the local configuration, but knows this node's directory
   // id.
-  const isNewer = node > own.newestId && knownUid === own.uid;
-  if (known === undefined && !isNewer) {
-    const why = `node ${node} is not a member of this cluster`;
-    return no(code, why, `${why}: it was removed, or has never joined`);
+  const joinedRecently = node > local.highestNodeId && knownUid === local.uid;
+  if (recordedUid === undefined && !joinedRecently) {
+    const reason = `node ${node} is not a member of this cluster`;
+    return refusal(code, reason, `${reason}: it was removed, or has never joined`);
   }
-  if (known !== undefined && known !== null && known !== uid) {
-    const why = `node ${node} has directory id ${uid}, but the cluster expects ${known}: ${EXCHANGED}`;
-    return no(code, why, `the cluster expects a different data directory for node ${node}: ${EXCHANGED}`, node);
+  if (recordedUid !== undefined && recordedUid !== null && recordedUid !== uid) {
+    const reason = `node ${node} has directory id ${uid}, but the cluster expects ${recordedUid}: ${DIRECTORY_REPLACED}`;
+    return refusal(code, reason, `the cluster expects a different data directory for node ${node}: ${DIRECTORY_REPLACED}`, node);
   }
   return null;
 }
 
-function judgeVersion({ level }: OwnView, theirs: PeerHello): Refusal | null {
-  const why = whyTooOld(level, theirs);
-  return why === '' ? null : no('ERAFT_VERSION', `replica ${theirs.node}: ${why}`);
+function checkVersion({ level }: LocalView, hello: PeerHello): Refusal | null {
+  const reason = whyTooOld(level, hello);
+  return reason === '' ? null : refusal('ERAFT_VERSION', `replica ${hello.node}: ${reason}`);
 }
 
-const EXCHANGED = 'its data directory was wiped or replaced';
+const DIRECTORY_REPLACED = 'its data directory was wiped or replaced';
 
-function no(code: ErrorCode, why: string, told = why, about = 0): Refusal {
-  return { code, subjectNode: about, reason: why, told };
+function refusal(code: ErrorCode, reason: string, publicReason = reason, subjectNode = 0): Refusal {
+  return { code, subjectNode, reason, publicReason };
 }

@@ -7,8 +7,8 @@ import { decodePeerHello, encodePeerHello } from '../proto/peer-hello.js';
 import { copySlice } from '../proto/table.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { FrameReader } from './frame-reader.js';
-import type { Network, NetworkHost, PeerCounters, Places } from './network.js';
-import { byThem, byUs, type Refusal, type Trouble } from './trouble.js';
+import type { Network, NetworkHandler, PeerCounters, PeerAddresses } from './network.js';
+import { refusedByPeer, refusedLocally, type Refusal, type PeerError } from './trouble.js';
 
 export interface MemoryHubOptions {
   readonly clock: Clock;
@@ -21,7 +21,7 @@ export interface MemoryHubOptions {
 }
 
 /** The delay in milliseconds after which each copy of a frame arrives. A frame with no delays is lost. */
-export interface Fate {
+export interface DeliveryPlan {
   readonly delays: readonly number[];
   /** If true, the frame arrives after all earlier ones, as on one connection. Only Raft frames may be reordered. */
   readonly inOrder: boolean;
@@ -34,43 +34,43 @@ export interface Receiver {
   poll(run: () => void): void;
 }
 
-const AT_ONCE: Receiver = { paused: false, poll: (run) => run() };
+const IMMEDIATE_RECEIVER: Receiver = { paused: false, poll: (run) => run() };
 
 /** One direction between two nodes. */
-interface Way {
-  cut: boolean;
+interface DirectedLink {
+  isPartitioned: boolean;
   /** True if the partition has dropped a hello, which must be sent again when it heals. */
-  owesHello: boolean;
+  droppedHello: boolean;
   lastArrival: number;
-  bytesUnderWay: number;
+  bytesInFlight: number;
 }
 
 /** Connects the `MemoryNetwork` endpoints in one process, carries their frames, and injects faults. */
 export class MemoryHub {
   /** The probability, from 0 to 1, that a Raft frame is lost. */
-  loss = 0;
+  lossRate = 0;
   /** If set, overrides `lossRate`, `delayMs` and `jitterMs`. */
-  weather: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => Fate) | null = null;
+  faultModel: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => DeliveryPlan) | null = null;
   /** Called with every frame that is sent, before faults are applied. */
   onSend: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
   /** Called with every frame that arrives. */
   onDelivery: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => void) | null = null;
   /** Called when a node rejects a frame as invalid, which closes the connection. */
-  onGarbage: ((from: ReplicaId, to: ReplicaId, error: unknown) => void) | null = null;
+  onInvalidFrame: ((from: ReplicaId, to: ReplicaId, error: unknown) => void) | null = null;
   /** Returns a function that corrupts a frame's wire bytes, or null to deliver the frame intact. */
-  damage: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => ((wire: Uint8Array) => void) | null) | null = null;
+  corrupt: ((from: ReplicaId, to: ReplicaId, frame: Uint8Array) => ((wire: Uint8Array) => void) | null) | null = null;
   /** Called when a node did not reject a corrupted frame. */
-  onOverlooked: ((from: ReplicaId, to: ReplicaId) => void) | null = null;
+  onCorruptionUndetected: ((from: ReplicaId, to: ReplicaId) => void) | null = null;
   readonly options: MemoryHubOptions;
   readonly #endpoints = new Map<ReplicaId, MemoryNetwork>();
-  readonly #ways = new Map<ReplicaId, Map<ReplicaId, Way>>();
+  readonly #links = new Map<ReplicaId, Map<ReplicaId, DirectedLink>>();
 
   constructor(options: MemoryHubOptions) {
     this.options = options;
   }
 
   /** Creates the network of node `id`. It joins the hub when it is started. */
-  endpoint(id: ReplicaId, receiver: Receiver = AT_ONCE): MemoryNetwork {
+  endpoint(id: ReplicaId, receiver: Receiver = IMMEDIATE_RECEIVER): MemoryNetwork {
     return new MemoryNetwork(this, id, receiver);
   }
 
@@ -78,35 +78,35 @@ export class MemoryHub {
    * Drops all frames from `from` to `to`. Existing connections stay open, as with TCP, but no new ones are made. A
    * dropped hello is sent again when the partition heals, because nodes do not repeat their hellos.
    */
-  cut(from: ReplicaId, to: ReplicaId): void {
-    this.#way(from, to).cut = true;
+  partitionOneWay(from: ReplicaId, to: ReplicaId): void {
+    this.#link(from, to).isPartitioned = true;
   }
 
   /** Undoes `partitionOneWay`. */
-  mend(from: ReplicaId, to: ReplicaId): void {
-    this.#mendWay(from, to);
+  healOneWay(from: ReplicaId, to: ReplicaId): void {
+    this.#healLink(from, to);
     const a = this.#endpoints.get(from);
     const b = this.#endpoints.get(to);
     if (a !== undefined && b !== undefined) this.#connect(a, b);
   }
 
-  isCut(from: ReplicaId, to: ReplicaId): boolean {
-    return this.#way(from, to).cut;
+  isPartitioned(from: ReplicaId, to: ReplicaId): boolean {
+    return this.#link(from, to).isPartitioned;
   }
 
   /** Replaces all current partitions with one that separates the given sets of nodes, in both directions. */
   partition(...groups: readonly (readonly ReplicaId[])[]): void {
-    this.#mendAll();
+    this.#healAll();
     for (const group of groups) {
       for (const other of groups) {
         if (group === other) continue;
-        for (const a of group) for (const b of other) this.cut(a, b);
+        for (const a of group) for (const b of other) this.partitionOneWay(a, b);
       }
     }
   }
 
   heal(): void {
-    this.#mendAll();
+    this.#healAll();
     for (const a of this.#endpoints.values()) this.join(a);
   }
 
@@ -118,36 +118,36 @@ export class MemoryHub {
 
   leave(endpoint: MemoryNetwork): void {
     if (this.#endpoints.get(endpoint.id) === endpoint) this.#endpoints.delete(endpoint.id);
-    for (const other of this.#endpoints.values()) other.drop(endpoint.id);
+    for (const other of this.#endpoints.values()) other.markDisconnected(endpoint.id);
   }
 
-  underWay(from: ReplicaId, to: ReplicaId): number {
-    return this.#way(from, to).bytesUnderWay;
+  bytesInFlight(from: ReplicaId, to: ReplicaId): number {
+    return this.#link(from, to).bytesInFlight;
   }
 
-  sever(a: ReplicaId, b: ReplicaId): void {
-    this.#endpoints.get(a)?.drop(b);
-    this.#endpoints.get(b)?.drop(a);
+  disconnect(a: ReplicaId, b: ReplicaId): void {
+    this.#endpoints.get(a)?.markDisconnected(b);
+    this.#endpoints.get(b)?.markDisconnected(a);
   }
 
   /** Schedules the delivery of a frame. Returns false if it was dropped because too many bytes are in flight. */
   transmit(from: MemoryNetwork, to: ReplicaId, frame: Uint8Array): boolean {
     const { clock, queueBytesMax } = this.options;
-    const way = this.#way(from.id, to);
-    if (way.bytesUnderWay + frame.length > queueBytesMax && !isHello(frame)) return false;
+    const link = this.#link(from.id, to);
+    if (link.bytesInFlight + frame.length > queueBytesMax && !isHello(frame)) return false;
     this.onSend?.(from.id, to, frame);
-    const { delays, inOrder } = this.weather?.(from.id, to, frame) ?? this.#fairWeather(frame);
+    const { delays, inOrder } = this.faultModel?.(from.id, to, frame) ?? this.#defaultPlan(frame);
     const target = this.#endpoints.get(to);
     if (target === undefined) return true;
     for (const delay of delays) {
-      const at = clock.now() + delay;
-      const arrival = inOrder ? Math.max(at, way.lastArrival) : at;
-      if (inOrder) way.lastArrival = arrival;
-      way.bytesUnderWay += frame.length;
+      const earliestArrival = clock.now() + delay;
+      const arrival = inOrder ? Math.max(earliestArrival, link.lastArrival) : earliestArrival;
+      if (inOrder) link.lastArrival = arrival;
+      link.bytesInFlight += frame.length;
       clock.after(arrival - clock.now(), () => {
-        way.bytesUnderWay -= frame.length;
-        if (!way.cut) this.#deliver(from, target, frame);
-        else if (isHello(frame)) way.owesHello = true;
+        link.bytesInFlight -= frame.length;
+        if (!link.isPartitioned) this.#deliver(from, target, frame);
+        else if (isHello(frame)) link.droppedHello = true;
       });
     }
     return true;
@@ -157,85 +157,85 @@ export class MemoryHub {
     if (this.#endpoints.get(to.id) !== to || this.#endpoints.get(from.id) !== from || !to.connected(from.id)) return;
     to.receiver.poll(() => {
       this.onDelivery?.(from.id, to.id, frame);
-      const change = this.damage?.(from.id, to.id, frame) ?? null;
+      const mutate = this.corrupt?.(from.id, to.id, frame) ?? null;
       try {
-        if (change === null) to.arrive(from.id, frame);
+        if (mutate === null) to.receive(from.id, frame);
         else {
-          to.arriveChanged(from.id, frame, change);
-          this.onOverlooked?.(from.id, to.id);
+          to.receiveCorrupted(from.id, frame, mutate);
+          this.onCorruptionUndetected?.(from.id, to.id);
         }
       } catch (error) {
-        this.onGarbage?.(from.id, to.id, error);
+        this.onInvalidFrame?.(from.id, to.id, error);
         to.disconnect(from.id);
       }
     });
   }
 
-  #fairWeather(frame: Uint8Array): Fate {
+  #defaultPlan(frame: Uint8Array): DeliveryPlan {
     const { random, delayMs, jitterMs } = this.options;
     const delay = delayMs + jitterMs * random();
-    const lost = isRaftFrame(frame) && random() < this.loss;
+    const lost = isRaftFrame(frame) && random() < this.lossRate;
     return { delays: lost ? [] : [delay], inOrder: true };
   }
 
-  #way(from: ReplicaId, to: ReplicaId): Way {
-    let ways = this.#ways.get(from);
-    if (ways === undefined) {
-      ways = new Map();
-      this.#ways.set(from, ways);
+  #link(from: ReplicaId, to: ReplicaId): DirectedLink {
+    let links = this.#links.get(from);
+    if (links === undefined) {
+      links = new Map();
+      this.#links.set(from, links);
     }
-    let way = ways.get(to);
-    if (way === undefined) {
-      way = { cut: false, owesHello: false, lastArrival: 0, bytesUnderWay: 0 };
-      ways.set(to, way);
+    let link = links.get(to);
+    if (link === undefined) {
+      link = { isPartitioned: false, droppedHello: false, lastArrival: 0, bytesInFlight: 0 };
+      links.set(to, link);
     }
-    return way;
+    return link;
   }
 
-  #mendAll(): void {
-    for (const [from, ways] of this.#ways) for (const to of ways.keys()) this.#mendWay(from, to);
+  #healAll(): void {
+    for (const [from, links] of this.#links) for (const to of links.keys()) this.#healLink(from, to);
   }
 
-  #mendWay(from: ReplicaId, to: ReplicaId): void {
-    const way = this.#way(from, to);
-    const owesHello = way.cut && way.owesHello;
-    way.cut = false;
-    if (!owesHello) return;
-    way.owesHello = false;
-    this.#endpoints.get(from)?.sayHello(to);
+  #healLink(from: ReplicaId, to: ReplicaId): void {
+    const link = this.#link(from, to);
+    const droppedHello = link.isPartitioned && link.droppedHello;
+    link.isPartitioned = false;
+    if (!droppedHello) return;
+    link.droppedHello = false;
+    this.#endpoints.get(from)?.sendHello(to);
   }
 
   #connect(a: MemoryNetwork, b: MemoryNetwork): void {
-    if (a.connected(b.id) || a.host === null || b.host === null) return;
-    if (this.isCut(a.id, b.id) || this.isCut(b.id, a.id)) return;
+    if (a.connected(b.id) || a.handler === null || b.handler === null) return;
+    if (this.isPartitioned(a.id, b.id) || this.isPartitioned(b.id, a.id)) return;
     if (a.receiver.paused || b.receiver.paused) return;
-    const ofA = a.host.hello(b.id);
-    const ofB = b.host.hello(a.id);
-    const noFromB = b.host.judge(ofA, null);
-    const noFromA = a.host.judge(ofB, b.id);
-    if (noFromB !== null || noFromA !== null) {
-      if (noFromB !== null) refuse(b, a, noFromB);
-      if (noFromA !== null) refuse(a, b, noFromA);
+    const helloOfA = a.handler.hello(b.id);
+    const helloOfB = b.handler.hello(a.id);
+    const refusalByB = b.handler.validateHello(helloOfA, null);
+    const refusalByA = a.handler.validateHello(helloOfB, b.id);
+    if (refusalByB !== null || refusalByA !== null) {
+      if (refusalByB !== null) refuse(b, a, refusalByB);
+      if (refusalByA !== null) refuse(a, b, refusalByA);
       return;
     }
-    a.host.onHello(ofB);
-    b.host?.onHello(ofA);
+    a.handler.onHello(helloOfB);
+    b.handler?.onHello(helloOfA);
     // Receiving a hello can change a node's own hello. Exchange them again before any other frame, as happens over TCP.
-    introduce(b, a);
-    introduce(a, b);
-    if (a.host === null || b.host === null) return; // a hello has made one of the nodes fail
-    a.take(b.id);
-    b.take(a.id);
+    deliverHello(b, a);
+    deliverHello(a, b);
+    if (a.handler === null || b.handler === null) return; // a hello has made one of the nodes fail
+    a.markConnected(b.id);
+    b.markConnected(a.id);
   }
 }
 
-function introduce(one: MemoryNetwork, to: MemoryNetwork): void {
-  if (one.host !== null) to.host?.onHello(one.host.hello(to.id));
+function deliverHello(from: MemoryNetwork, to: MemoryNetwork): void {
+  if (from.handler !== null) to.handler?.onHello(from.handler.hello(to.id));
 }
 
-function refuse(by: MemoryNetwork, whom: MemoryNetwork, refusal: Refusal): void {
-  by.tell(whom.id, byUs(refusal, true));
-  whom.tell(by.id, byThem({ ...refusal, reason: refusal.told }, false));
+function refuse(refuser: MemoryNetwork, refused: MemoryNetwork, refusal: Refusal): void {
+  refuser.reportPeerError(refused.id, refusedLocally(refusal, true));
+  refused.reportPeerError(refuser.id, refusedByPeer({ ...refusal, reason: refusal.publicReason }, false));
 }
 
 /** Only Raft frames may be lost, duplicated or reordered. Other frames rely on the guarantees of a TCP connection. */
@@ -251,12 +251,12 @@ function isHello(frame: Uint8Array): boolean {
 export class MemoryNetwork implements Network {
   readonly id: ReplicaId;
   readonly receiver: Receiver;
-  host: NetworkHost | null = null;
+  handler: NetworkHandler | null = null;
   readonly #hub: MemoryHub;
   readonly #connected = new Set<ReplicaId>();
   /** Peers whose frames are swallowed, because a corrupted length makes them look like the rest of an earlier frame. */
-  readonly #deaf = new Set<ReplicaId>();
-  readonly #troubles = new Map<ReplicaId, string>();
+  readonly #desynchronized = new Set<ReplicaId>();
+  readonly #peerErrors = new Map<ReplicaId, string>();
   readonly #counts = { sentFrames: 0, sentBytes: 0, receivedFrames: 0, receivedBytes: 0, dropped: 0 };
 
   constructor(hub: MemoryHub, id: ReplicaId, receiver: Receiver) {
@@ -265,39 +265,39 @@ export class MemoryNetwork implements Network {
     this.receiver = receiver;
   }
 
-  async start(host: NetworkHost): Promise<void> {
-    this.host = host;
+  async start(handler: NetworkHandler): Promise<void> {
+    this.handler = handler;
     this.#hub.join(this);
   }
 
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): boolean {
+  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const frame = Buffer.concat([sealed, ...tail]);
-    const taken = this.#connected.has(to) && this.#hub.transmit(this, to, frame);
-    if (!taken) this.#counts.dropped++;
+    const queued = this.#connected.has(to) && this.#hub.transmit(this, to, frame);
+    if (!queued) this.#counts.dropped++;
     else {
       this.#counts.sentFrames++;
       this.#counts.sentBytes += frame.length;
-      gone?.();
+      onWritten?.();
     }
-    return taken;
+    return queued;
   }
 
   /** Addresses are ignored. The handshake refuses nodes that are not peers. */
-  setPeers(peers: Places): void {
-    for (const id of this.#connected) if (!peers.has(id)) this.#hub.sever(this.id, id);
-    if (this.host !== null) this.#hub.join(this);
+  setPeers(peers: PeerAddresses): void {
+    for (const id of this.#connected) if (!peers.has(id)) this.#hub.disconnect(this.id, id);
+    if (this.handler !== null) this.#hub.join(this);
   }
 
   flush(): void {}
 
   announce(): void {
-    for (const id of this.#connected) this.sayHello(id);
+    for (const id of this.#connected) this.sendHello(id);
   }
 
   disconnect(id: ReplicaId): void {
-    this.#hub.sever(this.id, id);
+    this.#hub.disconnect(this.id, id);
     this.#hub.options.clock.after(this.#hub.options.delayMs, () => {
-      if (this.host !== null) this.#hub.join(this);
+      if (this.handler !== null) this.#hub.join(this);
     });
   }
 
@@ -306,72 +306,72 @@ export class MemoryNetwork implements Network {
   }
 
   queuedBytes(id: ReplicaId): number {
-    return this.#hub.underWay(this.id, id);
+    return this.#hub.bytesInFlight(this.id, id);
   }
 
   counters(): readonly PeerCounters[] {
-    const none = { queuedBytes: 0, garbage: 0, refused: 0 };
-    return [...this.#connected].map((id) => ({ id, connected: true, ...none, ...this.#counts }));
+    const zeros = { queuedBytes: 0, invalidFrames: 0, refused: 0 };
+    return [...this.#connected].map((id) => ({ id, connected: true, ...zeros, ...this.#counts }));
   }
 
   async close(): Promise<void> {
-    this.host = null;
+    this.handler = null;
     this.#hub.leave(this);
   }
 
   // ---- Called by the hub
 
-  take(id: ReplicaId): void {
+  markConnected(id: ReplicaId): void {
     this.#connected.add(id);
-    if (this.#troubles.delete(id)) this.host?.onTrouble(id, null);
-    this.host?.onConnected(id, true);
+    if (this.#peerErrors.delete(id)) this.handler?.onPeerError(id, null);
+    this.handler?.onConnected(id, true);
   }
 
-  drop(id: ReplicaId): void {
-    this.#deaf.delete(id);
-    if (this.#connected.delete(id)) this.receiver.poll(() => this.host?.onConnected(id, false));
+  markDisconnected(id: ReplicaId): void {
+    this.#desynchronized.delete(id);
+    if (this.#connected.delete(id)) this.receiver.poll(() => this.handler?.onConnected(id, false));
   }
 
-  sayHello(to: ReplicaId): void {
-    if (this.host !== null && this.#connected.has(to))
-      this.#hub.transmit(this, to, encodePeerHello(this.host.hello(to)));
+  sendHello(to: ReplicaId): void {
+    if (this.handler !== null && this.#connected.has(to))
+      this.#hub.transmit(this, to, encodePeerHello(this.handler.hello(to)));
   }
 
-  tell(id: ReplicaId, trouble: Trouble): void {
-    if (this.#troubles.get(id) === trouble.reason) return;
-    this.#troubles.set(id, trouble.reason);
-    this.host?.onTrouble(id, trouble);
+  reportPeerError(id: ReplicaId, peerError: PeerError): void {
+    if (this.#peerErrors.get(id) === peerError.reason) return;
+    this.#peerErrors.set(id, peerError.reason);
+    this.handler?.onPeerError(id, peerError);
   }
 
-  arrive(from: ReplicaId, frame: Uint8Array): void {
+  receive(from: ReplicaId, frame: Uint8Array): void {
     const view = new DataView(frame.buffer, frame.byteOffset);
     const headEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
-    this.#take(from, frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.subarray(headEnd));
+    this.#dispatch(from, frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.subarray(headEnd));
   }
 
   /**
    * Corrupts a frame with `mutate`, and parses it as a real connection would.
    * @throws EraftError if the corruption is detected.
    */
-  arriveChanged(from: ReplicaId, frame: Uint8Array, change: (wire: Uint8Array) => void): void {
+  receiveCorrupted(from: ReplicaId, frame: Uint8Array, mutate: (wire: Uint8Array) => void): void {
     const wire = copySlice(frame, 0, frame.length);
     stampPeerFrameSequence(wire, 0);
-    change(wire);
+    mutate(wire);
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);
-    reader.push(wire, (kind, head, tail) => this.#take(from, kind, head, tail));
-    if (reader.partialBytes > 0) this.#deaf.add(from);
+    reader.push(wire, (kind, head, tail) => this.#dispatch(from, kind, head, tail));
+    if (reader.partialBytes > 0) this.#desynchronized.add(from);
   }
 
-  #take(from: ReplicaId, kind: number, head: Uint8Array, tail: Uint8Array): void {
-    if (this.#deaf.has(from)) return;
+  #dispatch(from: ReplicaId, kind: number, head: Uint8Array, tail: Uint8Array): void {
+    if (this.#desynchronized.has(from)) return;
     this.#counts.receivedFrames++;
     this.#counts.receivedBytes += PEER_PREFIX_BYTES + head.length + tail.length;
     if (kind !== PEER_FRAME.hello) {
-      this.host?.onFrame(from, kind, head, tail);
+      this.handler?.onFrame(from, kind, head, tail);
       return;
     }
     const hello = decodePeerHello(head);
-    if (this.host?.judge(hello, from) === null) this.host.onHello(hello);
-    else this.#hub.sever(this.id, from);
+    if (this.handler?.validateHello(hello, from) === null) this.handler.onHello(hello);
+    else this.#hub.disconnect(this.id, from);
   }
 }

@@ -9,40 +9,40 @@
 // ts/transport/memory-network.ts in virtual time.
 import type { PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Refusal, Trouble } from './trouble.js';
+import type { Refusal, PeerError } from './trouble.js';
 
 /** A pending request on the peer port from a node that is not a member yet. */
-export interface Guest {
+export interface JoinRequest {
   /** The node id in the sender's certificate. Absent or zero if it presented none. */
   readonly node?: number;
   /** True while the sender is still connected. */
-  readonly alive: boolean;
+  readonly isOpen: boolean;
   /** Sends one client frame as the response. May be called only once. */
-  answer(frame: Uint8Array): void;
+  respond(frame: Uint8Array): void;
 }
 
 /** The callbacks through which a network reaches its node. Only `onFrame` may throw. */
-export interface NetworkHost {
+export interface NetworkHandler {
   /** Returns this node's current hello for peer `to`. */
   hello(to: ReplicaId): PeerHello;
   /**
    * Returns null to accept a peer, or the reason to refuse it.
    * @param dialled - The id of the node that this node dialled, or null for an incoming connection.
    */
-  judge(theirs: PeerHello, dialled: ReplicaId | null): Refusal | null;
+  validateHello(hello: PeerHello, dialled: ReplicaId | null): Refusal | null;
   /** Called with each accepted hello, during the handshake or later. */
-  onHello(theirs: PeerHello): void;
+  onHello(hello: PeerHello): void;
   /**
    * Called with true when both directions are connected to the same process, and with false when that ends. Frames sent
    * before a disconnection may be lost. A disconnection is always reported before a new connection or a restarted peer.
    */
   onConnected(id: ReplicaId, connected: boolean): void;
   /** Called once per change of a peer's error. Null means that the error has cleared. */
-  onTrouble(id: ReplicaId, trouble: Trouble | null): void;
+  onPeerError(id: ReplicaId, error: PeerError | null): void;
   /** Called once per change, with the reason why the peer port is not listening, or with an empty string once it is. */
-  onListening(problem: string): void;
+  onListenStatus(problem: string): void;
   /** Called with a client frame from a node that is not a member yet. `frame` is valid only during the call. */
-  onGuest(frame: Uint8Array, guest: Guest): void;
+  onJoinRequest(frame: Uint8Array, request: JoinRequest): void;
   /**
    * `head` and `tail` are valid only during the call. Throwing marks the frame as invalid and closes the connection.
    */
@@ -50,7 +50,7 @@ export interface NetworkHost {
 }
 
 /** The possible `host:port` addresses of each node, the most likely first. The list is empty if none is known. */
-export type Places = ReadonlyMap<ReplicaId, readonly string[]>;
+export type PeerAddresses = ReadonlyMap<ReplicaId, readonly string[]>;
 
 export interface PeerCounters {
   readonly id: ReplicaId;
@@ -62,7 +62,7 @@ export interface PeerCounters {
   readonly receivedBytes: number;
   /** Frames dropped because there was no connection or the queue was full. */
   readonly dropped: number;
-  readonly garbage: number;
+  readonly invalidFrames: number;
   readonly refused: number;
 }
 
@@ -72,7 +72,7 @@ export interface Network {
    *
    * @throws EraftError `ERAFT_PORT_IN_USE`, `ERAFT_IO` or `ERAFT_CONFIG`.
    */
-  start(host: NetworkHost): Promise<void>;
+  start(handler: NetworkHandler): Promise<void>;
   /**
    * Queues one frame. The caller must not modify the buffers until `onWritten` is called.
    *
@@ -81,9 +81,9 @@ export interface Network {
    * @param onWritten - Called once, when `tail` has been written or discarded. Not called if this method returns false.
    * @returns False if the frame was dropped, because there is no connection or the peer's queue is full.
    */
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): boolean;
+  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean;
   /** Replaces the set of peers, and closes the connections to all other nodes. May be called before `start`. */
-  setPeers(peers: Places): void;
+  setPeers(peers: PeerAddresses): void;
   /** Writes the frames queued since the last flush, with one system call per peer. */
   flush(): void;
   /** Sends a new hello to all peers. Call it after the hello's contents have changed. */

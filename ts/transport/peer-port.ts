@@ -9,11 +9,11 @@ import { nodeAt } from '../tls/identity.js';
 import type { Tls } from '../tls/tls.js';
 import { type HostPort, parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
-import type { NetworkHost } from './network.js';
-import { refusalAtGate } from './peer-tls.js';
-import { type LinkEvents, TcpLink } from './tcp-link.js';
+import type { NetworkHandler } from './network.js';
+import { encodeTlsRefusal } from './peer-tls.js';
+import { type ConnectionEvents, TcpConnection } from './tcp-link.js';
 
-export interface PeerPortOptions {
+export interface PeerListenerOptions {
   /** The `host:port` to listen on. */
   readonly listen: string;
   readonly clock: Clock;
@@ -21,42 +21,42 @@ export interface PeerPortOptions {
   readonly keepAlive: boolean;
   readonly tls?: Tls | undefined;
   /** The handlers for every accepted connection. */
-  readonly events: LinkEvents;
+  readonly events: ConnectionEvents;
   /** Called once per change, with the reason why the port is not listening, or with an empty string once it is. */
-  readonly onListening: (problem: string) => void;
+  readonly onListenStatus: (problem: string) => void;
 }
 
-const STRANGERS_MAX = 64; // connections that have not completed the handshake
-const GUESTS_MAX = 16;
-const SILENT_LOOKS_MAX = 6; // in watchdog ticks
+const UNAUTHENTICATED_MAX = 64; // connections that have not completed the handshake
+const JOIN_REQUESTS_MAX = 16;
+const SILENT_TICKS_MAX = 6; // in watchdog ticks
 const LISTEN_RETRY_MS = 1_000;
-const CLOSE_MS = 500; // how long `close` waits for slow peers to read the last bytes
+const CLOSE_TIMEOUT_MS = 500; // how long `close` waits for slow peers to read the last bytes
 
 /**
  * Listen errors that may pass: the name does not resolve yet, the address is not assigned yet, or file descriptors ran
  * out.
  */
-const PASSING: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL', 'EMFILE', 'ENFILE']);
+const TRANSIENT_ERRORS: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL', 'EMFILE', 'ENFILE']);
 
 /**
  * Accepts connections on the peer port. Anyone can connect, so the number of unauthenticated connections is limited. At
  * the limit, the oldest one from the address with the most connections is closed. A real peer sends its hello at once,
  * so it is unlikely to be evicted.
  */
-export class PeerPort {
-  readonly #o: PeerPortOptions;
+export class PeerListener {
+  readonly #options: PeerListenerOptions;
   readonly #address: HostPort;
   readonly #server: Server;
-  readonly #strangers = new Set<TcpLink>();
-  readonly #guests = new Set<TcpLink>(); // connections with a join request in progress
+  readonly #unauthenticated = new Set<TcpConnection>();
+  readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // the server closes only after all of these have
-  #gate: Gate | undefined;
+  #tlsGate: Gate | undefined;
   #problem = '';
   #closed = false;
 
   /** @throws EraftError `ERAFT_CONFIG` if the listen address is invalid. */
-  constructor(options: PeerPortOptions) {
-    this.#o = options;
+  constructor(options: PeerListenerOptions) {
+    this.#options = options;
     this.#address = parseHostPort(options.listen);
     this.#server = createServer({ noDelay: true }, (socket) => this.#accept(socket));
     if (!options.keepAlive) this.#server.unref();
@@ -71,12 +71,12 @@ export class PeerPort {
       await this.#listen();
     } catch (error) {
       const { code = '', message } = error as NodeJS.ErrnoException;
-      const taken = code === 'EADDRINUSE';
-      const what = `cannot listen for peers on ${this.#o.listen}: ${taken ? 'the address is already in use' : message}`;
-      if (!PASSING.has(code)) throw new EraftError(taken ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', what, { cause: error });
-      this.#tryLater(what);
+      const inUse = code === 'EADDRINUSE';
+      const problem = `cannot listen for peers on ${this.#options.listen}: ${inUse ? 'the address is already in use' : message}`;
+      if (!TRANSIENT_ERRORS.has(code)) throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
+      this.#retryListen(problem);
     }
-    this.#gate = this.#o.tls?.gate({ callers: 'nodes', pass: (socket) => this.#meet(socket), refusal: refusalAtGate });
+    this.#tlsGate = this.#options.tls?.gate({ callers: 'nodes', pass: (socket) => this.#startConnection(socket), refusal: encodeTlsRefusal });
   }
 
   /** The bound port, which is useful if the OS chose it. Zero while not listening. */
@@ -86,46 +86,46 @@ export class PeerPort {
   }
 
   /** Stops tracking a connection that has completed the handshake or has closed. */
-  forget(link: TcpLink): void {
-    this.#strangers.delete(link);
-    this.#guests.delete(link);
+  untrack(connection: TcpConnection): void {
+    this.#unauthenticated.delete(connection);
+    this.#joinRequests.delete(connection);
   }
 
   /** Passes a join request to the handler, and exempts its connection from the handshake timeout. */
-  receive(link: TcpLink, question: Uint8Array, host: Pick<NetworkHost, 'onGuest'>): void {
-    if (this.#guests.has(link) || this.#guests.size >= GUESTS_MAX) {
-      link.close('too many concurrent join requests');
+  handleJoinRequest(connection: TcpConnection, request: Uint8Array, handler: Pick<NetworkHandler, 'onJoinRequest'>): void {
+    if (this.#joinRequests.has(connection) || this.#joinRequests.size >= JOIN_REQUESTS_MAX) {
+      connection.close('too many concurrent join requests');
       return;
     }
-    this.#strangers.delete(link);
-    this.#guests.add(link);
-    host.onGuest(question, {
-      node: nodeAt(link.socket),
-      get alive() {
-        return link.open;
+    this.#unauthenticated.delete(connection);
+    this.#joinRequests.add(connection);
+    handler.onJoinRequest(request, {
+      node: nodeAt(connection.socket),
+      get isOpen() {
+        return connection.isOpen;
       },
-      answer: (frame) => {
-        link.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), []);
-        link.end('answered');
+      respond: (frame) => {
+        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), []);
+        connection.end('answered');
       },
     });
   }
 
   /** Closes unauthenticated connections that have been silent for too long. */
-  look(): void {
-    for (const link of [...this.#strangers]) if (++link.quietIn > SILENT_LOOKS_MAX) link.close('timed out waiting for a hello');
+  watchdogTick(): void {
+    for (const connection of [...this.#unauthenticated]) if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');
   }
 
   async close(): Promise<void> {
     this.#closed = true;
-    this.#gate?.close();
-    for (const link of [...this.#strangers, ...this.#guests]) link.close('closing');
+    this.#tlsGate?.close();
+    for (const connection of [...this.#unauthenticated, ...this.#joinRequests]) connection.close('closing');
     if (!this.#server.listening) return;
-    const force = this.#o.clock.after(CLOSE_MS, () => {
+    const forceClose = this.#options.clock.after(CLOSE_TIMEOUT_MS, () => {
       for (const socket of this.#sockets) socket.destroy();
     });
     await new Promise<void>((done) => this.#server.close(() => done()));
-    force.cancel();
+    forceClose.cancel();
   }
 
   #listen(): Promise<void> {
@@ -133,7 +133,7 @@ export class PeerPort {
     return new Promise((resolve, reject) => {
       const onListening = (): void => {
         server.off('error', onError);
-        server.on('error', (error) => this.#o.logger.warn('cannot accept a peer connection', { error }));
+        server.on('error', (error) => this.#options.logger.warn('cannot accept a peer connection', { error }));
         if (this.#closed) server.close();
         resolve();
       };
@@ -147,22 +147,22 @@ export class PeerPort {
     });
   }
 
-  #tryLater(problem: string): void {
+  #retryListen(problem: string): void {
     if (this.#closed) return;
-    this.#say(problem);
-    this.#o.clock.after(LISTEN_RETRY_MS, () => {
+    this.#reportListenStatus(problem);
+    this.#options.clock.after(LISTEN_RETRY_MS, () => {
       if (this.#closed) return;
       this.#listen().then(
-        () => this.#say(''),
-        (error: Error) => this.#tryLater(`cannot listen for peers on ${this.#o.listen}: ${error.message}`),
+        () => this.#reportListenStatus(''),
+        (error: Error) => this.#retryListen(`cannot listen for peers on ${this.#options.listen}: ${error.message}`),
       );
     });
   }
 
-  #say(problem: string): void {
+  #reportListenStatus(problem: string): void {
     if (problem === this.#problem) return;
     this.#problem = problem;
-    this.#o.onListening(problem);
+    this.#options.onListenStatus(problem);
   }
 
   #accept(socket: Socket): void {
@@ -170,33 +170,33 @@ export class PeerPort {
       socket.destroy();
       return;
     }
-    this.#makeRoom();
-    if (!this.#o.keepAlive) socket.unref();
+    this.#evictIfFull();
+    if (!this.#options.keepAlive) socket.unref();
     this.#sockets.add(socket);
     socket.on('close', () => this.#sockets.delete(socket));
-    if (this.#o.tls === undefined) this.#meet(socket);
-    else if (this.#gate === undefined) socket.destroy();
-    else this.#gate.take(socket);
+    if (this.#options.tls === undefined) this.#startConnection(socket);
+    else if (this.#tlsGate === undefined) socket.destroy();
+    else this.#tlsGate.take(socket);
   }
 
-  #meet(socket: Socket): void {
-    const link = new TcpLink(socket, new FrameReader(PEER_HELLO_BYTES_MAX), 0, this.#o.events);
-    socket.on('data', (chunk) => link.push(chunk));
-    this.#strangers.add(link);
+  #startConnection(socket: Socket): void {
+    const connection = new TcpConnection(socket, new FrameReader(PEER_HELLO_BYTES_MAX), 0, this.#options.events);
+    socket.on('data', (chunk) => connection.push(chunk));
+    this.#unauthenticated.add(connection);
   }
 
-  #makeRoom(): void {
-    const met = [...this.#strangers].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
-    const strangers = [...(this.#gate?.waiting ?? []), ...met];
-    if (strangers.length < STRANGERS_MAX) return;
-    const from = new Map<string | undefined, Socket[]>();
-    for (const socket of strangers) {
-      const sockets = from.get(socket.remoteAddress);
-      if (sockets === undefined) from.set(socket.remoteAddress, [socket]);
+  #evictIfFull(): void {
+    const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
+    const unauthenticated = [...(this.#tlsGate?.waiting ?? []), ...awaitingHello];
+    if (unauthenticated.length < UNAUTHENTICATED_MAX) return;
+    const byAddress = new Map<string | undefined, Socket[]>();
+    for (const socket of unauthenticated) {
+      const sockets = byAddress.get(socket.remoteAddress);
+      if (sockets === undefined) byAddress.set(socket.remoteAddress, [socket]);
       else sockets.push(socket);
     }
-    let most: Socket[] = [];
-    for (const sockets of from.values()) if (sockets.length > most.length) most = sockets;
-    most[0]?.destroy();
+    let largest: Socket[] = [];
+    for (const sockets of byAddress.values()) if (sockets.length > largest.length) largest = sockets;
+    largest[0]?.destroy();
   }
 }

@@ -2,22 +2,22 @@
 import { stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { encodePeerRefusal, type PeerHello } from '../proto/peer-hello.js';
 import { isEncrypted, nodeAt, whyNotNode } from '../tls/identity.js';
-import type { TcpLink } from './tcp-link.js';
+import type { TcpConnection } from './tcp-link.js';
 import type { Refusal } from './trouble.js';
 
 /**
  * Returns a refusal unless the certificate names the node that sent the hello. Accepts unencrypted connections, which
  * exist only if TLS is off or optional.
  */
-export function judgeCertificate({ socket }: TcpLink, { node }: PeerHello): Refusal | null {
-  const fault = isEncrypted(socket) ? whyNotNode(nodeAt(socket), node) : '';
-  const why = `the connecting node's certificate ${fault}`;
-  return fault === '' ? null : { code: 'ERAFT_TLS', subjectNode: 0, reason: why, told: why };
+export function validateCertificate({ socket }: TcpConnection, { node }: PeerHello): Refusal | null {
+  const mismatch = isEncrypted(socket) ? whyNotNode(nodeAt(socket), node) : '';
+  const reason = `the connecting node's certificate ${mismatch}`;
+  return mismatch === '' ? null : { code: 'ERAFT_TLS', subjectNode: 0, reason, publicReason: reason };
 }
 
 /** Encodes the only frame that is sent on a connection which fails the TLS checks before its hello. */
-export function refusalAtGate(why: string): Uint8Array {
-  const frame = encodePeerRefusal({ code: 'ERAFT_TLS', subjectNode: 0, reason: why });
+export function encodeTlsRefusal(reason: string): Uint8Array {
+  const frame = encodePeerRefusal({ code: 'ERAFT_TLS', subjectNode: 0, reason });
   stampPeerFrameSequence(frame, 0);
   return frame;
 }

@@ -16,30 +16,30 @@ import type { FrameReader } from './frame-reader.js';
  * The events of a connection. `onClosed` is called exactly once, last. Its reason is empty if the other side closed
  * normally.
  */
-export interface LinkEvents {
-  hello(link: TcpLink, hello: PeerHello): void;
-  refusal(link: TcpLink, refusal: PeerRefusal): void;
-  frame(link: TcpLink, kind: number, head: Uint8Array, tail: Uint8Array): void;
+export interface ConnectionEvents {
+  onHello(connection: TcpConnection, peerHello: PeerHello): void;
+  onRefusal(connection: TcpConnection, peerRefusal: PeerRefusal): void;
+  onFrame(connection: TcpConnection, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /** Called with the client frame of a join request or of its response. */
-  guest(link: TcpLink, kind: number, frame: Uint8Array): void;
-  garbage(link: TcpLink, error: unknown): void;
-  closed(link: TcpLink, why: string): void;
+  onJoinFrame(connection: TcpConnection, kind: number, clientFrame: Uint8Array): void;
+  onInvalidFrame(connection: TcpConnection, error: unknown): void;
+  onClosed(connection: TcpConnection, reason: string): void;
 }
 
 /** The connection is closed if its send queue makes no progress for this many watchdog ticks. */
-const STALLED_LOOKS_MAX = 20;
+const STALLED_TICKS_MAX = 20;
 /**
  * A frame must arrive within this many watchdog ticks, plus one tick for each `BYTES_PER_TICK_MIN` bytes of its size.
  */
-const FRAME_LOOKS_MAX = 20;
-const BYTES_PER_LOOK_MIN = 16 * KiB;
+const FRAME_TICKS_MAX = 20;
+const BYTES_PER_TICK_MIN = 16 * KiB;
 
 /** One TCP connection between nodes. It sends and receives frames, and decodes only those of the handshake. */
-export class TcpLink {
+export class TcpConnection {
   /** The peer's node id. On an accepted connection, it is zero until the handshake completes. */
   peer: ReplicaId;
   /** The peer's incarnation id. Empty until the handshake completes. */
-  boot = '';
+  incarnation = '';
   /** True if either side has sent a refusal. */
   refused = false;
   /** The socket error that broke the connection or prevented it, if any. */
@@ -49,20 +49,20 @@ export class TcpLink {
   receivedFrames = 0;
   receivedBytes = 0;
   /** Counted in watchdog ticks. */
-  quietIn = 0;
-  quietOut = 0;
-  #stalled = 0;
-  #takenBytes = 0;
-  #frameLooks = 0;
-  #framesSeen = 0;
+  ticksSinceReceive = 0;
+  ticksSinceSend = 0;
+  #stalledTicks = 0;
+  #drainedBytes = 0;
+  #partialFrameTicks = 0;
+  #framesAtLastTick = 0;
   readonly socket: Socket;
   readonly #reader: FrameReader;
-  readonly #events: LinkEvents;
+  readonly #events: ConnectionEvents;
   #corked = false;
   #closed = false;
-  #why = '';
+  #closeReason = '';
 
-  constructor(socket: Socket, reader: FrameReader, peer: ReplicaId, events: LinkEvents) {
+  constructor(socket: Socket, reader: FrameReader, peer: ReplicaId, events: ConnectionEvents) {
     this.socket = socket;
     this.#reader = reader;
     this.peer = peer;
@@ -70,30 +70,30 @@ export class TcpLink {
     socket.setNoDelay(true);
     socket.on('error', (error) => {
       this.error ??= error;
-      this.#why ||= error.message;
+      this.#closeReason ||= error.message;
     });
     socket.on('end', () => this.close(''));
     socket.on('close', () => this.close(''));
   }
 
   /** The remote address and port, for messages. */
-  get place(): string {
+  get remoteAddress(): string {
     return `${this.socket.remoteAddress}:${this.socket.remotePort}`;
   }
 
-  get open(): boolean {
+  get isOpen(): boolean {
     return !this.#closed;
   }
 
   /** True once the handshake has completed. */
-  get admitted(): boolean {
-    return this.boot !== '';
+  get isEstablished(): boolean {
+    return this.incarnation !== '';
   }
 
   /** Completes the handshake: records the peer's identity, and sets the maximum size of its frames. */
-  admit(peer: ReplicaId, boot: string, frameBytesMax: number): void {
+  establish(peer: ReplicaId, incarnation: string, frameBytesMax: number): void {
     this.peer = peer;
-    this.boot = boot;
+    this.incarnation = incarnation;
     this.#reader.frameBytesMax = frameBytesMax;
   }
 
@@ -102,25 +102,25 @@ export class TcpLink {
    * prove progress, because a corrupted length can swallow all later frames. Large frames get more time, to allow for
    * slow networks.
    */
-  waitsInVain(): boolean {
+  checkFrameTimeout(): boolean {
     const { partialBytes } = this.#reader;
-    this.#frameLooks = partialBytes > 0 && this.#framesSeen === this.receivedFrames ? this.#frameLooks + 1 : 0;
-    this.#framesSeen = this.receivedFrames;
-    return this.#frameLooks > FRAME_LOOKS_MAX + partialBytes / BYTES_PER_LOOK_MIN;
+    this.#partialFrameTicks = partialBytes > 0 && this.#framesAtLastTick === this.receivedFrames ? this.#partialFrameTicks + 1 : 0;
+    this.#framesAtLastTick = this.receivedFrames;
+    return this.#partialFrameTicks > FRAME_TICKS_MAX + partialBytes / BYTES_PER_TICK_MIN;
   }
 
   /**
    * Sends a keep-alive if the connection is idle, and closes it if the peer has stopped reading. Called once per
    * watchdog tick on sending connections.
    */
-  lookAtQueue(): void {
+  checkSendQueue(): void {
     const queued = this.queuedBytes;
     // Measure drained bytes, not the queue length: with TLS, each write stays queued for a turn.
-    const taken = this.sentBytes - queued;
-    this.#stalled = queued > 0 && taken === this.#takenBytes ? this.#stalled + 1 : 0;
-    this.#takenBytes = taken;
-    if (this.#stalled > STALLED_LOOKS_MAX) this.close('the peer has stopped reading');
-    else if (queued === 0 && ++this.quietOut > 1) {
+    const drained = this.sentBytes - queued;
+    this.#stalledTicks = queued > 0 && drained === this.#drainedBytes ? this.#stalledTicks + 1 : 0;
+    this.#drainedBytes = drained;
+    if (this.#stalledTicks > STALLED_TICKS_MAX) this.close('the peer has stopped reading');
+    else if (queued === 0 && ++this.ticksSinceSend > 1) {
       this.send(encodeRaftFrame([]), []);
       this.flush();
     }
@@ -132,8 +132,8 @@ export class TcpLink {
   }
 
   /** Processes `bytes` bytes that were received directly into the frame reader's buffer. */
-  received(bytes: number): void {
-    this.#read(() => this.#reader.received(bytes, this.#sink), bytes);
+  onReceived(bytes: number): void {
+    this.#read(() => this.#reader.onReceived(bytes, this.#sink), bytes);
   }
 
   /** Processes bytes that were received in a separate buffer. */
@@ -142,7 +142,7 @@ export class TcpLink {
   }
 
   /** Queues a frame. `flush` writes all queued frames at once. */
-  send(sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): void {
+  send(sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): void {
     if (this.#closed) return;
     if (!this.#corked) {
       this.#corked = true;
@@ -152,11 +152,11 @@ export class TcpLink {
     this.socket.write(sealed);
     this.sentBytes += sealed.length;
     for (const [i, part] of tail.entries()) {
-      this.socket.write(part, i === tail.length - 1 ? gone : undefined);
+      this.socket.write(part, i === tail.length - 1 ? onWritten : undefined);
       this.sentBytes += part.length;
     }
     this.sentFrames++;
-    this.quietOut = 0;
+    this.ticksSinceSend = 0;
   }
 
   sendHello(hello: PeerHello): void {
@@ -178,15 +178,15 @@ export class TcpLink {
   }
 
   /** Closes the connection after the queued frames are written, without waiting for the other side. */
-  end(why: string): void {
-    this.#why ||= why;
+  end(reason: string): void {
+    this.#closeReason ||= reason;
     this.flush();
     this.socket.destroySoon();
     this.#finish();
   }
 
-  close(why: string): void {
-    this.#why ||= why;
+  close(reason: string): void {
+    this.#closeReason ||= reason;
     this.socket.destroy();
     this.#finish();
   }
@@ -194,17 +194,17 @@ export class TcpLink {
   #finish(): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.#events.closed(this, this.#why);
+    this.#events.onClosed(this, this.#closeReason);
   }
 
   #read(read: () => void, bytes: number): void {
     if (this.#closed) return;
     this.receivedBytes += bytes;
-    this.quietIn = 0;
+    this.ticksSinceReceive = 0;
     try {
       read();
     } catch (error) {
-      if (!this.#closed) this.#events.garbage(this, error);
+      if (!this.#closed) this.#events.onInvalidFrame(this, error);
       this.close('received an invalid frame');
     }
   }
@@ -212,10 +212,10 @@ export class TcpLink {
   #sink = (kind: number, head: Uint8Array, tail: Uint8Array): void => {
     if (this.#closed) return;
     this.receivedFrames++;
-    if (kind === PEER_FRAME.hello) this.#events.hello(this, decodePeerHello(head));
-    else if (kind === PEER_FRAME.refusal) this.#events.refusal(this, decodePeerRefusal(head));
-    else if (this.admitted) this.#events.frame(this, kind, head, tail);
-    else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply) this.#events.guest(this, kind, head);
+    if (kind === PEER_FRAME.hello) this.#events.onHello(this, decodePeerHello(head));
+    else if (kind === PEER_FRAME.refusal) this.#events.onRefusal(this, decodePeerRefusal(head));
+    else if (this.isEstablished) this.#events.onFrame(this, kind, head, tail);
+    else if (kind === PEER_FRAME.joinRequest || kind === PEER_FRAME.joinReply) this.#events.onJoinFrame(this, kind, head);
     else throw new Error(`received a frame of kind ${kind} before the hello`);
   };
 }

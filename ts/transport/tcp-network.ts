@@ -14,16 +14,16 @@ import { PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX, type PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Tls } from '../tls/tls.js';
-import { hostPortOf } from './address.js';
+import { tryParseHostPort } from './address.js';
 import { Backoff } from './backoff.js';
-import { Complaints } from './complaints.js';
+import { PeerErrorLog } from './complaints.js';
 import { FrameReader } from './frame-reader.js';
-import type { Network, NetworkHost, PeerCounters, Places } from './network.js';
-import { PeerPort } from './peer-port.js';
-import { judgeCertificate } from './peer-tls.js';
-import { type LinkEvents, TcpLink } from './tcp-link.js';
-import { Peer, type SecondCaller } from './tcp-peer.js';
-import { byUs, hungUpOnTls, runsTwice, unreachable } from './trouble.js';
+import type { Network, NetworkHandler, PeerCounters, PeerAddresses } from './network.js';
+import { PeerListener } from './peer-port.js';
+import { validateCertificate } from './peer-tls.js';
+import { type ConnectionEvents, TcpConnection } from './tcp-link.js';
+import { Peer, type DuplicateConnection } from './tcp-peer.js';
+import { refusedLocally, closedDuringTlsHandshake, duplicateNodeRefusal, unreachableError } from './trouble.js';
 
 export interface TcpNetworkOptions {
   readonly id: ReplicaId;
@@ -46,48 +46,48 @@ export interface TcpNetworkOptions {
 const PING_MS = 500;
 // The next two constants count watchdog ticks, which are `PING_MS` apart.
 // A dialled connection that receives nothing for this long is redialled. Also limits connecting and the handshake.
-const QUIET_LOOKS_MAX = 6;
-const STEADY_LOOKS = 10; // after being connected for this long, a peer's backoff is reset
-const CALL_BACK_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
+const SILENT_TICKS_MAX = 6;
+const STABLE_TICKS = 10; // after being connected for this long, a peer's backoff is reset
+const DIAL_BACK_INTERVAL_MS = 1_000; // the minimum time between two immediate dial-backs to a peer
 
-const TAKEN = 'a new process of the peer has connected';
+const PEER_RESTARTED = 'a new process of the peer has connected';
 
 export class TcpNetwork implements Network {
   readonly #options: TcpNetworkOptions;
   readonly #peers = new Map<ReplicaId, Peer>();
-  readonly #dirty = new Set<TcpLink>();
-  readonly #port: PeerPort;
-  readonly #complaints: Complaints;
-  #host: NetworkHost | null = null;
+  readonly #unflushed = new Set<TcpConnection>();
+  readonly #listener: PeerListener;
+  readonly #errorLog: PeerErrorLog;
+  #handler: NetworkHandler | null = null;
   #watchdog: Timer | null = null;
-  #stopWatching: (() => void) | undefined;
+  #stopWatchingTls: (() => void) | undefined;
   #closed = false;
 
   constructor(options: TcpNetworkOptions) {
     this.#options = options;
-    this.#complaints = new Complaints({ ...options, onTrouble: (id, trouble) => this.#host?.onTrouble(id, trouble) });
+    this.#errorLog = new PeerErrorLog({ ...options, onPeerError: (id, peerError) => this.#handler?.onPeerError(id, peerError) });
     this.setPeers(new Map([...options.peers].map(([id, address]) => [id, [address]])));
-    const onListening = (problem: string): void => this.#host?.onListening(problem);
-    this.#port = new PeerPort({ ...options, events: this.#accepted, onListening });
+    const onListenStatus = (problem: string): void => this.#handler?.onListenStatus(problem);
+    this.#listener = new PeerListener({ ...options, events: this.#acceptedEvents, onListenStatus });
   }
 
-  async start(host: NetworkHost): Promise<void> {
-    this.#host = host;
-    await this.#port.open();
+  async start(handler: NetworkHandler): Promise<void> {
+    this.#handler = handler;
+    await this.#listener.open();
     for (const peer of this.#peers.values()) this.#dial(peer);
-    this.#watch();
-    this.#stopWatching = this.#options.tls?.watch((trustsLess) => {
-      if (trustsLess) for (const id of this.#peers.keys()) this.disconnect(id);
+    this.#scheduleWatchdog();
+    this.#stopWatchingTls = this.#options.tls?.watch((trustReduced) => {
+      if (trustReduced) for (const id of this.#peers.keys()) this.disconnect(id);
     });
   }
 
   /** The bound port, which is useful if the OS chose it. */
   get port(): number {
-    return this.#port.port;
+    return this.#listener.port;
   }
 
-  setPeers(peers: Places): void {
-    for (const [id, peer] of this.#peers) if (!peers.has(id)) this.#part(peer);
+  setPeers(peers: PeerAddresses): void {
+    for (const [id, peer] of this.#peers) if (!peers.has(id)) this.#removePeer(peer);
     for (const [id, addresses] of peers) {
       if (id !== this.#options.id) this.setAddress(id, ...addresses);
     }
@@ -99,42 +99,42 @@ export class TcpNetwork implements Network {
   setAddress(id: ReplicaId, ...addresses: readonly string[]): Peer {
     const peer = this.#peers.get(id) ?? new Peer(id, new Backoff(this.#options.random));
     this.#peers.set(id, peer);
-    const isFirst = peer.place === null;
-    const places = addresses.map(hostPortOf).filter((place) => place !== null);
-    if (places.length > 0) peer.setPlaces(places);
-    if (isFirst) this.#dial(peer);
+    const hadNoAddress = peer.address === null;
+    const parsed = addresses.map(tryParseHostPort).filter((address) => address !== null);
+    if (parsed.length > 0) peer.setAddresses(parsed);
+    if (hadNoAddress) this.#dial(peer);
     return peer;
   }
 
-  #part(peer: Peer): void {
+  #removePeer(peer: Peer): void {
     this.#peers.delete(peer.id);
-    peer.timer?.cancel();
+    peer.redialTimer?.cancel();
     peer.inbound?.close('the peer is no longer a member');
     peer.outbound?.end('the peer is no longer a member');
-    if (peer.connected) this.#host?.onConnected(peer.id, false);
+    if (peer.connected) this.#handler?.onConnected(peer.id, false);
   }
 
-  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], gone?: () => void): boolean {
+  send(to: ReplicaId, sealed: Uint8Array, tail: readonly Uint8Array[], onWritten?: () => void): boolean {
     const peer = this.#peers.get(to);
-    const link = peer?.outbound;
-    if (peer === undefined || link === undefined || !link.open || link.queuedBytes > this.#options.queueBytesMax) {
+    const connection = peer?.outbound;
+    if (peer === undefined || connection === undefined || !connection.isOpen || connection.queuedBytes > this.#options.queueBytesMax) {
       if (peer !== undefined) peer.dropped++;
       return false;
     }
-    link.send(sealed, tail, gone);
-    this.#dirty.add(link);
+    connection.send(sealed, tail, onWritten);
+    this.#unflushed.add(connection);
     return true;
   }
 
   flush(): void {
-    for (const link of this.#dirty) link.flush();
-    this.#dirty.clear();
+    for (const connection of this.#unflushed) connection.flush();
+    this.#unflushed.clear();
   }
 
   announce(): void {
-    const host = this.#host;
-    if (host === null) return;
-    for (const peer of this.#peers.values()) peer.outbound?.sendHello(host.hello(peer.id));
+    const handler = this.#handler;
+    if (handler === null) return;
+    for (const peer of this.#peers.values()) peer.outbound?.sendHello(handler.hello(peer.id));
   }
 
   disconnect(id: ReplicaId): void {
@@ -159,99 +159,99 @@ export class TcpNetwork implements Network {
     if (this.#closed) return;
     this.#closed = true;
     this.#watchdog?.cancel();
-    this.#stopWatching?.();
+    this.#stopWatchingTls?.();
     for (const peer of this.#peers.values()) {
-      peer.timer?.cancel();
+      peer.redialTimer?.cancel();
       peer.outbound?.end('closing');
       peer.outbound = undefined;
       peer.inbound?.close('closing');
     }
-    await this.#port.close();
+    await this.#listener.close();
   }
 
   // ---- Dialled connections, on which this node receives
 
   #dial(peer: Peer, tls = this.#options.tls ?? null): void {
-    const host = this.#host;
-    const { place } = peer;
-    if (this.#closed || host === null || place === null) return;
+    const handler = this.#handler;
+    const { address } = peer;
+    if (this.#closed || handler === null || address === null) return;
     const reader = new FrameReader(LIMITS.peerFrameBytesMax);
     reader.frameBytesMax = PEER_HELLO_BYTES_MAX; // until the handshake completes
     const onread = {
-      buffer: () => reader.room(),
+      buffer: () => reader.freeSpace(),
       callback: (bytes: number) => {
-        link.received(bytes);
+        connection.onReceived(bytes);
         return true;
       },
     };
-    const target = { ...place, noDelay: true, onread };
+    const target = { ...address, noDelay: true, onread };
     const socket = tls === null ? connect(target) : tls.connect(target, peer.id);
     if (!this.#options.keepAlive) socket.unref();
-    const link = new TcpLink(socket, reader, peer.id, this.#dialled);
-    peer.inbound = link;
-    socket.once(tls === null ? 'connect' : 'secureConnect', () => link.sendHello(host.hello(peer.id)));
+    const connection = new TcpConnection(socket, reader, peer.id, this.#dialledEvents);
+    peer.inbound = connection;
+    socket.once(tls === null ? 'connect' : 'secureConnect', () => connection.sendHello(handler.hello(peer.id)));
   }
 
   /** Dials a peer at once, skipping the backoff, because its incoming connection shows that it is up. */
-  #callBack(peer: Peer): void {
+  #dialBack(peer: Peer): void {
     const now = this.#options.clock.now();
     const { inbound } = peer;
-    const stuck = inbound?.socket.connecting === true && inbound.quietIn > 0;
-    if ((inbound !== undefined && !stuck) || now - peer.calledBackAt < CALL_BACK_MS) return;
-    peer.calledBackAt = now;
+    const stuck = inbound?.socket.connecting === true && inbound.ticksSinceReceive > 0;
+    if ((inbound !== undefined && !stuck) || now - peer.lastDialBackAt < DIAL_BACK_INTERVAL_MS) return;
+    peer.lastDialBackAt = now;
     inbound?.close('redialling because the peer has connected');
-    peer.timer?.cancel();
+    peer.redialTimer?.cancel();
     this.#dial(peer);
   }
 
   /** On a dialled connection, this node sends the first hello. The peer replies with its own, and then sends frames. */
-  readonly #dialled: LinkEvents = {
-    hello: (link, hello) => {
-      const host = this.#host;
-      const peer = this.#peers.get(link.peer);
-      if (host === null || peer === undefined) return;
-      const refusal = host.judge(hello, peer.id);
+  readonly #dialledEvents: ConnectionEvents = {
+    onHello: (connection, hello) => {
+      const handler = this.#handler;
+      const peer = this.#peers.get(connection.peer);
+      if (handler === null || peer === undefined) return;
+      const refusal = handler.validateHello(hello, peer.id);
       if (refusal !== null) {
-        this.#complaints.refuse(peer, link, refusal);
+        this.#errorLog.refuseDialled(peer, connection, refusal);
         return;
       }
-      if (link.admitted) {
-        if (link.boot !== hello.incarnation) throw new Error('the peer incarnation changed within one connection');
-        host.onHello(hello);
+      if (connection.isEstablished) {
+        if (connection.incarnation !== hello.incarnation) throw new Error('the peer incarnation changed within one connection');
+        handler.onHello(hello);
         return;
       }
-      link.admit(peer.id, hello.incarnation, LIMITS.peerFrameBytesMax);
-      if (peer.outbound !== undefined && peer.outbound.boot !== hello.incarnation) {
-        peer.outbound.close(TAKEN);
+      connection.establish(peer.id, hello.incarnation, LIMITS.peerFrameBytesMax);
+      if (peer.outbound !== undefined && peer.outbound.incarnation !== hello.incarnation) {
+        peer.outbound.close(PEER_RESTARTED);
       }
-      host.onHello(hello);
-      this.#settle(peer);
+      handler.onHello(hello);
+      this.#updateConnected(peer);
     },
-    refusal: (link, refusal) => this.#complaints.refused(this.#peers.get(link.peer), link, refusal),
-    frame: (link, kind, head, tail) => this.#host?.onFrame(link.peer, kind, head, tail),
-    guest: () => {
+    onRefusal: (connection, refusal) => this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal),
+    onFrame: (connection, kind, head, tail) => this.#handler?.onFrame(connection.peer, kind, head, tail),
+    onJoinFrame: () => {
       throw new Error('received a join frame on a dialled connection');
     },
-    garbage: (link, error) => this.#complaints.garbage(this.#peers.get(link.peer), link, error),
-    closed: (link, why) => {
-      const peer = this.#peers.get(link.peer);
-      if (peer === undefined || peer.inbound !== link) return;
-      peer.retire(link);
+    onInvalidFrame: (connection, error) => this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+    onClosed: (connection, reason) => {
+      const peer = this.#peers.get(connection.peer);
+      if (peer === undefined || peer.inbound !== connection) return;
+      peer.addToTotals(connection);
       peer.inbound = undefined;
-      this.#settle(peer);
+      this.#updateConnected(peer);
       if (this.#closed || peer.inbound !== undefined) return; // a dial-back has already replaced the connection
-      if (this.#options.tls?.isOptional === true && hungUpOnTls(link)) {
+      if (this.#options.tls?.isOptional === true && closedDuringTlsHandshake(connection)) {
         this.#dial(peer, null);
         return;
       }
-      if (!link.admitted) {
-        if (!link.refused && peer.place !== null) this.#complaints.tell(peer, unreachable(peer.place, link, why));
-        peer.missed();
+      if (!connection.isEstablished) {
+        if (!connection.refused && peer.address !== null) this.#errorLog.report(peer, unreachableError(peer.address, connection, reason));
+        peer.onDialFailed();
       }
-      const ms = peer.backoff.next();
-      this.#options.logger.debug('a peer is not connected', { peer: peer.id, why, retryMs: Math.round(ms) });
-      peer.timer?.cancel();
-      peer.timer = this.#options.clock.after(ms, () => this.#dial(peer));
+      const retryMs = peer.backoff.next();
+      this.#options.logger.debug('a peer is not connected', { peer: peer.id, reason, retryMs: Math.round(retryMs) });
+      peer.redialTimer?.cancel();
+      peer.redialTimer = this.#options.clock.after(retryMs, () => this.#dial(peer));
     },
   };
 
@@ -260,60 +260,60 @@ export class TcpNetwork implements Network {
   /**
    * On an accepted connection, the peer sends the first hello. This node replies with its own, and then sends frames.
    */
-  readonly #accepted: LinkEvents = {
-    hello: (link, hello) => {
-      const host = this.#host;
-      if (host === null) return;
-      if (link.admitted) throw new Error('received a second hello on an accepted connection');
-      const refusal = judgeCertificate(link, hello) ?? host.judge(hello, null);
+  readonly #acceptedEvents: ConnectionEvents = {
+    onHello: (connection, hello) => {
+      const handler = this.#handler;
+      if (handler === null) return;
+      if (connection.isEstablished) throw new Error('received a second hello on an accepted connection');
+      const refusal = validateCertificate(connection, hello) ?? handler.validateHello(hello, null);
       if (refusal !== null) {
-        this.#complaints.refuseCaller(this.#peers.get(hello.node), link, hello, refusal);
+        this.#errorLog.refuseAccepted(this.#peers.get(hello.node), connection, hello, refusal);
         return;
       }
       const peer = this.#peers.get(hello.node) ?? this.setAddress(hello.node, hello.peerAddress);
-      if (peer.connected && peer.inbound !== undefined && peer.inbound.boot !== hello.incarnation) {
-        peer.second?.link.close('superseded by a newer connection for the same node');
-        peer.second = { link, hello, receivedBytes: peer.inbound.receivedBytes, looks: 0 };
+      if (peer.connected && peer.inbound !== undefined && peer.inbound.incarnation !== hello.incarnation) {
+        peer.duplicate?.connection.close('superseded by a newer connection for the same node');
+        peer.duplicate = { connection, hello, receivedBytes: peer.inbound.receivedBytes, ticks: 0 };
         return;
       }
-      this.#take(host, peer, link, hello);
+      this.#adoptOutbound(handler, peer, connection, hello);
     },
-    refusal: (link, refusal) => {
-      if (!link.admitted) throw new Error('received a refusal before the hello');
-      this.#complaints.refused(this.#peers.get(link.peer), link, refusal);
+    onRefusal: (connection, refusal) => {
+      if (!connection.isEstablished) throw new Error('received a refusal before the hello');
+      this.#errorLog.onRefusedByPeer(this.#peers.get(connection.peer), connection, refusal);
     },
-    frame: () => {
+    onFrame: () => {
       throw new Error('received a frame on a send-only connection');
     },
-    guest: (link, kind, frame) => {
-      if (kind !== PEER_FRAME.joinRequest || this.#host === null) throw new Error('received an unexpected join frame');
-      this.#port.receive(link, frame, this.#host);
+    onJoinFrame: (connection, kind, frame) => {
+      if (kind !== PEER_FRAME.joinRequest || this.#handler === null) throw new Error('received an unexpected join frame');
+      this.#listener.handleJoinRequest(connection, frame, this.#handler);
     },
-    garbage: (link, error) => this.#complaints.garbage(this.#peers.get(link.peer), link, error),
-    closed: (link) => {
-      this.#port.forget(link);
-      this.#dirty.delete(link);
-      const peer = this.#peers.get(link.peer);
+    onInvalidFrame: (connection, error) => this.#errorLog.onInvalidFrame(this.#peers.get(connection.peer), connection, error),
+    onClosed: (connection) => {
+      this.#listener.untrack(connection);
+      this.#unflushed.delete(connection);
+      const peer = this.#peers.get(connection.peer);
       if (peer === undefined) return;
-      peer.retire(link);
-      if (peer.outbound === link) peer.outbound = undefined;
-      this.#settle(peer);
+      peer.addToTotals(connection);
+      if (peer.outbound === connection) peer.outbound = undefined;
+      this.#updateConnected(peer);
     },
   };
 
   /** Makes an accepted connection the one on which this node sends to `peer`. */
-  #take(host: NetworkHost, peer: Peer, link: TcpLink, hello: PeerHello): void {
-    this.#port.forget(link);
+  #adoptOutbound(handler: NetworkHandler, peer: Peer, connection: TcpConnection, hello: PeerHello): void {
+    this.#listener.untrack(connection);
     // Close the old connections first, so that the handler learns that frames in flight may be lost.
     peer.outbound?.close('replaced by a newer connection');
-    if (peer.inbound?.admitted === true && peer.inbound.boot !== hello.incarnation) peer.inbound.close(TAKEN);
-    link.admit(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
-    link.sendHello(host.hello(peer.id));
-    peer.outbound = link;
+    if (peer.inbound?.isEstablished === true && peer.inbound.incarnation !== hello.incarnation) peer.inbound.close(PEER_RESTARTED);
+    connection.establish(peer.id, hello.incarnation, PEER_HELLO_BYTES_MAX);
+    connection.sendHello(handler.hello(peer.id));
+    peer.outbound = connection;
     peer.hello = hello;
-    host.onHello(hello);
-    this.#settle(peer);
-    this.#callBack(peer);
+    handler.onHello(hello);
+    this.#updateConnected(peer);
+    this.#dialBack(peer);
   }
 
   /**
@@ -321,16 +321,16 @@ export class TcpNetwork implements Network {
    * process takes over. If the first process is still sending, the data directory was copied, and the second process is
    * refused. It receives this node's hello first, so that it treats the refusal as authenticated.
    */
-  #judgeSecond(host: NetworkHost, peer: Peer, second: SecondCaller): void {
+  #checkDuplicate(handler: NetworkHandler, peer: Peer, duplicate: DuplicateConnection): void {
     const { inbound, outbound, hello } = peer;
-    if (++second.looks < 2 || inbound === undefined || inbound.receivedBytes === second.receivedBytes) return;
-    peer.second = undefined;
-    if (!second.link.open || outbound === undefined || hello === undefined) return;
-    const refusal = runsTwice(hello, outbound, second.hello, second.link);
+    if (++duplicate.ticks < 2 || inbound === undefined || inbound.receivedBytes === duplicate.receivedBytes) return;
+    peer.duplicate = undefined;
+    if (!duplicate.connection.isOpen || outbound === undefined || hello === undefined) return;
+    const refusal = duplicateNodeRefusal(hello, outbound, duplicate.hello, duplicate.connection);
     peer.refused++;
-    second.link.sendHello(host.hello(peer.id));
-    second.link.refuse(refusal);
-    this.#complaints.tell(peer, byUs(refusal, true));
+    duplicate.connection.sendHello(handler.hello(peer.id));
+    duplicate.connection.refuse(refusal);
+    this.#errorLog.report(peer, refusedLocally(refusal, true));
   }
 
   // ---- Connection state
@@ -339,39 +339,39 @@ export class TcpNetwork implements Network {
    * Notifies the handler if a peer has become connected in both directions, or no longer is. Call it after any change
    * to the peer's connections.
    */
-  #settle(peer: Peer): void {
-    const connected = peer.isWhole;
+  #updateConnected(peer: Peer): void {
+    const connected = peer.isFullyConnected;
     if (connected === peer.connected) return;
     peer.connected = connected;
-    peer.steadyLooks = 0;
-    if (connected) this.#complaints.tell(peer, null);
-    const host = this.#host;
-    host?.onConnected(peer.id, connected);
-    const { second } = peer;
-    peer.second = undefined;
-    if (!connected && host !== null && second?.link.open === true) this.#take(host, peer, second.link, second.hello);
+    peer.connectedTicks = 0;
+    if (connected) this.#errorLog.report(peer, null);
+    const handler = this.#handler;
+    handler?.onConnected(peer.id, connected);
+    const { duplicate } = peer;
+    peer.duplicate = undefined;
+    if (!connected && handler !== null && duplicate?.connection.isOpen === true) this.#adoptOutbound(handler, peer, duplicate.connection, duplicate.hello);
   }
 
   // ---- Watchdog
 
   /** One timer for all connections. It sends keep-alives on idle ones, and closes dead ones. */
-  #watch(): void {
+  #scheduleWatchdog(): void {
     this.#watchdog = this.#options.clock.after(this.#options.pingMs ?? PING_MS, () => {
-      this.#port.look();
-      for (const peer of this.#peers.values()) this.#look(peer);
-      if (!this.#closed) this.#watch();
+      this.#listener.watchdogTick();
+      for (const peer of this.#peers.values()) this.#checkPeer(peer);
+      if (!this.#closed) this.#scheduleWatchdog();
     });
   }
 
-  #look(peer: Peer): void {
+  #checkPeer(peer: Peer): void {
     const { inbound, outbound } = peer;
-    if (inbound !== undefined && ++inbound.quietIn > QUIET_LOOKS_MAX) {
-      inbound.close(inbound.admitted ? 'the peer has stopped sending' : 'timed out waiting for a response');
-    } else if (inbound?.waitsInVain() === true) inbound.close('timed out waiting for the rest of a frame');
-    outbound?.lookAtQueue();
-    if (peer.second !== undefined && this.#host !== null) this.#judgeSecond(this.#host, peer, peer.second);
+    if (inbound !== undefined && ++inbound.ticksSinceReceive > SILENT_TICKS_MAX) {
+      inbound.close(inbound.isEstablished ? 'the peer has stopped sending' : 'timed out waiting for a response');
+    } else if (inbound?.checkFrameTimeout() === true) inbound.close('timed out waiting for the rest of a frame');
+    outbound?.checkSendQueue();
+    if (peer.duplicate !== undefined && this.#handler !== null) this.#checkDuplicate(this.#handler, peer, peer.duplicate);
     if (!peer.connected) return;
-    if (++peer.steadyLooks === STEADY_LOOKS) peer.backoff.reset();
-    this.#complaints.forgetOld(peer);
+    if (++peer.connectedTicks === STABLE_TICKS) peer.backoff.reset();
+    this.#errorLog.clearExpired(peer);
   }
 }

@@ -3,7 +3,7 @@ import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
 import { isEncrypted } from '../tls/identity.js';
 import { tlsReason } from '../tls/reasons.js';
 import type { HostPort } from './address.js';
-import type { TcpLink } from './tcp-link.js';
+import type { TcpConnection } from './tcp-link.js';
 
 /** The reason why this node refuses a peer. */
 export interface Refusal extends PeerRefusal {
@@ -11,40 +11,40 @@ export interface Refusal extends PeerRefusal {
    * The reason that is sent to the other side, which may be an attacker. The inherited reason is for the local
    * operator.
    */
-  readonly told: string;
+  readonly publicReason: string;
 }
 
 /** The reason why a peer is disconnected, or a problem that exists despite a connection. */
-export interface Trouble extends PeerRefusal {
+export interface PeerError extends PeerRefusal {
   /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
-  readonly by: 'us' | 'them' | 'network';
+  readonly source: 'us' | 'them' | 'network';
   /**
    * True if the peer has completed the handshake. An unauthenticated error may be displayed, but must have no other
    * effect.
    */
-  readonly proven: boolean;
+  readonly isAuthenticated: boolean;
 }
 
-export function byUs({ code, subjectNode, reason }: PeerRefusal, proven: boolean): Trouble {
-  return { by: 'us', code, subjectNode, reason, proven };
+export function refusedLocally({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
+  return { source: 'us', code, subjectNode, reason, isAuthenticated };
 }
 
-export function byThem({ code, subjectNode, reason }: PeerRefusal, proven: boolean): Trouble {
-  return { by: 'them', code, subjectNode, reason, proven };
+export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
+  return { source: 'them', code, subjectNode, reason, isAuthenticated };
 }
 
 /** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
-export function unreachable({ host, port }: HostPort, link: TcpLink, why: string): Trouble {
-  const fault = tlsReason(link.error);
-  if (fault !== undefined) return byUs({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${fault}` }, false);
-  const what = hungUpOnTls(link)
-    ? HUNG_UP
-    : (NETWORK_ERRORS[link.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
+export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
+  const tlsError = tlsReason(connection.error);
+  if (tlsError !== undefined) return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
+  const cause = closedDuringTlsHandshake(connection)
+    ? TLS_HANGUP_MESSAGE
+    : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
   const code: ErrorCode = 'ERAFT_UNAVAILABLE';
-  return { by: 'network', code, subjectNode: 0, reason: `${host}:${port} is unreachable: ${what}`, proven: false };
+  return { source: 'network', code, subjectNode: 0, reason: `${host}:${port} is unreachable: ${cause}`, isAuthenticated: false };
 }
 
-const HUNG_UP = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
+const TLS_HANGUP_MESSAGE = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
 
 const NETWORK_ERRORS: Readonly<Record<string, string>> = {
   ENOTFOUND: 'the host name does not resolve (ENOTFOUND); it is looked up again on each attempt',
@@ -55,20 +55,20 @@ const NETWORK_ERRORS: Readonly<Record<string, string>> = {
 /**
  * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. It names both.
  */
-export function runsTwice(one: PeerHello, at: TcpLink, other: PeerHello, otherAt: TcpLink): PeerRefusal {
-  const [first, second] = [placeOf(one, at), placeOf(other, otherAt)];
+export function duplicateNodeRefusal(firstHello: PeerHello, firstConnection: TcpConnection, secondHello: PeerHello, secondConnection: TcpConnection): PeerRefusal {
+  const [first, second] = [describeProcess(firstHello, firstConnection), describeProcess(secondHello, secondConnection)];
   const reason =
-    `two processes run as node ${one.node} with the same data: one at ${first}, which is connected, and ` +
+    `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
     `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
   return { code: 'ERAFT_REPLICA_TWICE', subjectNode: 0, reason };
 }
 
-function placeOf({ clientAddress, incarnation }: PeerHello, { socket }: TcpLink): string {
+function describeProcess({ clientAddress, incarnation }: PeerHello, { socket }: TcpConnection): string {
   const clients = clientAddress === '' ? '' : `clients at ${clientAddress}, `;
   return `${socket.remoteAddress} (${clients}incarnation ${incarnation})`;
 }
 
 /** Returns whether the peer closed the connection during the TLS handshake, as a node without TLS does. */
-export function hungUpOnTls({ socket, error }: TcpLink): boolean {
+export function closedDuringTlsHandshake({ socket, error }: TcpConnection): boolean {
   return isEncrypted(socket) && !socket.authorized && (socket.readableEnded || error?.code === 'ECONNRESET');
 }

@@ -74,7 +74,7 @@ function repaired(bytes: Buffer): Buffer {
 function frames(chunks: readonly Buffer[]): unknown[] {
   const [reader, found] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
   for (const chunk of chunks) reader.push(chunk, (kind, head, tail) => found.push([kind, head.slice(), tail.slice()]));
-  assert.ok(reader.room().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
+  assert.ok(reader.freeSpace().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
   return found;
 }
 

@@ -35,7 +35,7 @@ export const ANSWER_OF_OWNER: Message = (from, frame) => frame[0] === FRAME.writ
  */
 export function holdUp({ sim }: ShardedStore, messages: readonly Message[], delays: number[], times = 1): () => number {
   let count = 0;
-  sim.hub.weather = (from, _to, frame) => {
+  sim.hub.faultModel = (from, _to, frame) => {
     const isMeant = !isRaftFrame(frame) && messages.some((is) => is(from, frame.subarray(FORWARDED_AT)));
     return isMeant && count++ < times ? { delays, inOrder: false } : { delays: [0.3], inOrder: true };
   };

@@ -34,7 +34,7 @@ const shardOf = async (store: ShardedStore, n: number): Promise<number> => (awai
 
 /** Drops all Raft messages to and from `node`. Other messages are delivered. */
 function deafen({ sim }: ShardedStore, node: number): void {
-  sim.hub.weather = (from, to, frame) => ({
+  sim.hub.faultModel = (from, to, frame) => ({
     delays: [from, to].includes(node) && isRaftFrame(frame) ? [] : [0.2],
     inOrder: true,
   });
@@ -100,7 +100,7 @@ test('a cross-shard snapshot is retried if a shard leader is deposed after its p
   await store.wait(kv.put('2', 'cause'));
   await store.wait(kv.put('3', 'effect'));
   await store.pass(300);
-  store.sim.hub.weather = null;
+  store.sim.hub.faultModel = null;
   assert.deepEqual(await store.wait(scan), ['cause', 'effect']);
 });
 

@@ -107,7 +107,7 @@ test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is
     // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
     const others = sim.ids.filter((id) => id !== old);
     sim.process(old).clock?.pause();
-    for (const other of others) sim.hub.sever(old, other);
+    for (const other of others) sim.hub.disconnect(old, other);
     sim.hub.partition([old], others);
     await store.until(
       () => others.some((id) => sim.process(id).host?.find(here.group)?.raft.role === 'leader'),

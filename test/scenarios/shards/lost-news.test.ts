@@ -111,7 +111,7 @@ test('after half of all control messages are lost, the shard maps converge and n
   const { sim, cluster } = store;
   const { hub, random } = sim;
   const isWord = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
-  hub.weather = (_from, _to, frame) => ({ delays: isWord(frame) && random() < 0.5 ? [] : [0.3], inOrder: true });
+  hub.faultModel = (_from, _to, frame) => ({ delays: isWord(frame) && random() < 0.5 ? [] : [0.3], inOrder: true });
   for (const key of ['1', '2', '4', '5', '7', '8']) await store.wait(cluster.split(key));
   for (const id of sim.ids) {
     await store.crash(id);
@@ -119,7 +119,7 @@ test('after half of all control messages are lost, the shard maps converge and n
     await store.start(id);
   }
   const { shards } = await store.settled();
-  hub.weather = null;
+  hub.faultModel = null;
   await store.pass(5_000);
   for (const { id } of shards) {
     const leader = leaderOf(store, id);

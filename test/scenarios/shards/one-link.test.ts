@@ -18,9 +18,9 @@ function leaderships({ sim }: ShardedStore): string[] {
 const leadersOf = (store: ShardedStore): Set<number> => new Set(leaderships(store).map((text) => Number(text.at(-1))));
 
 function cutBetween({ sim: { hub } }: ShardedStore, a: number, b: number): void {
-  hub.cut(a, b);
-  hub.cut(b, a);
-  hub.sever(a, b); // Real connections also close when they fall silent.
+  hub.partitionOneWay(a, b);
+  hub.partitionOneWay(b, a);
+  hub.disconnect(a, b); // Real connections also close when they fall silent.
 }
 
 for (const nodes of [3, 5]) {
@@ -78,7 +78,7 @@ test('a crashed or fully isolated node does not cause a leadership transfer', as
     [alone],
     sim.ids.filter((id) => id !== alone),
   );
-  for (const id of sim.ids) sim.hub.sever(alone, id);
+  for (const id of sim.ids) sim.hub.disconnect(alone, id);
   await store.pass(10_000);
   await store.start(dead);
   sim.hub.heal();
@@ -174,7 +174,7 @@ test('a link that breaks repeatedly counts as a partial partition, but a node th
   await store.pass(5_000);
   assert.equal(sim.leader(), a);
   for (let i = 0; i < 4; i++) {
-    sim.hub.sever(a, b);
+    sim.hub.disconnect(a, b);
     sim.hub.heal();
     await store.pass(3_000);
   }

@@ -33,7 +33,7 @@ test('when its queue to a peer is full, a node retries forwarding once per tick 
   const [outsider = 0] = outsiders;
   // Large forwarded frames from this node take 2 s to arrive.
   const { hub } = sim;
-  hub.weather = (from, _to, frame) => {
+  hub.faultModel = (from, _to, frame) => {
     const isSlow = from === outsider && !isRaftFrame(frame) && frame.length > 100_000;
     return { delays: [isSlow ? 2_000 : 0.5], inOrder: !isSlow };
   };

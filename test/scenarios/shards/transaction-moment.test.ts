@@ -13,7 +13,7 @@ const assertGolden = goldenFile(import.meta.url);
 test('a coordinator leader that cannot commit does not respond, and the next leader applies the transaction once', async () => {
   await using store = await apart(5301);
   const { leader } = await shardOf(store, HOME.key);
-  for (const node of HOME.nodes) if (node !== leader) store.sim.hub.cut(leader, node);
+  for (const node of HOME.nodes) if (node !== leader) store.sim.hub.partitionOneWay(leader, node);
   const call = store.text.transact([...'17'].map((key) => ({ increment: key, by: 1 })));
   await store.pass(100);
   await store.crash(leader);

@@ -8,11 +8,11 @@ const SILENCE_MS = 2_000;
 export type Way = readonly [number, number];
 
 export function cutWays(stage: Stage, ways: readonly Way[]): void {
-  for (const [from, to] of ways) stage.cluster.hub.cut(from, to);
+  for (const [from, to] of ways) stage.cluster.hub.partitionOneWay(from, to);
 }
 
 export function mendWays(stage: Stage, ways: readonly Way[]): void {
-  for (const [from, to] of ways) stage.cluster.hub.mend(from, to);
+  for (const [from, to] of ways) stage.cluster.hub.healOneWay(from, to);
 }
 
 function cutFor(stage: Stage, ways: readonly Way[], ms: number): void {
@@ -20,7 +20,7 @@ function cutFor(stage: Stage, ways: readonly Way[], ms: number): void {
   cutWays(stage, ways);
   if (ms > SILENCE_MS)
     stage.later(SILENCE_MS, () => {
-      for (const [from, to] of ways) hub.sever(from, to);
+      for (const [from, to] of ways) hub.disconnect(from, to);
     });
   stage.later(ms, () => mendWays(stage, ways));
 }

@@ -121,7 +121,7 @@ export class Lab implements AsyncDisposable {
   }
 
   raft(id: number): RaftNode {
-    const host = this.#endpoints.get(id)?.host;
+    const host = this.#endpoints.get(id)?.handler;
     assert.ok(this.isUp(id) && host, `node ${id} is not running`);
     return (host as PeerEvents<unknown>).multiRaft.group.raft;
   }
@@ -340,9 +340,9 @@ export class Lab implements AsyncDisposable {
     if (connect) hub.heal();
     for (const [a, b] of pairs) {
       if (!this.#cut.has(a) && !this.#cut.has(b)) continue;
-      if (connect) hub.sever(a, b);
-      hub.cut(a, b);
-      hub.cut(b, a);
+      if (connect) hub.disconnect(a, b);
+      hub.partitionOneWay(a, b);
+      hub.partitionOneWay(b, a);
     }
   }
 

@@ -9,7 +9,7 @@ import type { ReplicaOptions } from '../../../ts/kv/replica.js';
 import { SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
 import { Trace } from '../../../ts/simulation/trace.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
-import { type Fate, isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/replica.js';
 import type { Store } from '../../simulation/workload.js';
@@ -109,19 +109,19 @@ export class ShardedStore implements AsyncDisposable {
    */
   set unreliable(unreliable: boolean) {
     const { hub } = this.sim;
-    const isOn = hub.weather !== null;
-    hub.weather = unreliable ? (_from, _to, frame) => this.#badWeather(frame) : null;
+    const isOn = hub.faultModel !== null;
+    hub.faultModel = unreliable ? (_from, _to, frame) => this.#badWeather(frame) : null;
     if (unreliable && !isOn) void this.#breakConnections();
   }
 
-  #badWeather(frame: Uint8Array): Fate {
+  #badWeather(frame: Uint8Array): DeliveryPlan {
     const delay = 0.2 + 26 * this.sim.random();
     if (!isRaftFrame(frame)) return { delays: [delay], inOrder: true };
     return { delays: this.below(10) === 0 ? [] : [delay], inOrder: false };
   }
 
   async #breakConnections(): Promise<void> {
-    while (this.sim.hub.weather !== null) {
+    while (this.sim.hub.faultModel !== null) {
       await this.later(this.below(500));
       this.#network.reset(1 + this.below(this.#clients.length));
     }

@@ -27,7 +27,7 @@ export class Simulation extends Cluster {
     watch.add(...this.replicas);
     watch.onChecked = (replica) => replica.noteRepair();
     this.hub.onSend = (from, _, frame) => watch.sent(this.process(from), frame);
-    this.hub.onGarbage = (from, to, error) => watch.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
+    this.hub.onInvalidFrame = (from, to, error) => watch.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
     this.hub.onDelivery = (from, to, frame) => this.note(`${from}>${to}`, frame);
   }
 

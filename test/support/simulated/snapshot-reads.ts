@@ -72,12 +72,12 @@ export function countSteps({ sim }: ShardedStore, what: SnapshotStep['type']): (
  */
 export async function delayStep(store: ShardedStore, what: SnapshotStep['type'], node: number, ms: number): Promise<void> {
   const { hub } = store.sim;
-  hub.weather = (_from, to, frame) => {
+  hub.faultModel = (_from, to, frame) => {
     if (to !== node || !isStep(frame, what)) return { delays: [0.2], inOrder: true };
-    hub.weather = null;
+    hub.faultModel = null;
     return { delays: [ms], inOrder: false };
   };
-  await store.until(() => hub.weather === null, `the snapshot step ${what}`, 5_000);
+  await store.until(() => hub.faultModel === null, `the snapshot step ${what}`, 5_000);
   await store.pass(20);
 }
 

@@ -8,7 +8,7 @@ import type { ServerOptions } from '../../server/server.js';
 import { validateTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { checkTls, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
-import { checkExposure } from '../../transport/exposure.js';
+import { validateExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
 import { resolveSecret } from '../secrets.js';
 import type { Peers, OptionValue } from './kinds.js';
@@ -137,9 +137,9 @@ function checkListeners(
   if (tls !== undefined) checkTls('eraft serve', tls, peerListen !== undefined);
   const protection = { tls, auth: settingValue('auth') === true, insecure: settingValue('insecure') === true };
   for (const address of [settingValue('listen'), settingValue('redisListen')]) {
-    if (address !== undefined) checkExposure(String(address), 'clients', protection);
+    if (address !== undefined) validateExposure(String(address), 'clients', protection);
   }
-  if (peerListen !== undefined) checkExposure(peerListen, 'nodes', protection);
+  if (peerListen !== undefined) validateExposure(peerListen, 'nodes', protection);
   if (isWildcard(listen.host) && advertise === undefined) {
     throw new UsageError(
       `cannot advertise the wildcard address ${listen.host}:${listen.port} to clients`,

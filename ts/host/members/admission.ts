@@ -8,10 +8,10 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage, Storage } from '../../storage/index.js';
-import { hostPortOf } from '../../transport/address.js';
-import { judgeHello } from '../../transport/handshake.js';
+import { tryParseHostPort } from '../../transport/address.js';
+import { validateHello } from '../../transport/handshake.js';
 import type { Network } from '../../transport/network.js';
-import type { Refusal, Trouble } from '../../transport/trouble.js';
+import type { Refusal, PeerError } from '../../transport/trouble.js';
 import { PeerTable } from '../peers/book.js';
 import { MembershipChangeLogger } from './conf-news.js';
 import { Membership, type MembershipState } from './membership.js';
@@ -318,11 +318,11 @@ export class Admission {
     const memberUid = (other: ReplicaId) => this.membership.uidOf(other);
     const { founders: initialCluster } = storage.identity;
     const level = this.#options.level();
-    return judgeHello({ founders: initialCluster, cluster: clusterId, replica: id, uid, newestId: highestNodeId, level, memberUid }, peerHello, dialled);
+    return validateHello({ bootstrapId: initialCluster, clusterId, nodeId: id, uid, highestNodeId, level, memberUid }, peerHello, dialled);
   }
 
   onHello(hello: PeerHello): void {
-    const peerAddress = hostPortOf(hello.peerAddress) === null ? '' : hello.peerAddress;
+    const peerAddress = tryParseHostPort(hello.peerAddress) === null ? '' : hello.peerAddress;
     const peerHello = { ...hello, peerAddress };
     const { clientAddress, uid, levelMax, labels, isLogDamaged } = peerHello;
     if (this.membership.uidOf(peerHello.node) === undefined) this.#recentlyJoined.set(peerHello.node, peerAddress);
@@ -357,19 +357,19 @@ export class Admission {
     onMembershipStateChange();
   }
 
-  onPeerError(id: ReplicaId, peerError: Trouble | null): void {
+  onPeerError(id: ReplicaId, peerError: PeerError | null): void {
     const wasRejected = this.#isRejectedByPeers;
     this.peerTable.peers.set(id, { ...this.peerTable.infoOf(id), error: peerError });
     if (this.#isRejectedByPeers && !wasRejected) this.#options.logger.warn(this.#warnings.rejectedByPeersWarning, { event: 'removed' });
     this.#updateDuplicateNodeState();
     if (peerError === null) return;
-    const { by, code, subjectNode, reason } = peerError;
+    const { source, code, subjectNode, reason } = peerError;
     const logFields = { replica: this.#options.id, peer: id, code, reason };
-    if (by === 'network') {
+    if (source === 'network') {
       this.#options.logger.info('a peer is unreachable', logFields);
       return;
     }
-    this.#options.logger.error(by === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
+    this.#options.logger.error(source === 'us' ? 'refused a peer' : 'a peer refused this node', logFields);
     if (code !== 'ERAFT_REPLICA_UNKNOWN' || subjectNode !== this.#options.id || this.membership.state !== 'blank') return;
     this.membership.markIdentityMismatch();
     this.#onIdentityMismatch(reason);

@@ -2,7 +2,7 @@ import type { Clock } from '../../base/clock.js';
 import type { FeatureLevel } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { Trouble } from '../../transport/trouble.js';
+import type { PeerError } from '../../transport/trouble.js';
 
 const UNKNOWN_PEER: PeerInfo = {
   ...{ clientAddress: '', labels: {}, peerAddress: '', uid: '', levelMax: 0 },
@@ -20,7 +20,7 @@ export interface PeerInfo {
   /** True while the peer is under log repair, and does not vote. */
   isRepairing: boolean;
   /** The reason why the peer is disconnected, or a problem that exists despite a connection. Null if there is none. */
-  error: Trouble | null;
+  error: PeerError | null;
 }
 
 /** Tracks what each peer has reported about itself, and how long it has been disconnected. */
@@ -60,12 +60,12 @@ export class PeerTable {
   /** An authenticated peer's report that another process runs with this node's data. Empty if there is none. */
   get duplicateNodeWarning(): string {
     const errors = [...this.peers.values()].map(({ error }) => error);
-    return errors.findLast((peerError) => peerError?.by === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.proven)?.reason ?? '';
+    return errors.findLast((peerError) => peerError?.source === 'them' && peerError.code === 'ERAFT_REPLICA_TWICE' && peerError.isAuthenticated)?.reason ?? '';
   }
 
   /** Returns whether peer `id` has refused this node as not being a member. */
   isRejectedBy(id: ReplicaId): boolean {
     const error = this.peers.get(id)?.error;
-    return error?.by === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.subjectNode === 0;
+    return error?.source === 'them' && error.code === 'ERAFT_REPLICA_UNKNOWN' && error.subjectNode === 0;
   }
 }

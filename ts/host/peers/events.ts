@@ -3,8 +3,8 @@ import { decodeControlMessages, type ControlMessage } from '../../proto/group-wo
 import { PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
-import type { Guest, NetworkHost } from '../../transport/network.js';
-import type { Refusal, Trouble } from '../../transport/trouble.js';
+import type { JoinRequest, NetworkHandler } from '../../transport/network.js';
+import type { Refusal, PeerError } from '../../transport/trouble.js';
 import type { Scheduler } from '../groups.js';
 import type { MultiRaft } from '../host.js';
 import type { Replica, NodeContext } from '../hosted.js';
@@ -25,7 +25,7 @@ export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
  * Implements the network's callbacks: routes handshakes, connection changes and frames to the components that handle
  * them.
  */
-export class PeerEvents<Waiter> implements NetworkHost {
+export class PeerEvents<Waiter> implements NetworkHandler {
   readonly multiRaft: MultiRaft<Waiter>;
   readonly #options: PeerEventsOptions<Waiter>;
   readonly #messages: Inbox<Waiter>;
@@ -54,10 +54,10 @@ export class PeerEvents<Waiter> implements NetworkHost {
     return this.#options.admission.hello(to);
   }
 
-  judge(hello: PeerHello, dialled: number | null): Refusal | null {
+  validateHello(hello: PeerHello, dialled: number | null): Refusal | null {
     const reason = this.#options.metaReplica.checkTerm(hello.term);
     if (reason === null) return this.#options.admission.validateHello(hello, dialled);
-    return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, told: reason };
+    return { code: 'ERAFT_BAD_REQUEST', subjectNode: 0, reason, publicReason: reason };
   }
 
   onHello(hello: PeerHello): void {
@@ -91,15 +91,15 @@ export class PeerEvents<Waiter> implements NetworkHost {
     scheduler.scheduleAll();
   }
 
-  onTrouble(node: number, peerError: Trouble | null): void {
+  onPeerError(node: number, peerError: PeerError | null): void {
     this.#options.admission.onPeerError(node, peerError);
   }
 
-  onListening(problem: string): void {
+  onListenStatus(problem: string): void {
     this.#options.admission.onListenStatus(problem);
   }
 
-  onGuest(frame: Uint8Array, request: Guest): void {
+  onJoinRequest(frame: Uint8Array, request: JoinRequest): void {
     this.#options.service.onJoinRequest(frame, request);
     this.multiRaft.requestTurn();
   }

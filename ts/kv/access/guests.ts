@@ -4,7 +4,7 @@ import { encodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { decodeMembersRequest, decodeJoinToken } from '../../proto/members.js';
 import { malformed } from '../../proto/table.js';
-import type { Guest } from '../../transport/network.js';
+import type { JoinRequest } from '../../transport/network.js';
 import type { Requester } from '../requester.js';
 import type { Access, Caller } from './access.js';
 import { FrameActs } from './frame-acts.js';
@@ -20,27 +20,27 @@ interface Service {
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function serveGuest(service: Service, frame: Uint8Array, guest: Guest): void {
+export function serveGuest(service: Service, frame: Uint8Array, guest: JoinRequest): void {
   const { kind, group, request } = readFrameHeader(frame);
   const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
   if (asked?.type !== 'join') throw malformed('a request other than join on the peer port');
   const caller = guest.node ? asNode(service, guest.node, asked.id) : asAnybody(service, frame);
-  if (EraftError.is(caller)) guest.answer(encodeError(caller, group, request));
+  if (EraftError.is(caller)) guest.respond(encodeError(caller, group, request));
   else pass(service, frame, guest, caller);
 }
 
-function pass(service: Service, frame: Uint8Array, guest: Guest, caller: Caller): void {
+function pass(service: Service, frame: Uint8Array, guest: JoinRequest, caller: Caller): void {
   const acts = new FrameActs();
   acts.begin(caller, frame);
   service.handle(frame, {
     get alive() {
-      if (!guest.alive) acts.abandon(); // there is no disconnect event, so a disconnect is detected here
-      return guest.alive;
+      if (!guest.isOpen) acts.abandon(); // there is no disconnect event, so a disconnect is detected here
+      return guest.isOpen;
     },
     reply: (said) => {
       if (said[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
       acts.end(said);
-      guest.answer(said);
+      guest.respond(said);
     },
   });
 }

@@ -5,7 +5,7 @@ import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import { worstOf } from '../../tls/status.js';
-import type { Trouble } from '../../transport/trouble.js';
+import type { PeerError } from '../../transport/trouble.js';
 import type { Requester } from '../requester.js';
 import type { KvServiceOptions } from '../service-options.js';
 import { shardList, shardsHere } from './shard-list.js';
@@ -194,8 +194,8 @@ export class StatusBoard {
   }
 }
 
-function troubleWith({ by, code, reason }: Trouble): Pick<PeerStatus, 'refused' | 'unreachable'> {
-  return by === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
+function troubleWith({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
+  return source === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
 }
 
 function read(frame: Uint8Array, otherwise: ReplicaStatus): ReplicaStatus {

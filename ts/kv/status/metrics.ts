@@ -80,7 +80,7 @@ export interface PeerMetrics {
   readonly receivedFrames: number;
   readonly receivedBytes: number;
   readonly droppedMessages: number;
-  readonly garbage: number;
+  readonly invalidFrames: number;
   readonly refused: number;
 }
 
