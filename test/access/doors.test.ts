@@ -122,7 +122,7 @@ for (const server of FRONTS) {
 
 guardedTest('a join request needs an admin token, on both the client port and the peer port', async (node, open, dir) => {
   const { good, bad } = await keysOf(node);
-  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', again: false, ...infoOf(BUILD) };
+  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...infoOf(BUILD) };
   const attempts = [node.address, node.peerAddress].flatMap((at) => [
     ...bad.map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), UNKNOWN)),
     ...[good.writer, good.monitor].map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), FORBIDDEN)),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
-import { Allowance } from '../../ts/kv/access/allowance.js';
+import { Quota } from '../../ts/kv/access/allowance.js';
 import { bearer, guardedTest, HOUR_MS, ROOT_TOKEN, tokenOf } from '../support/access-control.js';
 import { Messages, raw } from '../support/http.js';
 import { typed } from '../support/redis.js';
@@ -12,7 +12,7 @@ const closed = (socket: Socket): Promise<unknown> => new Promise((done) => socke
 
 test('a quota refills at its rate, and accumulates at most one second of it while idle', () => {
   let now = 0;
-  const allowance = new Allowance(
+  const allowance = new Quota(
     'ada',
     { requestsPerSecond: 10 },
     { ...systemClock({ keepAlive: false }), now: () => now },
@@ -20,7 +20,7 @@ test('a quota refills at its rate, and accumulates at most one second of it whil
   const takenAfter = (ms: number): number => {
     now += ms;
     let taken = 0;
-    for (; allowance.refusal() === undefined; taken++) allowance.spend(1, 0);
+    for (; allowance.checkRates() === undefined; taken++) allowance.charge(1, 0);
     return taken;
   };
   assert.deepEqual([0, 0, 500, HOUR_MS].map(takenAfter), [10, 0, 5, 10]);

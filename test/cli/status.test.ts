@@ -5,7 +5,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { mergeStatuses, formatStatus } from '../../ts/cli/commands/status.js';
 import { EXIT } from '../../ts/cli/exit.js';
-import { ReplicaNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/replica.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
 import { Server } from '../../ts/server/server.js';
 import { eraft } from '../support/cli.js';
@@ -64,7 +64,7 @@ test('status shows an uninitialized node while the cluster has not formed', { ti
     const server = await Server.listen();
     const [own, other] = [await freePort(), await freePort()];
     const peers = { 1: `127.0.0.1:${own}`, 2: `127.0.0.1:${other}` };
-    const replica = await ReplicaNode.open({ dir, id: 1, peers, clientAddress: server.address });
+    const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
     try {
       server.serve(replica);
       const { code, stdout } = await eraft(['status', '--endpoints', server.address]);

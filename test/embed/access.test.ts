@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { Client } from '../../ts/client.js';
-import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
+import type { AccessPolicy, Permission } from '../../ts/kv/access/access.js';
 import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
@@ -20,7 +20,7 @@ const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
 
 /** The test user's permissions: read and write under `mine/`, and read under `ours/`. */
-function may(need: Need): boolean {
+function may(need: Permission): boolean {
   if (!('keys' in need)) return false;
   const [first = '', end = ''] = [need.keys.first, need.keys.end].map((key) => Buffer.from(key).toString('latin1'));
   const within = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
@@ -44,7 +44,7 @@ storesTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and jo
 
 storesTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {
   const port = await freePort();
-  const store = await open({ shared: true }, { access: () => ({ name: 'Ada', may }) });
+  const store = await open({ shared: true }, { access: () => ({ name: 'Ada', permits: may }) });
   await store.put('ours/a', '1');
   await using client = await Client.connect((await store.serve({ listen: `127.0.0.1:${port}` })).address);
   const sharer = await open({ shared: true });
@@ -98,7 +98,7 @@ storesTest('a user can access the permitted keys, and all other requests are for
 for (const server of FRONTS) {
   storesTest(`the policy receives the credentials, and key permissions do not cover system keys: ${server}`, async (open) => {
     const port = await freePort();
-    const access: AccessPolicy = (_, given) => (given?.secret === 'a:b' ? { name: given.user, may } : undefined);
+    const access: AccessPolicy = (_, given) => (given?.secret === 'a:b' ? { name: given.user, permits: may } : undefined);
     await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
     assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
     const socket = await Messages.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });

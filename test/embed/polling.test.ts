@@ -10,10 +10,10 @@ describe('polling', { timeout: TEST_MS }, () => {
       {
         await using store = await Store.open({ dir });
         for (let i = 0; i < 100; i++) await store.put('a', 'b');
-        assert.equal((await store.metrics()).polledSeconds, 0);
+        assert.equal((await store.metrics()).busyPollSeconds, 0);
       }
       await using store = await Store.open({ dir, storage: { pollMicros: 10_000 } });
-      while ((await store.metrics()).polledSeconds === 0) {
+      while ((await store.metrics()).busyPollSeconds === 0) {
         // Polling starts after several requests in quick succession. A timer between them would be late under load.
         for (let i = 0; i < 50; i++) await store.getEntry('a'); // Takes a turn of the event loop, but no disk I/O.
         await new Promise((resolve) => setTimeout(resolve, 1));

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { LocalTransport } from '../../ts/client/local-link.js';
 import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
 import { Rows } from '../../ts/engine/rows.js';
-import { ReplicaNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/replica.js';
 import { fc } from '../support/fast-check.js';
 import { gate, List } from './machines.js';
 import { Place, QUICK, threePeers } from './place.js';
@@ -97,7 +97,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
     await replica.snapshot();
   }
   await replica.close();
-  await using node = await ReplicaNode.open({ dir: place.dir('a'), kind: 'engine', ...QUICK });
+  await using node = await KvNode.open({ dir: place.dir('a'), kind: 'engine', ...QUICK });
   await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
   let letters = '';
   for await (const { key } of rows.scan()) letters += String.fromCharCode(key[0] ?? 0);
@@ -115,7 +115,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
 
 test('a journal append fails if its key would belong to another shard', async () => {
   await using place = new Place();
-  await using node = await ReplicaNode.open({ dir: place.dir('a'), ...QUICK });
+  await using node = await KvNode.open({ dir: place.dir('a'), ...QUICK });
   await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
   assert.equal(await rows.add(new Uint8Array(1), {}), 1);
   await rows.cluster.split('j\0');

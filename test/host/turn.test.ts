@@ -9,7 +9,7 @@ import { BufferPool, Slab, StagingArea } from '../../ts/host/log/stage.js';
 import { validateNodeOptions, validateLogSizes, DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
 import { RequestTags } from '../../ts/host/tags.js';
 import { CoalescingTimer } from '../../ts/host/tide.js';
-import { Deadlines, Pending } from '../../ts/kv/pending.js';
+import { DeadlineWheel, PendingRequest } from '../../ts/kv/pending.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
@@ -181,10 +181,10 @@ test('pending requests have distinct tags, and each callback runs once, even if 
 
 test('each deadline fires once, not early and at most about one tick late', () => {
   const late: number[] = [];
-  const deadlines = new Deadlines(1_000);
+  const deadlines = new DeadlineWheel(1_000);
   const from = { alive: true, reply: () => undefined };
   const times = [1_000, 1_001, 1_033, 1_500, 9_000, 9_300, 60_000, 600_000];
-  for (const at of times) deadlines.add(new Pending(from, 3, 1, 1, at));
+  for (const at of times) deadlines.add(new PendingRequest(from, 3, 1, 1, at));
   for (let now = 1_000; now <= 700_000; now += 50) {
     deadlines.advance(now, (pending) => {
       assert.ok(pending.deadline <= now && now - pending.deadline <= 50 + 64, `${pending.deadline} at ${now}`);

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvContext } from '../../ts/kv/context.js';
-import { Pending } from '../../ts/kv/pending.js';
-import { Forwards } from '../../ts/kv/routing/forwards.js';
+import { PendingRequest } from '../../ts/kv/pending.js';
+import { Forwarder } from '../../ts/kv/routing/forwards.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
@@ -11,19 +11,19 @@ import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
 test('a forwarded request whose response is lost frees its slot when it expires', () => {
   const context = {
     network: { connected: () => true, send: () => true },
-    host: { requestNetworkFlush: () => undefined },
+    multiRaft: { requestNetworkFlush: () => undefined },
     clock: { now: () => 0 },
     random: () => 0,
     limits: { forwardFramesMax: 2 },
     counters: new Counters(),
-    reject: (pending: Pending, error: Parameters<Pending['fail']>[0]) => pending.fail(error),
+    reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const forwards = new Forwards(context);
+  const forwards = new Forwarder(context);
   const codes: string[] = [];
   const reply = (frame: Uint8Array): void => void codes.push(codeOf(readAnswer(frame)));
-  const forward = (): Pending => {
-    const pending = new Pending({ alive: true, reply }, FRAME.read, 1, 1, 1_000);
-    assert.equal(forwards.take(readFrame(['a']), pending, 2), true);
+  const forward = (): PendingRequest => {
+    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000);
+    assert.equal(forwards.forward(readFrame(['a']), pending, 2), true);
     return pending;
   };
   const lost = [forward(), forward()];
@@ -34,5 +34,5 @@ test('a forwarded request whose response is lost frees its slot when it expires'
   forwards.tick();
   forward();
   assert.deepEqual(codes, ['ERAFT_OVERLOADED', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
-  assert.equal(forwards.count, 1);
+  assert.equal(forwards.pendingCount, 1);
 });

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { joinedOf } from '../../ts/embed/joining.js';
-import { type Joined, type Newcomer, ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
+import { type JoinResult, type JoinRequest, KvNode, type KvNodeOptions } from '../../ts/kv/replica.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
@@ -37,7 +37,7 @@ function withResolvers(): { promise: Promise<string>; resolve: (value: string) =
   return { promise, resolve };
 }
 
-function ask(node: ReplicaNode, frame: Uint8Array): Promise<Answer> {
+function ask(node: KvNode, frame: Uint8Array): Promise<Answer> {
   return new Promise((resolve) => {
     node.service.handle(frame, {
       alive: true,
@@ -51,14 +51,14 @@ function ask(node: ReplicaNode, frame: Uint8Array): Promise<Answer> {
 
 test('a standalone store becomes leader, responds to pending requests on close, and keeps its writes after a reopen', () =>
   withFolder(async (dir) => {
-    const first = await ReplicaNode.open({ dir, storage });
+    const first = await KvNode.open({ dir, storage });
     const states: string[] = [];
     first.events.on('state', (role) => states.push(role));
     await first.ready();
     const writes = Array.from({ length: 200 }, (_, i) => ask(first, putFrame([{ key: `k${i}`, value: `v${i}` }])));
     for (const answer of await Promise.all(writes)) assert.equal(codeOf(answer), 'written');
-    assert.deepEqual(first.service.peek(Buffer.from('k7')), new Uint8Array(Buffer.from('v7')));
-    assert.equal(first.service.peek(Buffer.from('nothing')), undefined);
+    assert.deepEqual(first.service.getCached(Buffer.from('k7')), new Uint8Array(Buffer.from('v7')));
+    assert.equal(first.service.getCached(Buffer.from('nothing')), undefined);
     const pending = ask(first, putFrame([{ key: 'late', value: '1' }]));
     const closing = first.close();
     assert.match(codeOf(await pending), /ERAFT_CLOSED|written/);
@@ -67,7 +67,7 @@ test('a standalone store becomes leader, responds to pending requests on close, 
     assert.equal(first.service.status().reachable, true);
     first.metrics();
 
-    await using again = await ReplicaNode.open({ dir, storage });
+    await using again = await KvNode.open({ dir, storage });
     assert.equal(again.clusterId, first.clusterId);
     await again.ready();
     const answer = await ask(again, readFrame(['k0', 'k199', 'nothing']));
@@ -77,7 +77,7 @@ test('a standalone store becomes leader, responds to pending requests on close, 
 
 test('a node with keepAlive: false keeps the process alive while a ready() call is pending', () =>
   withFolder(async (dir) => {
-    const node = await ReplicaNode.open({
+    const node = await KvNode.open({
       dir,
       id: 1,
       peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:1' },
@@ -91,23 +91,23 @@ test('a node with keepAlive: false keeps the process alive while a ready() call 
 test('opening a data directory fails if it is in use, or with a different node id or cluster', () =>
   withFolder(async (dir) => {
     const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:1' };
-    const options: ReplicaOptions = { dir, id: 1, peers, storage };
-    const node = await ReplicaNode.open(options);
-    await assert.rejects(ReplicaNode.open(options), { code: 'ERAFT_DATA_LOCKED' });
+    const options: KvNodeOptions = { dir, id: 1, peers, storage };
+    const node = await KvNode.open(options);
+    await assert.rejects(KvNode.open(options), { code: 'ERAFT_DATA_LOCKED' });
     await node.close();
-    await assert.rejects(ReplicaNode.open({ ...options, id: 2 }), { code: 'ERAFT_DATA_MISMATCH' });
-    await assert.rejects(ReplicaNode.open({ ...options, clusterName: 'other' }), { code: 'ERAFT_DATA_MISMATCH' });
+    await assert.rejects(KvNode.open({ ...options, id: 2 }), { code: 'ERAFT_DATA_MISMATCH' });
+    await assert.rejects(KvNode.open({ ...options, clusterName: 'other' }), { code: 'ERAFT_DATA_MISMATCH' });
     // Without its peers the node would lead as a standalone store, and the writes that it accepted would be lost when
     // it rejoined.
     await assert.rejects(
-      ReplicaNode.open({ dir, storage }),
+      KvNode.open({ dir, storage }),
       goldenError('opened without its peers', 'ERAFT_DATA_MISMATCH', { mask: maskNumbers }),
     );
-    await (await ReplicaNode.open({ ...options, peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:2' } })).close();
+    await (await KvNode.open({ ...options, peers: { 1: '127.0.0.1:0', 2: '127.0.0.1:2' } })).close();
   }));
 
 test('invalid options fail with ERAFT_CONFIG before the data directory is accessed', async () => {
-  const bad: ReplicaOptions[] = [
+  const bad: KvNodeOptions[] = [
     { dir: '/nowhere', id: 0 },
     { dir: '/nowhere', id: 1.5 },
     { dir: '/nowhere', id: 3, peers: { 1: 'a:1', 2: 'b:2' } },
@@ -119,7 +119,7 @@ test('invalid options fail with ERAFT_CONFIG before the data directory is access
   ];
   for (const options of bad) {
     await assert.rejects(
-      ReplicaNode.open(options),
+      KvNode.open(options),
       (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG',
       JSON.stringify(options),
     );
@@ -129,15 +129,15 @@ test('invalid options fail with ERAFT_CONFIG before the data directory is access
 test('a joined node whose disk is wiped does not bootstrap its own cluster', () =>
   withFolder(async (dir) => {
     const [one, two] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
-    await using first = await ReplicaNode.open({ dir: join(dir, '1'), peerListen: one, storage });
+    await using first = await KvNode.open({ dir: join(dir, '1'), peerListen: one, storage });
     await first.ready();
     const options = { dir: join(dir, '2'), peerListen: two, storage };
-    const joining = async (newcomer: Newcomer): Promise<Joined> => {
+    const joining = async (newcomer: JoinRequest): Promise<JoinResult> => {
       const answer = await ask(first, membersFrame({ type: 'join', ...newcomer }, 10_000));
       assert.ok(answer.kind === 'members', codeOf(answer));
       return joinedOf(answer.members, newcomer);
     };
-    await (await ReplicaNode.open({ ...options, join: joining })).close();
+    await (await KvNode.open({ ...options, join: joining })).close();
     await rm(options.dir, { recursive: true });
     const { promise: refused, resolve } = withResolvers();
     let reason = '';
@@ -146,7 +146,7 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
       reason ||= text;
       resolve('refused');
     };
-    await using again = await ReplicaNode.open({
+    await using again = await KvNode.open({
       ...options,
       logger: { debug: log, info: log, warn: log, error: log },
     });
@@ -166,19 +166,19 @@ test('when the peer port is in use, open fails with ERAFT_PORT_IN_USE and releas
     await once(taken, 'listening');
     const { port } = taken.address() as { port: number };
     const peers = { 1: `127.0.0.1:${port}`, 2: '127.0.0.1:1' };
-    const options: ReplicaOptions = { dir, id: 1, peers, storage };
-    await assert.rejects(ReplicaNode.open(options), { code: 'ERAFT_PORT_IN_USE' });
+    const options: KvNodeOptions = { dir, id: 1, peers, storage };
+    await assert.rejects(KvNode.open(options), { code: 'ERAFT_PORT_IN_USE' });
     taken.close();
     await once(taken, 'close');
-    await (await ReplicaNode.open(options)).close();
+    await (await KvNode.open(options)).close();
   }));
 
 test('three nodes over TCP all accept reads and writes, and a closing leader transfers leadership first', () =>
   withFolder(async (dir) => {
     const ports = await Promise.all([1, 2, 3].map(freePort));
     const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
-    const open = (id: number): Promise<ReplicaNode> =>
-      ReplicaNode.open({
+    const open = (id: number): Promise<KvNode> =>
+      KvNode.open({
         dir: join(dir, `${id}`),
         id,
         peers,
@@ -198,7 +198,7 @@ test('three nodes over TCP all accept reads and writes, and a closing leader tra
     }
     const status = await nodes[0]?.service.clusterStatus();
     assert.deepEqual(
-      status?.replicas.map((r) => r.reachable),
+      status?.nodes.map((r) => r.reachable),
       [true, true, true],
     );
     const leader = nodes.find((node) => node.service.status().role === 'leader');

@@ -18,7 +18,7 @@ test('a follower forwards writes and reads, and sends the leader hint only once'
   assert.equal(codeOf(asker.ask(follower, readFrame(['a']))), 'values');
   assert.deepEqual(asker.others, [FRAME.leader]);
   assert.equal(sim.node(follower).metrics().forwarded, 6);
-  assert.equal(sim.node(leader).metrics().forwardedIn, 6);
+  assert.equal(sim.node(leader).metrics().forwardsReceived, 6);
   assert.equal(sim.node(leader).metrics().proposalsInFlight, 0);
 });
 
@@ -224,8 +224,8 @@ test('the cluster status lists every node, and marks a crashed node as unreachab
   void sim
     .node(leader)
     .service.clusterStatus(500)
-    .then(({ replicas }) => {
-      roles = replicas.map((r) => r.role);
+    .then(({ nodes }) => {
+      roles = nodes.map((r) => r.role);
     });
   for (let i = 0; i < 100 && roles.length === 0; i++) {
     sim.run(10);

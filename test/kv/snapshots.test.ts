@@ -2,7 +2,7 @@
 // in virtual time.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import { codeOf, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { Asker, Simulation } from '../support/simulated/simulation.js';
 
@@ -10,7 +10,7 @@ const MiB = 1024 * 1024;
 const BIG = 'x'.repeat(400_000);
 
 /** Small log limits, so that a follower that is down only briefly needs a snapshot. */
-const SMALL: Partial<ReplicaOptions> = {
+const SMALL: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: 4 * MiB, trailingLogBytes: 1 * MiB },
   storage: { segmentBytes: 16 * MiB, flushLogBytes: 4 * MiB },
 };

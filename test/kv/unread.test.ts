@@ -32,7 +32,7 @@ class Client {
     this.#to = to;
   }
 
-  get room(): Room {
+  get sendCapacity(): Room {
     if (this.bytes >= this.patience) return 'none';
     return this.squeezed ? 'small' : 'any';
   }
@@ -73,7 +73,7 @@ test('a client that does not read large responses is throttled, and other client
   sim.run(500);
   assert.ok(greedy.bytes >= greedy.patience && greedy.bytes < 2 * greedy.patience, `${greedy.bytes} bytes unread`);
   greedy.patience = Number.POSITIVE_INFINITY;
-  sim.node(leader).service.resume();
+  sim.node(leader).service.resumeReads();
   assert.deepEqual(new Set(await greedy.answered()), new Set(['values']));
   assert.equal(sim.node(leader).metrics().readsWaiting, 0);
 });
@@ -94,7 +94,7 @@ test('when response memory is exhausted, small responses are still sent and larg
   sim.run(500);
   assert.deepEqual([client.answers.length, client.bytes < 1_000], [3, true]);
   client.squeezed = false;
-  sim.node(leader).service.resume();
+  sim.node(leader).service.resumeReads();
   assert.deepEqual(new Set(await client.answered()), new Set(['values']));
   assert.ok(client.bytes > LIMITS.valueBytesMax);
 });
@@ -128,7 +128,7 @@ test('when only small responses fit, large responses from the read threads wait 
   sim.run(1_000);
   assert.equal(client.bytes, 0);
   client.squeezed = false;
-  sim.node(leader).service.resume();
+  sim.node(leader).service.resumeReads();
   assert.deepEqual(new Set(await client.answered()), new Set(['values']));
 });
 

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
-import { Pending } from '../../ts/kv/pending.js';
-import { NOBODY } from '../../ts/kv/requester.js';
-import { BEHIND_ALL } from '../../ts/kv/watches/range-index.js';
-import { Stems } from '../../ts/kv/watches/stems.js';
-import { Watchers } from '../../ts/kv/watches/watchers.js';
+import { PendingRequest } from '../../ts/kv/pending.js';
+import { DISCARD_RESPONSE } from '../../ts/kv/requester.js';
+import { UNBOUNDED_END } from '../../ts/kv/watches/range-index.js';
+import { PrefixFilter } from '../../ts/kv/watches/stems.js';
+import { WatcherSet } from '../../ts/kv/watches/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';
 import { fc } from '../support/fast-check.js';
@@ -39,34 +39,34 @@ test('each watcher is woken at its first matching change, for any order of pages
   const history = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
   fc.assert(
     fc.property(asking, history, fc.array(fc.tuple(place, place)), (asked, keys, pages) => {
-      const watchers = new Watchers();
+      const watchers = new WatcherSet();
       for (const [i, [first, end, position]] of asked.entries()) {
         const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
-        watchers.add({ ...REQUEST, ...range, position }, new Pending(NOBODY, 0, 1, i, 0));
+        watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
       }
       const woken = asked.map(() => -1);
       for (const ends of [...pages, [0, CHANGES]]) {
-        watchers.walk(pageOf(keys, Math.min(...ends), Math.max(...ends)), ({ pending }, position) => {
-          woken[pending.request] = position;
+        watchers.advanceThrough(pageOf(keys, Math.min(...ends), Math.max(...ends)), ({ pending }, position) => {
+          woken[pending.requestId] = position;
         });
       }
       assert.deepEqual(
         woken,
         asked.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
       );
-      assert.equal(watchers.at(CHANGES).length, woken.filter((at) => at < 0).length);
+      assert.equal(watchers.atPosition(CHANGES).length, woken.filter((at) => at < 0).length);
     }),
   );
 });
 
-const mayHave = (stems: Stems, key: string): boolean =>
-  stems.mayHave(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
+const mayHave = (stems: PrefixFilter, key: string): boolean =>
+  stems.mayContain(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
 
 test('the prefix filter never rules out a key in a watched range after other ranges are added and deleted', () => {
   const text = fc.string({ unit: fc.constantFrom('\0', '\x01', '\xfe', '\xff'), maxLength: 3 });
-  const range = fc.record({ first: text, end: text.map((end) => end || BEHIND_ALL), id: fc.nat() });
+  const range = fc.record({ first: text, end: text.map((end) => end || UNBOUNDED_END), id: fc.nat() });
   const keepsKey = fc.property(range, range, text, (stays, goes, key) => {
-    const stems = new Stems();
+    const stems = new PrefixFilter();
     stems.add(goes);
     stems.add(stays);
     stems.delete(goes);
@@ -76,7 +76,7 @@ test('the prefix filter never rules out a key in a watched range after other ran
 });
 
 test('with 10,000 watched prefixes, the prefix filter rules out almost all keys between them', () => {
-  const stems = new Stems();
+  const stems = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
   for (const id of ids) stems.add({ first: `user/${id}/`, end: `user/${id}0`, id });
   assert.ok(ids.filter((id) => mayHave(stems, `user/${id}:name`)).length < 10);

@@ -6,11 +6,11 @@ import { seededRandom } from '../../ts/base/random.js';
 import type { RaftDriver } from '../../ts/host/group.js';
 import { BufferPool, Slab } from '../../ts/host/log/stage.js';
 import type { KvContext } from '../../ts/kv/context.js';
-import { Gauge, Pending } from '../../ts/kv/pending.js';
-import { Results } from '../../ts/kv/results.js';
-import { Meter } from '../../ts/kv/splitting/meter.js';
+import { RequestBudget, PendingRequest } from '../../ts/kv/pending.js';
+import { ResultDispatcher } from '../../ts/kv/results.js';
+import { LoadMeter } from '../../ts/kv/splitting/meter.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
-import { Writes } from '../../ts/kv/writes.js';
+import { WritePipeline } from '../../ts/kv/writes.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
@@ -31,7 +31,7 @@ function results(index: number, term: number, batch: Uint8Array): Buffer {
 }
 
 function setUp(): {
-  writes: Writes;
+  writes: WritePipeline;
   answers: string[];
   apply: (bytes: Buffer) => void;
   propose: (index: number, term: number) => void;
@@ -41,14 +41,14 @@ function setUp(): {
   const context = {
     clock: { now: () => 0 },
     counters: new Counters(),
-    reject: (pending: Pending, error: Parameters<Pending['fail']>[0]) => pending.fail(error),
+    reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as RaftDriver<Pending>;
-  const writes = new Writes(
+  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as RaftDriver<PendingRequest>;
+  const writes = new WritePipeline(
     context,
     group,
-    { proposals: new Gauge(10, 1000), loanSteps: new Gauge(10, 1000) },
-    new Meter(seededRandom(SEED)),
+    { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
+    new LoadMeter(seededRandom(SEED)),
   );
   const machine = {
     takeResults: (out: Uint8Array) => {
@@ -58,13 +58,13 @@ function setUp(): {
       return next.length;
     },
   } as unknown as StateMachine;
-  const taker = new Results(machine, (group) => (group === 1 ? writes : undefined));
+  const taker = new ResultDispatcher(machine, (group) => (group === 1 ? writes : undefined));
   const reply = (frame: Uint8Array): void => {
     const body = Buffer.from(frame.subarray(16)).toString();
     answers.push(frame[0] === FRAME.writeReply ? body : codeOf(readAnswer(frame)));
   };
   const propose = (index: number, term: number): void => {
-    const waiter = new Pending({ alive: true, reply }, FRAME.write, 1, index, 1_000);
+    const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
     writes.onProposed(index, term, { slab: new Slab(new BufferPool()), start: 0, end: 8, commands: 1, waiters: [waiter] });
   };
   const apply = (bytes: Buffer): void => {
@@ -96,12 +96,12 @@ test('on a leadership change, writes from earlier terms get an unknown outcome a
   const { writes, answers, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 3);
-  writes.lose(true, 3);
+  writes.onLeadershipChange(true, 3);
   assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN']);
   apply(results(6, 3, Buffer.from('six')));
-  writes.lose(false, 4);
+  writes.onLeadershipChange(false, 4);
   assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN', 'six']);
-  assert.equal(writes.waits, false);
+  assert.equal(writes.hasPendingProposals, false);
 });
 
 test('results are requested only for index ranges with a pending write, even while an earlier range is executing', () => {

@@ -6,7 +6,7 @@ import { connect } from 'node:net';
 import { test } from 'node:test';
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
-import type { AccessPolicy, Need } from '../../ts/kv/access/access.js';
+import type { AccessPolicy, Permission } from '../../ts/kv/access/access.js';
 import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
 import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
@@ -72,9 +72,9 @@ doorTest(
   { limits: { redisBytesTotalMax: 12 * MiB } },
 );
 
-const may = (need: Need): boolean => 'keys' in need && textOf(need.keys.first).startsWith('my');
+const permits = (need: Permission): boolean => 'keys' in need && textOf(need.keys.first).startsWith('my');
 const access: AccessPolicy = (_, given) =>
-  given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', may } : undefined;
+  given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', permits } : undefined;
 
 doorTest(
   "the node's access policy authenticates clients and rejects commands that they may not run",

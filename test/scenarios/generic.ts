@@ -1,7 +1,7 @@
 // The `GenericTest` workload of the MIT 6.824 labs: clients append to and read their own keys under configurable
 // faults.
 import assert from 'node:assert/strict';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import { Lab } from '../support/simulated/lab.js';
 import { Clerk, type Task } from './clerk.js';
 
@@ -14,7 +14,7 @@ export interface GenericOptions {
   readonly crash?: boolean;
   /** If true, the nodes are repeatedly partitioned into two random sets. */
   readonly partitions?: boolean;
-  readonly options?: Partial<ReplicaOptions>;
+  readonly options?: Partial<KvNodeOptions>;
   /** Additional assertions to run at the end. */
   readonly verify?: (lab: Lab) => void;
 }

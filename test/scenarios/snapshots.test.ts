@@ -5,7 +5,7 @@
 // state the bound in terms of `maxLogBytes`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import { seededTest, seeds } from '../support/seeds.js';
 import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
@@ -19,12 +19,12 @@ const VALUE_BYTES = 50 * KiB;
 const RECORD_BYTES_MIN = 150; // The record size of one small put.
 const MAX_LOG_BYTES = MiB;
 /** Options that compact the log after about six values of `VALUE_BYTES`. */
-const CUT: Partial<ReplicaOptions> = {
+const CUT: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: MAX_LOG_BYTES, trailingLogBytes: 128 * KiB },
   storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
 };
 /** The equivalent options for the small values that clerks write. */
-const CUT_SMALL: Partial<ReplicaOptions> = {
+const CUT_SMALL: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: 16 * KiB, trailingLogBytes: 4 * KiB },
   storage: { segmentBytes: 16 * KiB, frameBytesMax: 4 * KiB, flushLogBytes: 4 * KiB },
 };

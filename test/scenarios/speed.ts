@@ -1,6 +1,6 @@
 // The workload of Speed3A and Speed3B in MIT 6.824: the sequential requests of one client must not wait for a tick.
 import assert from 'node:assert/strict';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import { Lab } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
 
@@ -9,7 +9,7 @@ const APPENDS = 1_000;
 const APPEND_MS_MAX = 5;
 
 /** Runs the appends and asserts their average latency. Returns whether the leader's log was compacted. */
-export async function appendOneByOne(seed: number, options: Partial<ReplicaOptions> = {}): Promise<{ cut: boolean }> {
+export async function appendOneByOne(seed: number, options: Partial<KvNodeOptions> = {}): Promise<{ cut: boolean }> {
   await using lab = await Lab.open({ seed, replicas: 3, options });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'get', key: 'x' });

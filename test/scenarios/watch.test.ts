@@ -198,7 +198,7 @@ for (const nodes of [1, 3]) {
     await store.wait(store.text.put('k', '', { ttlMs: 9_000 }));
     await store.pass(8_000);
     const leader = store.sim.leader();
-    await store.wait(store.sim.node(leader).handOver());
+    await store.wait(store.sim.node(leader).transferLeadership());
     await store.crash(leader);
     await store.start(leader);
     await store.pass(2_000);

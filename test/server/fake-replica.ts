@@ -4,8 +4,8 @@ import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
 import { SILENT } from '../../ts/base/logger.js';
-import { Access, OPEN_TO_ALL } from '../../ts/kv/access/access.js';
-import { Audit } from '../../ts/kv/access/audit.js';
+import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/access/access.js';
+import { AuditLog } from '../../ts/kv/access/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/control-frames.js';
 import { FRAME, type FrameHeader, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import type { MetricsSnapshot, Requester, ServedLeader, ServedReplica, ServedService } from '../../ts/server/served.js';
@@ -22,9 +22,9 @@ export interface HeldFrame {
 const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
 export class FakeReplica implements ServedReplica, ServedService {
-  readonly access = new Access(OPEN_TO_ALL, new Audit(SILENT, systemClock({ keepAlive: false })));
+  readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER;
-  readonly replica = 7;
+  readonly nodeId = 7;
   leader: ServedLeader = { id: 7, address: '127.0.0.1:2460' };
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
@@ -73,17 +73,17 @@ export class FakeReplica implements ServedReplica, ServedService {
     }
   }
 
-  resume(): void {
+  resumeReads(): void {
     // Nothing to resume: requests stay pending until the test responds to them.
   }
 
   readonly shardCount = 1;
 
-  get isLed(): boolean {
+  get canReachLeader(): boolean {
     return this.leader.id !== 0;
   }
 
-  isLeaderless(): boolean {
+  isShardLeaderless(): boolean {
     return false;
   }
 
@@ -97,18 +97,18 @@ export class FakeReplica implements ServedReplica, ServedService {
     return () => this.#listeners.delete(listener);
   }
 
-  addToStatus(): void {}
+  setExtraStatusFields(): void {}
 
   status(): ReturnType<ServedService['status']> {
     return { id: 7, role: 'leader' } as ReturnType<ServedService['status']>;
   }
 
-  async replicaStatuses(): ReturnType<ServedService['replicaStatuses']> {
-    return (await this.clusterStatus()).replicas;
+  async nodeStatuses(): ReturnType<ServedService['nodeStatuses']> {
+    return (await this.clusterStatus()).nodes;
   }
 
   clusterStatus(): ReturnType<ServedService['clusterStatus']> {
-    return Promise.resolve({ clusterId: CLUSTER, leader: this.leader.id, featureLevel: 1, replicas: [] });
+    return Promise.resolve({ clusterId: CLUSTER, leader: this.leader.id, featureLevel: 1, nodes: [] });
   }
 
   metrics(): MetricsSnapshot {

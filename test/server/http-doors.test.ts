@@ -113,8 +113,8 @@ for (const kind of FRONTS) {
       withServed(kind, async ({ server: { port }, replica }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: Buffer.alloc(64 * KiB, 'x') });
         const { snapshots } = replica.service;
-        const backup = snapshots.backup.bind(snapshots);
-        snapshots.backup = async function* (group) {
+        const backup = snapshots.streamSnapshot.bind(snapshots);
+        snapshots.streamSnapshot = async function* (group) {
           for await (const bytes of backup(group)) {
             yield bytes;
             throw new Error('injected read error');

@@ -52,7 +52,7 @@ for (const kind of FRONTS) {
       withServed(
         kind,
         async ({ server: { port }, replica }) => {
-          t.mock.method(replica.service, 'isLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
+          t.mock.method(replica.service, 'isShardLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
           const statusOf = async (path: string) => (await httpJson(port, path)).status;
           assert.deepEqual(
             [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/kv/a')],

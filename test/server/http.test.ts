@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { ReplicaNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
@@ -261,7 +261,7 @@ for (const kind of FRONTS) {
       withFolder(async (dir) => {
         const server = await Server.listen({ server: kind });
         const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:9' };
-        const replica = await ReplicaNode.open({ dir, id: 1, peers, clientAddress: server.address });
+        const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
         server.serve(replica);
         const { port } = server;
         const put = await httpJson<Failure>(port, '/v1/kv/a?timeout=100', { method: 'PUT', body: 'x' });

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
-import { ReplicaNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_MS, withFolder } from '../support/directories.js';
 import { FRONTS, type HttpAnswer, http, httpJson } from '../support/http.js';
@@ -177,7 +177,7 @@ test('a retry at another node returns the original result, also after the leader
 
 async function member(dir: string, id: number, peers: Record<number, string>) {
   const server = await Server.listen();
-  const replica = await ReplicaNode.open({ dir: `${dir}/${id}`, id, peers, clientAddress: server.address });
+  const replica = await KvNode.open({ dir: `${dir}/${id}`, id, peers, clientAddress: server.address });
   server.serve(replica);
   await replica.ready(20_000);
   return { server, replica };

@@ -1,6 +1,6 @@
 // A cluster that runs in one process and in virtual time. Its nodes use the real storage engine in stepped mode, on
 // in-memory disks.
-import type { ReplicaNode, ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNode, KvNodeOptions } from '../../ts/kv/replica.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
 import { Replica, type ReplicaWatch, type Surroundings } from './replica.js';
@@ -11,7 +11,7 @@ const SMALL = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB,
 export interface ClusterOptions {
   readonly ids: readonly number[];
   readonly random: () => number;
-  readonly options?: Partial<ReplicaOptions>;
+  readonly options?: Partial<KvNodeOptions>;
   readonly sessionsMax?: number;
   readonly rateOf?: (id: number) => number;
   readonly diskMs?: (id: number) => number;
@@ -57,7 +57,7 @@ export class Cluster implements AsyncDisposable {
    *
    * @param machineId - An unused machine. Default: a new one.
    */
-  add(join: NonNullable<ReplicaOptions['join']>, place = this.#places + 1): Replica {
+  add(join: NonNullable<KvNodeOptions['join']>, place = this.#places + 1): Replica {
     const replica = new Replica(place, ++this.#lives, this.#surroundings, join);
     this.#replicas = [...this.#replicas, replica];
     return replica;
@@ -91,7 +91,7 @@ export class Cluster implements AsyncDisposable {
     return found;
   }
 
-  node(id: number): ReplicaNode {
+  node(id: number): KvNode {
     const { node } = this.process(id);
     if (node === null) throw new Error(`node ${id} is not running`);
     return node;

@@ -38,7 +38,7 @@ export class Doors {
     this.hub = new ConnectionHub(limits, SILENT, { clock, soon });
     this.hub.serve(service);
     const { unread } = this.hub;
-    unread.onRead = () => service.resume();
+    unread.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, unread, SILENT, true);
     const settling = settlingClock(clock, onSettle);
     const watched = watchedService(options);
@@ -112,8 +112,8 @@ function watchedService({ service, watch, onSettle }: DoorsOptions): FrameServic
         get alive() {
           return from.alive;
         },
-        get room() {
-          return from.room ?? 'any';
+        get sendCapacity() {
+          return from.sendCapacity ?? 'any';
         },
         reply: (answer) => {
           watch.answered(from, answer);

@@ -1,5 +1,5 @@
 import type { RaftDriver } from '../../ts/host/group.js';
-import type { Pending } from '../../ts/kv/pending.js';
+import type { PendingRequest } from '../../ts/kv/pending.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';
@@ -21,7 +21,7 @@ export class Holding {
   hasLeft = false;
   readonly #id: ReplicaId;
   #host: object | null = null;
-  #core: RaftDriver<Pending> | null = null;
+  #core: RaftDriver<PendingRequest> | null = null;
 
   /**
    * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
@@ -38,7 +38,7 @@ export class Holding {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get core(): RaftDriver<Pending> | null {
+  get core(): RaftDriver<PendingRequest> | null {
     const { host } = this.node;
     if (host === null || this.isGone) return null;
     if (this.group === META_GROUP) return host.group;

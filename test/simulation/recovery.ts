@@ -216,6 +216,6 @@ function holdsNothing(replica: Replica): boolean {
 /** Like `hasNoPendingRequests`, but also ignores requests that wait for a leader. */
 function awaitsNoLog({ node }: Replica): boolean {
   if (node === null) return true;
-  const { proposalsInFlight, loanStepsInFlight, readsWaiting } = node.service.gauges;
-  return proposalsInFlight + loanStepsInFlight + readsWaiting === 0;
+  const { proposalsInFlight, txnStepsInFlight, readsWaiting } = node.service.gauges;
+  return proposalsInFlight + txnStepsInFlight + readsWaiting === 0;
 }

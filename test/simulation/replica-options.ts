@@ -1,9 +1,9 @@
 import { MiB } from '../../ts/base/limits.js';
-import type { ReplicaOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import type { RunOptions } from './options.js';
 
 /** Converts the options of a run to those with which its nodes are opened. */
-export function replicaOptions(o: RunOptions): Partial<ReplicaOptions> {
+export function replicaOptions(o: RunOptions): Partial<KvNodeOptions> {
   return {
     electionTimeoutMs: o.electionTimeoutMs,
     heartbeatIntervalMs: o.heartbeatIntervalMs,

@@ -5,8 +5,8 @@ import { BUILD } from '../../ts/base/version.js';
 import type { MultiRaft } from '../../ts/host/host.js';
 import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
 import type { PeerEvents } from '../../ts/host/peers/events.js';
-import type { Pending } from '../../ts/kv/pending.js';
-import { ReplicaNode, type ReplicaOptions } from '../../ts/kv/replica.js';
+import type { PendingRequest } from '../../ts/kv/pending.js';
+import { KvNode, type KvNodeOptions } from '../../ts/kv/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
 import { Drive } from '../../ts/simulation/drive.js';
@@ -32,7 +32,7 @@ export interface Surroundings {
   readonly ids: readonly number[];
   /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
   readonly name: string;
-  readonly options: Partial<ReplicaOptions>;
+  readonly options: Partial<KvNodeOptions>;
   /** The size of the session table. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
   readonly rateOf: (id: number) => number;
@@ -57,7 +57,7 @@ const LINES_KEPT = 200;
 export class Replica extends Disk {
   /** The machine that the node runs on, which determines its addresses. A later node may reuse the machine. */
   readonly place: number;
-  node: ReplicaNode | null = null;
+  node: KvNode | null = null;
   storage: Storage | null = null;
   clock: ProcessClock | null = null;
   endpoint: MemoryNetwork | null = null;
@@ -76,7 +76,7 @@ export class Replica extends Disk {
   /** The limits in effect, for the QueuesBounded invariant. */
   readonly bounds: NodeLimits & StorageTuning;
   readonly #in: Surroundings;
-  readonly #join: ReplicaOptions['join'];
+  readonly #join: KvNodeOptions['join'];
   #id: number;
   #stalled = false;
   #drive: Drive | null = null;
@@ -85,7 +85,7 @@ export class Replica extends Disk {
    * @param serial - The number of nodes that the cluster has created, including this one.
    * @param join - Set for a joining node, which receives its id from the cluster. An initial node's id is `machineId`.
    */
-  constructor(place: number, life: number, surroundings: Surroundings, join?: ReplicaOptions['join']) {
+  constructor(place: number, life: number, surroundings: Surroundings, join?: KvNodeOptions['join']) {
     super(`${surroundings.name}-${life}`);
     this.place = place;
     this.#id = join === undefined ? place : 0;
@@ -117,13 +117,13 @@ export class Replica extends Disk {
   }
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
-  get host(): MultiRaft<Pending> | null {
+  get host(): MultiRaft<PendingRequest> | null {
     return this.events?.multiRaft ?? null;
   }
 
   /** The receiver of the node's peer network events. */
-  get events(): PeerEvents<Pending> | null {
-    return (this.endpoint?.handler ?? null) as PeerEvents<Pending> | null;
+  get events(): PeerEvents<PendingRequest> | null {
+    return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
   }
 
   get raft(): RaftNode | null {
@@ -153,14 +153,14 @@ export class Replica extends Disk {
     });
   }
 
-  #openNode(clock: ProcessClock): Promise<ReplicaNode> {
+  #openNode(clock: ProcessClock): Promise<KvNode> {
     const { hub, random, ids, options } = this.#in;
     const peers = Object.fromEntries(ids.map((peer) => [peer, `replica-${peer}:2470`]));
     const origin =
       this.#join === undefined
         ? { id: this.id, peers }
         : { join: this.#join, peerListen: `replica-${this.place}:2470` };
-    return ReplicaNode.open({
+    return KvNode.open({
       dir: `/replica-${this.place}`, // appears in messages to peers, so it must be deterministic
       ...origin,
       clientAddress: clientAddressOf(this.place),
@@ -216,14 +216,14 @@ export class Replica extends Disk {
     this.storage = null;
     clock?.end();
     storage?.crash(Math.floor(this.#in.random() * 0x1_0000_0000));
-    await node?.close({ handOver: false });
+    await node?.close({ transferLeadership: false });
   }
 
   /** Stops the process as gracefully as its state allows. The machine keeps running, so unsynced writes survive. */
   async stop(): Promise<void> {
     const { node, clock } = this;
     this.node = null;
-    const closing = node?.close({ handOver: false }); // sends the last responses before the process ends
+    const closing = node?.close({ transferLeadership: false }); // sends the last responses before the process ends
     this.#in.watch.stopping?.(this);
     clock?.end();
     await closing;

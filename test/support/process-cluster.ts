@@ -9,7 +9,7 @@ import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { fileURLToPath } from 'node:url';
 import { Client, type ClientOptions } from '../../ts/client.js';
-import type { ReplicaStatus } from '../../ts/kv/status/status.js';
+import type { NodeStatus } from '../../ts/kv/status/status.js';
 import { LinkProxy } from './link-proxy.js';
 import { freePort } from './ports.js';
 
@@ -315,11 +315,11 @@ function socketsOf({ clientPort, peerPort }: Member): string {
  * Returns the node's own entry in its status response, or undefined if the request fails. Works on a partitioned node
  * too.
  */
-async function ownStatus(member: Member): Promise<ReplicaStatus | undefined> {
+async function ownStatus(member: Member): Promise<NodeStatus | undefined> {
   const url = `http://127.0.0.1:${member.clientPort}/v1/status`;
   const answer = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
   if (!answer?.ok) return undefined;
-  const { replicas } = (await answer.json()) as { replicas: ReplicaStatus[] };
+  const { replicas } = (await answer.json()) as { replicas: NodeStatus[] };
   return replicas.find((replica) => replica.id === member.id);
 }
 

@@ -1,5 +1,5 @@
 // Test fixture: a real node behind a real server, in a temporary data directory.
-import { ReplicaNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/replica.js';
 import type { FrontKind } from '../../ts/server/fronts/front.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { withFolder } from './directories.js';
@@ -7,7 +7,7 @@ import { withFolder } from './directories.js';
 export interface Served {
   readonly dir: string;
   readonly server: Server;
-  readonly replica: ReplicaNode;
+  readonly replica: KvNode;
 }
 
 /** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
@@ -34,7 +34,7 @@ export async function serve(
   port = 0,
 ): Promise<Served> {
   const server = await Server.listen({ server: kind, limits, port });
-  const replica = await ReplicaNode.open({ dir, clientAddress: server.address });
+  const replica = await KvNode.open({ dir, clientAddress: server.address });
   server.serve(replica);
   await replica.ready(10_000);
   return { dir, server, replica };

@@ -14,7 +14,7 @@ export interface FrameService {
    */
   handle(
     frame: Uint8Array,
-    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly room: Room },
+    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly sendCapacity: Room },
   ): void;
 }
 
@@ -136,7 +136,7 @@ class LocalConnection {
     this.#sendCapacity = room;
   }
 
-  get room(): Room {
+  get sendCapacity(): Room {
     return this.#sendCapacity();
   }
 

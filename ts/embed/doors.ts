@@ -4,7 +4,7 @@ import { systemClock, type Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
-import type { ReplicaNode } from '../kv/replica.js';
+import type { KvNode } from '../kv/replica.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
 import type { FrontChoice, Server } from '../server/server.js';
 import { loadTls } from '../tls/load.js';
@@ -84,7 +84,7 @@ export class Doors implements Serving {
   readonly #settings: DoorSettings;
   readonly #letExit: () => void;
   #opening: Promise<unknown> | undefined;
-  #open: { readonly server: Server; readonly node: ReplicaNode } | undefined;
+  #open: { readonly server: Server; readonly node: KvNode } | undefined;
   /** Set only if the server has its own certificate instead of the node's. */
   #tls: Tls | undefined;
   #retry: Timer | undefined;
@@ -108,7 +108,7 @@ export class Doors implements Serving {
    * Starts listening. If `node` is undefined, another process owns the directory, and this only preloads the server's
    * code.
    */
-  async open(node: ReplicaNode | undefined): Promise<void> {
+  async open(node: KvNode | undefined): Promise<void> {
     const opening = node === undefined ? loadServer() : this.#listen(node);
     this.#opening = opening.catch(() => undefined);
     await opening;
@@ -118,7 +118,7 @@ export class Doors implements Serving {
    * Starts listening after this process has become the owner. Retries until it succeeds, because the previous owner may
    * not have released the port yet.
    */
-  takeOver(node: ReplicaNode): void {
+  takeOver(node: KvNode): void {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
       if (this.#retry === undefined) this.#settings.logger.warn('cannot listen for clients yet; retrying', { error });
@@ -141,7 +141,7 @@ export class Doors implements Serving {
     return this.close();
   }
 
-  async #listen(node: ReplicaNode): Promise<void> {
+  async #listen(node: KvNode): Promise<void> {
     const { listen, advertise = this.#settings.advertise, server: front = 'auto', limits = {} } = this.#options;
     const { logger } = this.#settings;
     const { Server } = await loadServer();

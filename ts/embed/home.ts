@@ -2,29 +2,29 @@
 // (shared/folder.ts).
 import { EventEmitter } from 'node:events';
 import { LocalTransport } from '../client/local-link.js';
-import type { ReplicaEvents, ReplicaNode } from '../kv/replica.js';
+import type { KvNodeEvents, KvNode } from '../kv/replica.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 
-export interface HomeEvents extends ReplicaEvents {
-  takeover: [node: ReplicaNode];
+export interface HomeEvents extends KvNodeEvents {
+  takeover: [node: KvNode];
 }
 
 /** The node's properties that a Store exposes synchronously. */
-export type Facts = Pick<KvService, 'replica' | 'clusterId' | 'leader' | 'role'>;
+export type Facts = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
 
 export interface Home {
   readonly link: LocalTransport;
   readonly events: EventEmitter<HomeEvents>;
   readonly facts: Facts;
   /** Undefined if the node runs in another process or thread. */
-  readonly node: ReplicaNode | undefined;
+  readonly node: KvNode | undefined;
   ready(timeoutMs: number | undefined): Promise<void>;
   metrics(): Promise<MetricsSnapshot>;
   close(): Promise<void>;
 }
 
-export function ownHome(node: ReplicaNode): Home {
+export function ownHome(node: KvNode): Home {
   const events = new EventEmitter<HomeEvents>();
   node.events.on('leader', (leader) => events.emit('leader', leader));
   node.events.on('state', (role, term) => events.emit('state', role, term));

@@ -2,7 +2,7 @@
 import { EraftError } from '../base/errors.js';
 import { Client } from '../client/client.js';
 import { parseEndpoints } from '../client/network/endpoints.js';
-import type { Joined, Newcomer } from '../kv/replica.js';
+import type { JoinResult, JoinRequest } from '../kv/replica.js';
 import { decodeError } from '../proto/control-frames.js';
 import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
@@ -29,11 +29,11 @@ type IsFar = (address: string) => Promise<boolean>;
  */
 export async function askToJoin(
   endpoints: string | readonly string[],
-  asker: Newcomer,
+  asker: JoinRequest,
   tls?: Tls,
   token?: string,
   isFar: IsFar = isOfOtherMachine,
-): Promise<Joined> {
+): Promise<JoinResult> {
   const newcomer = tls === undefined ? asker : { ...asker, id: tls.material.node };
   let failure: unknown;
   for (const timeoutMs of ATTEMPTS_MS) {
@@ -61,7 +61,7 @@ class Unreached extends Error {}
 
 async function askAsClient(
   endpoints: string | readonly string[],
-  newcomer: Newcomer,
+  newcomer: JoinRequest,
   timeoutMs: number,
   isFar: IsFar,
   tls?: Tls,
@@ -89,8 +89,8 @@ async function askAsClient(
 /**
  * Returns true if the node has a loopback address and is not yet a member, so that all members must be on this machine.
  */
-function needsOneMachine({ address, again = false }: Newcomer): boolean {
-  return !again && isLoopbackAddress(address);
+function needsOneMachine({ address, isRetry = false }: JoinRequest): boolean {
+  return !isRetry && isLoopbackAddress(address);
 }
 
 /**
@@ -99,7 +99,7 @@ function needsOneMachine({ address, again = false }: Newcomer): boolean {
  */
 async function joinAtPeerPort(
   address: string,
-  newcomer: Newcomer,
+  newcomer: JoinRequest,
   isFar: IsFar,
   tls?: Tls,
   token?: string,
@@ -107,7 +107,7 @@ async function joinAtPeerPort(
   if (!needsOneMachine(newcomer) || !(await isFar(address))) return await askAtPeerPort(address, newcomer, tls, token);
   // A loopback node must not join this remote one. Send a rejoin request, which never adds a member, to find out
   // whether `address` is an eraft node at all.
-  return await askAtPeerPort(address, { ...newcomer, again: true }, tls, token).catch((error: unknown) => {
+  return await askAtPeerPort(address, { ...newcomer, isRetry: true }, tls, token).catch((error: unknown) => {
     const isNew = EraftError.is(error) && error.code === 'ERAFT_REPLICA_UNKNOWN';
     throw isNew ? new LoopbackRefusal(newcomer.address, address) : error;
   });
@@ -116,7 +116,7 @@ async function joinAtPeerPort(
 /** Returns null if no node responds at `address`. @throws EraftError if the node rejects the request. */
 async function askAtPeerPort(
   address: string,
-  newcomer: Newcomer,
+  newcomer: JoinRequest,
   tls?: Tls,
   token?: string,
 ): Promise<MembersReply | null> {
@@ -135,8 +135,8 @@ async function askAtPeerPort(
 /** Converts the cluster's reply to the id and configuration with which the new node starts. */
 export function joinedOf(
   { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
-  { uid }: Newcomer,
-): Joined {
+  { uid }: JoinRequest,
+): JoinResult {
   const own = nodes.find((node) => node.uid === uid);
   if (own === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the join failed: this node is missing from the member list that the cluster returned');
   const members = nodes.map((node): readonly [number, Member] => [
@@ -145,7 +145,7 @@ export function joinedOf(
   ]);
   return {
     id: own.id,
-    founders: bootstrapId,
+    bootstrapId,
     index,
     conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },
   };

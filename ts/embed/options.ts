@@ -4,7 +4,7 @@ import { EraftError } from '../base/errors.js';
 import { demandKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
-import type { Newcomer, ReplicaOptions } from '../kv/replica.js';
+import type { JoinRequest, KvNodeOptions } from '../kv/replica.js';
 import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { checkTls, type TlsOptions } from '../tls/options.js';
 import type { Tls } from '../tls/tls.js';
@@ -59,7 +59,7 @@ export interface NodeOptions {
    * The node's location, such as `{ machine: 'm1', zone: 'a' }`. A shard's replicas are placed on different machines
    * and in different zones where possible.
    */
-  readonly labels?: ReplicaOptions['labels'];
+  readonly labels?: KvNodeOptions['labels'];
   /** Distinguishes clusters that use the same node ids. It cannot be changed later. Default: `'eraft'`. */
   readonly clusterName?: string | undefined;
   /** The timeout in milliseconds for calls that do not set their own. Default: 5,000. */
@@ -79,9 +79,9 @@ export interface NodeOptions {
    */
   readonly logger?: Logger | undefined;
   /** Storage tuning: cache and memtable sizes, compression and WAL sizes. See docs/configuration.md. */
-  readonly storage?: ReplicaOptions['storage'];
+  readonly storage?: KvNodeOptions['storage'];
   /** Limits on the node's log and queues. See docs/configuration.md. */
-  readonly limits?: ReplicaOptions['limits'];
+  readonly limits?: KvNodeOptions['limits'];
   /**
    * The minimum time in milliseconds without contact with a leader before an election starts. It must be at least five
    * times `heartbeatIntervalMs`. Default: 1,000.
@@ -145,7 +145,7 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
 }
 
 /** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */
-export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
+export function replicaOptionsOf(options: NodeOptions): KvNodeOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
   validateLogSizes(segmentBytes, maxLogBytes);
@@ -153,7 +153,7 @@ export function replicaOptionsOf(options: NodeOptions): ReplicaOptions {
   const join =
     endpoints === undefined
       ? undefined
-      : (newcomer: Newcomer, tls?: Tls) => askToJoin(endpoints, newcomer, tls, joinToken);
+      : (newcomer: JoinRequest, tls?: Tls) => askToJoin(endpoints, newcomer, tls, joinToken);
   const logger = rest.logger && safeLogger(rest.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;

@@ -13,8 +13,8 @@ import { KeyValueClient } from '../client/linked-key-value.js';
 import { parseFlag } from '../client/options.js';
 import type { ReadCached } from '../client/reads/direct.js';
 import { closedError } from '../client/view.js';
-import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
-import { tlsOf } from '../kv/replica-options.js';
+import { KvNode, type KvNodeOptions } from '../kv/replica.js';
+import { resolveTls } from '../kv/replica-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
@@ -57,7 +57,7 @@ export interface StoreEvents {
 type Listener<N extends keyof StoreEvents> = (...args: StoreEvents[N]) => void;
 
 /** Replaces the node's dependencies in tests. */
-export type StoreEnvironment = Pick<ReplicaOptions, 'access' | 'environment'>;
+export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
 
 /**
  * A durable, ordered key-value store that runs in your process, either standalone or as one node of a replicated
@@ -83,7 +83,7 @@ export class Store extends KeyValueClient {
   private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
     const { link, events } = home;
     const readAtOnce: ReadCached = (key, isLinearizable) =>
-      home.node === undefined ? null : home.node.service.peeks.read(key, isLinearizable);
+      home.node === undefined ? null : home.node.service.cachedReads.tryRead(key, isLinearizable);
     super({ transport: link, readCached: readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
     this.#home = home;
     this.#settings = settings;
@@ -134,12 +134,12 @@ export class Store extends KeyValueClient {
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
     const { shared = false, ...rest } = checked(options);
     const given = replicaOptionsOf(rest);
-    const tls = given.tls && (await tlsOf(given.tls, given));
+    const tls = given.tls && (await resolveTls(given.tls, given));
     const replica = { ...given, tls, ...environment };
     const [{ timeoutMs, advertise }, { logger }] = [rest, replica];
     const opening: Promise<Home> = shared
       ? SharedFolder.open(replica, timeoutMs)
-      : ReplicaNode.open(replica).then(ownHome);
+      : KvNode.open(replica).then(ownHome);
     const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT };
     const store = new Store(await keepingAlive(opening), timeoutMs, settings);
     // Keep the certificates current, because `serve` or a takeover may need them much later.
@@ -196,7 +196,7 @@ export class Store extends KeyValueClient {
    * const isLeader = store.leader.id === store.id;
    */
   get id(): number {
-    return this.#home.facts.replica;
+    return this.#home.facts.nodeId;
   }
 
   /**
@@ -320,7 +320,7 @@ export class Store extends KeyValueClient {
     }
     if (this.#isClosed) throw closedError();
     const { node } = this.#home;
-    return node === undefined ? null : node.service.peek(key);
+    return node === undefined ? null : node.service.getCached(key);
   }
 
   /**

@@ -13,7 +13,7 @@ import { UnderWay } from '../base/under-way.js';
 import type { CallOptions } from '../client/key-value.js';
 import { LocalTransport } from '../client/local-link.js';
 import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '../client/options.js';
-import type { ReplicaNode } from '../kv/replica.js';
+import type { KvNode } from '../kv/replica.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { Proposer } from './proposer.js';
 import { Rows } from './rows.js';
@@ -53,7 +53,7 @@ export class Engine {
   #refusal: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
-  constructor(node: ReplicaNode, options: EngineOptions) {
+  constructor(node: KvNode, options: EngineOptions) {
     const { stateMachine, clock, deadlines, random, timeoutMs } = options;
     this.#o = options;
     this.rebuilt = new Promise((resolve, reject) => {
@@ -80,7 +80,7 @@ export class Engine {
     );
     this.#snapshots = new Snapshots(this.rows, this.#runner, options);
     node.events.on('failed', (error) => this.#fail(error));
-    node.readAlong(() => this.#runner.wake());
+    node.applyEagerly(() => this.#runner.wake());
     this.#runner.wake();
   }
 

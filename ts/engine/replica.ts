@@ -14,7 +14,7 @@ import { keepingAlive } from '../embed/keep-alive.js';
 import { checkOptions, type NodeOptions, replicaOptionsOf } from '../embed/options.js';
 import { type RecoverOptions, recover } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
-import { ReplicaNode } from '../kv/replica.js';
+import { KvNode } from '../kv/replica.js';
 import type { NodeRole } from '../kv/status/status.js';
 import { Engine } from './engine.js';
 import { demandStateMachine, messageOf, type QueryOptions, type StateMachine } from './state-machine.js';
@@ -77,13 +77,13 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * const nodes = await counter.cluster.nodes();
    */
   readonly cluster: Members;
-  readonly #node: ReplicaNode;
+  readonly #node: KvNode;
   readonly #engine: Engine;
   readonly #timeoutMs: number;
   readonly #events = new EventEmitter();
   #closing: Promise<void> | undefined;
 
-  private constructor(node: ReplicaNode, options: ReplicaOptions, timeoutMs: number) {
+  private constructor(node: KvNode, options: ReplicaOptions, timeoutMs: number) {
     const logger = safeLogger(options.logger ?? SILENT);
     this.#node = node;
     this.#timeoutMs = timeoutMs;
@@ -137,7 +137,7 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
     if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
     const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (used.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
-    const opening = ReplicaNode.open({ ...replicaOptionsOf(rest), kind: 'engine' });
+    const opening = KvNode.open({ ...replicaOptionsOf(rest), kind: 'engine' });
     used.add(stateMachine);
     const node = await keepingAlive(opening).catch((error: unknown) => {
       used.delete(stateMachine);

@@ -8,23 +8,23 @@ import type { Requester } from './requester.js';
  *
  * @param decode - Decodes the response body, which is valid only during the call.
  */
-export function answerTo<T>(ask: (from: Requester) => void, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
+export function awaitResponse<T>(send: (requester: Requester) => void, responseKind: number, decode: (body: Uint8Array) => T): Promise<T> {
   return new Promise((resolve, reject) => {
-    const reply = (answer: Uint8Array): void => {
+    const reply = (response: Uint8Array): void => {
       try {
-        if (answer[0] === kind) resolve(decode(frameBody(answer)));
-        else if (answer[0] !== FRAME.leader) reject(decodeError(frameBody(answer)));
+        if (response[0] === responseKind) resolve(decode(frameBody(response)));
+        else if (response[0] !== FRAME.leader) reject(decodeError(frameBody(response)));
       } catch (error) {
         reject(error);
       }
     };
-    ask({ alive: true, reply });
+    send({ alive: true, reply });
   });
 }
 
 /** Converts an exception from a request handler into the error that is sent to the client. */
 export function asEraftError(error: unknown): EraftError {
   if (EraftError.is(error)) return error;
-  const text = error instanceof Error ? error.message : String(error);
-  return new EraftError('ERAFT_FAILED', text, { cause: error, outcome: 'not-applied' });
+  const message = error instanceof Error ? error.message : String(error);
+  return new EraftError('ERAFT_FAILED', message, { cause: error, outcome: 'not-applied' });
 }

@@ -6,15 +6,15 @@ import type { NodeLimits } from '../host/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
 import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
-import type { Pending } from './pending.js';
+import type { PendingRequest } from './pending.js';
 import type { Requester } from './requester.js';
 import type { Counters } from './status/metrics.js';
 
 /** The dependencies that the components of the service share. */
 export interface KvContext {
-  readonly host: MultiRaft<Pending>;
+  readonly multiRaft: MultiRaft<PendingRequest>;
   readonly log: LogStore;
-  readonly machine: StateMachine;
+  readonly stateMachine: StateMachine;
   readonly network: Network;
   /** The TLS configuration of the peer network. */
   readonly tls?: Tls | undefined;
@@ -24,13 +24,13 @@ export interface KvContext {
   readonly limits: NodeLimits;
   readonly counters: Counters;
   /** Submits a request frame to this node, as a client would. */
-  ask(frame: Uint8Array, from: Requester): void;
+  submit(frame: Uint8Array, requester: Requester): void;
   /** Routes a request again after it has waited on this node. */
-  again(frame: Uint8Array, pending: Pending): void;
+  reroute(frame: Uint8Array, pending: PendingRequest): void;
   /** Returns whether this node knows the group's leader. */
-  isLed(group: number): boolean;
+  hasLeader(group: number): boolean;
   /** Responds with an error, and counts it in the metrics. */
-  reject(pending: Pending, error: EraftError): void;
+  reject(pending: PendingRequest, error: EraftError): void;
   /** Responds with ERAFT_NOT_LEADER (not applied), including a leader hint if the leader is known. */
-  notLeader(pending: Pending): void;
+  rejectNotLeader(pending: PendingRequest): void;
 }

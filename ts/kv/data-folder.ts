@@ -6,10 +6,10 @@ import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-con
 import type { ClusterKind } from '../proto/members.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
-import { KIND_NAMES, kindOf } from './founders.js';
+import { CLUSTER_KIND_NAMES, clusterKindOf } from './founders.js';
 
 /** A node's request to join a cluster. */
-export interface Newcomer extends BuildInfo {
+export interface JoinRequest extends BuildInfo {
   /** The directory id, as 16 hex digits. */
   readonly uid: string;
   /** The node's peer address, as `host:port`. */
@@ -17,39 +17,39 @@ export interface Newcomer extends BuildInfo {
   /** The node id in its certificate, if it has one. */
   readonly id?: number;
   /** True if the cluster has already assigned a node id in an earlier attempt. */
-  readonly again?: boolean;
+  readonly isRetry?: boolean;
   readonly kind?: ClusterKind;
 }
 
 /** The cluster's response to a join request. */
-export interface Joined {
+export interface JoinResult {
   readonly id: ReplicaId;
-  readonly founders: string;
+  readonly bootstrapId: string;
   readonly conf: GroupConf;
   /** The index of the log entry that adds the node. */
   readonly index: number;
 }
 
 /** Describes a data directory, and how its node becomes a member of a cluster. */
-export interface Folder {
+export interface DataDirOptions {
   readonly id: ReplicaId;
-  readonly founders: string;
+  readonly bootstrapId: string;
   readonly mustExist: boolean | undefined;
   /** Sends a join request to a running cluster. Undefined if the node belongs to the initial cluster. */
-  readonly join: ((newcomer: Newcomer) => Promise<Joined>) | undefined;
+  readonly join: ((request: JoinRequest) => Promise<JoinResult>) | undefined;
   /** The node's peer address. Empty if none is configured. */
   readonly address: string;
   /** The number of other nodes in the configured peer list. */
-  readonly peers: number;
+  readonly peerCount: number;
   readonly random: Random;
   readonly build: Build;
-  readonly open: (more: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'uid' | 'mustExist'>) => Promise<Storage>;
+  readonly open: (identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'uid' | 'mustExist'>) => Promise<Storage>;
 }
 
-interface Opened {
+interface OpenedDataDir {
   readonly storage: Storage;
   /** The response to the join request. Undefined if the node joined earlier, or belongs to the initial cluster. */
-  readonly joined: Joined | undefined;
+  readonly joined: JoinResult | undefined;
 }
 
 /**
@@ -58,48 +58,48 @@ interface Opened {
  * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level of the directory or the
  *   cluster. Errors from `open` and `join` are passed on.
  */
-export async function openFolder(folder: Folder): Promise<Opened> {
-  const opened = await openOrJoin(folder);
-  const objection = objectionTo(opened.storage, folder);
-  if (objection === null) return opened;
+export async function openDataDir(dataDir: DataDirOptions): Promise<OpenedDataDir> {
+  const opened = await openOrJoin(dataDir);
+  const error = validateDataDir(opened.storage, dataDir);
+  if (error === null) return opened;
   await opened.storage.close();
-  throw objection;
+  throw error;
 }
 
-function objectionTo(storage: Storage, { build, join, peers, address }: Folder): EraftError | null {
+function validateDataDir(storage: Storage, { build, join, peerCount, address }: DataDirOptions): EraftError | null {
   const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
-  const tooOld = whyNotHere(groups, infoOf(build));
-  if (tooOld !== '') return new EraftError('ERAFT_VERSION', tooOld);
+  const versionProblem = featureLevelProblem(groups, infoOf(build));
+  if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
   const { replica } = storage.identity;
   const [group] = groups;
   const saved = group?.confRecords.at(-1)?.conf ?? group?.conf;
   const conf = saved === undefined ? null : decodeGroupConf(saved);
   const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== replica);
-  if (voters.length > 0 && peers === 0 && address === '') {
-    const own = conf?.members.get(replica)?.address || 'host:port';
-    const why = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
-    return new EraftError('ERAFT_CONFIG', `cannot open the data directory: ${why}. Add --peer-listen ${own} (option: listen)`);
+  if (voters.length > 0 && peerCount === 0 && address === '') {
+    const ownAddress = conf?.members.get(replica)?.address || 'host:port';
+    const reason = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
+    return new EraftError('ERAFT_CONFIG', `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`);
   }
-  const isAlone = conf === null ? join === undefined && peers === 0 : voters.length === 0;
-  const damaged = groups.find((any) => any.damaged !== undefined)?.damaged;
-  if (damaged === undefined || !isAlone) return null;
+  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : voters.length === 0;
+  const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
+  if (corruption === undefined || !isOnlyVoter) return null;
   const learners = conf === null ? [] : confStateOf(conf).learners;
-  const [why, advice] =
+  const [reason, advice] =
     learners.length === 0
       ? ['no other node has the missing entries', 'Restore a backup, or continue with the remaining data']
       : [
           'there is no other voter that could repair it',
           `Node ${learners.join(', ')} has a copy: continue with its data directory (eraft recover), or with the data that remains here`,
         ];
-  const what = `the log of node ${replica} is corrupt: ${damaged.description}, and ${why}`;
-  return new EraftError('ERAFT_DATA_DAMAGED', `${what}. ${advice} (eraft recover --force)`);
+  const problem = `the log of node ${replica} is corrupt: ${corruption.description}, and ${reason}`;
+  return new EraftError('ERAFT_DATA_DAMAGED', `${problem}. ${advice} (eraft recover --force)`);
 }
 
 /**
  * Returns why this build cannot run at the directory's feature level, or an empty string if it can. Uncommitted
  * configurations in the log count too, because this node may have acknowledged them.
  */
-function whyNotHere(groups: readonly GroupRecovery[], build: BuildInfo): string {
+function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo): string {
   const confs = groups.flatMap(({ conf, confRecords }) => {
     const recorded = confRecords.map((record) => record.conf);
     return conf === undefined ? recorded : [conf, ...recorded];
@@ -108,23 +108,23 @@ function whyNotHere(groups: readonly GroupRecovery[], build: BuildInfo): string 
   return highest === undefined ? '' : whyNotIn(highest, build);
 }
 
-async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
-  const { id, founders, mustExist, address, random, build, open } = folder;
+async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedDataDir> {
+  const { id, bootstrapId, mustExist, address, random, build, open } = dataDir;
   if (join === undefined) {
-    const opening = open({ nodeId: id, bootstrapId: founders, mustExist });
-    return { storage: await opening.catch((error: unknown) => openMember(folder, error)), joined: undefined };
+    const opening = open({ nodeId: id, bootstrapId, mustExist });
+    return { storage: await opening.catch((error: unknown) => openWithStoredIdentity(dataDir, error)), joined: undefined };
   }
   let storage: Storage;
   try {
-    storage = await openAsItIs(folder);
+    storage = await openExisting(dataDir);
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
     const uid = randomId(random);
     const joined = await join({ uid, address, ...infoOf(build) });
-    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.founders, uid }), joined };
+    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.bootstrapId, uid }), joined };
   }
   try {
-    return { storage, joined: await joinedAgain(storage, join, { address, ...infoOf(build) }) };
+    return { storage, joined: await resumeJoin(storage, join, { address, ...infoOf(build) }) };
   } catch (error) {
     await storage.close();
     throw error;
@@ -137,28 +137,28 @@ async function openOrJoin({ join, ...folder }: Folder): Promise<Opened> {
  *
  * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
  */
-async function openMember(folder: Omit<Folder, 'join'>, mismatch: unknown): Promise<Storage> {
+async function openWithStoredIdentity(dataDir: Omit<DataDirOptions, 'join'>, mismatch: unknown): Promise<Storage> {
   if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
-  const { id, peers } = folder;
-  const storage = await openAsItIs(folder);
+  const { id, peerCount } = dataDir;
+  const storage = await openExisting(dataDir);
   const { replica } = storage.identity;
-  const isMeant = id === replica || (id === 1 && peers === 0); // without peers, the id may be left at its default of 1
-  if (isMeant && storage.recoveredGroups().some(({ conf }) => hasChanged(conf))) return storage;
+  const idMatches = id === replica || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
+  if (idMatches && storage.recoveredGroups().some(({ conf }) => hasMembershipChanged(conf))) return storage;
   await storage.close();
   throw mismatch;
 }
 
 /** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
-async function openAsItIs({ open, founders }: Omit<Folder, 'join'>): Promise<Storage> {
+async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
   const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
-  const [found, wanted] = [kindOf(storage.identity.founders), kindOf(founders)];
-  if (found === wanted) return storage;
+  const [actualKind, expectedKind] = [clusterKindOf(storage.identity.founders), clusterKindOf(bootstrapId)];
+  if (actualKind === expectedKind) return storage;
   await storage.close();
-  const why = `it belongs to ${KIND_NAMES[found]}, not to ${KIND_NAMES[wanted]}`;
-  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open the data directory: ${why}. Use another directory`);
+  const reason = `it belongs to ${CLUSTER_KIND_NAMES[actualKind]}, not to ${CLUSTER_KIND_NAMES[expectedKind]}`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open the data directory: ${reason}. Use another directory`);
 }
 
-function hasChanged(conf: Uint8Array | undefined): boolean {
+function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
   return conf !== undefined && decodeGroupConf(conf).nextId !== 0;
 }
 
@@ -166,25 +166,25 @@ function hasChanged(conf: Uint8Array | undefined): boolean {
  * Repeats the join request if the node stopped before it had persisted the response. The cluster sends the same
  * response again.
  */
-async function joinedAgain(
+async function resumeJoin(
   storage: Storage,
-  join: NonNullable<Folder['join']>,
-  newcomer: Omit<Newcomer, 'uid'>,
-): Promise<Joined | undefined> {
+  join: NonNullable<DataDirOptions['join']>,
+  request: Omit<JoinRequest, 'uid'>,
+): Promise<JoinResult | undefined> {
   const { uid, replica } = storage.identity;
   const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
-  if (confs.some(hasChanged)) return undefined;
+  if (confs.some(hasMembershipChanged)) return undefined;
   if (confs.length > 0) {
-    const why = 'the data directory holds a store that has never joined a cluster';
+    const reason = 'the data directory holds a store that has never joined a cluster';
     throw new EraftError(
       'ERAFT_DATA_MISMATCH',
-      `${why}. To join, use an empty directory. To keep using this store, omit --join`,
+      `${reason}. To join, use an empty directory. To keep using this store, omit --join`,
     );
   }
-  const joined = await join({ uid, ...newcomer, again: true }).catch((error: unknown) => {
+  const joined = await join({ uid, ...request, isRetry: true }).catch((error: unknown) => {
     if (!EraftError.is(error) || error.code !== 'ERAFT_REPLICA_UNKNOWN') throw error;
   });
   if (joined?.id === replica) return joined;
-  const why = `the data directory belongs to node ${replica}, which is not a member of the cluster`;
-  throw new EraftError('ERAFT_DATA_MISMATCH', `${why}. Delete the directory, and start again with --join`);
+  const reason = `the data directory belongs to node ${replica}, which is not a member of the cluster`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `${reason}. Delete the directory, and start again with --join`);
 }

@@ -1,15 +1,15 @@
 import type { Clock } from '../base/clock.js';
 import type { MultiRaft } from '../host/host.js';
-import { timeFrame } from './expiry.js';
-import type { Pending } from './pending.js';
+import { logTimeFrame } from './expiry.js';
+import type { PendingRequest } from './pending.js';
 import type { KvService } from './service.js';
 
-const LOOK_MS = 5;
+const POLL_MS = 5;
 /**
  * One election timeout for the transfer to finish or abort, and one for the new leader to respond to the requests that
  * were queued.
  */
-const PATIENCE_ELECTIONS = 2;
+const ELECTION_TIMEOUTS_MAX = 2;
 
 /**
  * Prepares a node to stop. Transfers its leaderships, and waits until the new leaders have responded to the requests
@@ -21,27 +21,27 @@ const PATIENCE_ELECTIONS = 2;
  *
  * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
  */
-export function leave(host: MultiRaft<Pending>, service: KvService, clock: Clock): Promise<boolean> {
-  const untold = new Set(host.failure === null ? service.timedGroups : []);
-  for (const group of untold) service.handle(timeFrame(group), { alive: true, reply: () => untold.delete(group) });
-  const led = host.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
-  const leaving = host.failure === null ? led.filter((node) => node.handOver()) : [];
-  if (leaving.length === 0 && untold.size === 0) return Promise.resolve(false);
-  const until = clock.now() + PATIENCE_ELECTIONS * host.electionTimeoutMs;
+export function prepareShutdown(multiRaft: MultiRaft<PendingRequest>, service: KvService, clock: Clock): Promise<boolean> {
+  const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
+  for (const group of pendingTimeWrites) service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
+  const leaders = multiRaft.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
+  const transferring = multiRaft.failure === null ? leaders.filter((node) => node.handOver()) : [];
+  if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
+  const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
   const isBusy = (): boolean => {
-    if (untold.size > 0 || leaving.some(({ successor }) => successor !== 0)) return true;
-    const gone = leaving.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
-    const { framesWaitingForLeader, forwardsPending, proposalsInFlight, loanStepsInFlight } = service.gauges;
-    const asked = framesWaitingForLeader + forwardsPending + proposalsInFlight + loanStepsInFlight;
-    return gone.some(({ leader }) => leader === 0) || (gone.length > 0 && asked > 0);
+    if (pendingTimeWrites.size > 0 || transferring.some(({ successor }) => successor !== 0)) return true;
+    const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
+    const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = service.gauges;
+    const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
+    return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
   };
   return new Promise((resolve) => {
-    const look = (): void => {
-      if (host.failure !== null || clock.now() >= until || !isBusy())
-        resolve(leaving.length > 0 && leaving.every(({ role }) => role !== 'leader'));
-      else clock.after(LOOK_MS, look);
+    const poll = (): void => {
+      if (multiRaft.failure !== null || clock.now() >= deadline || !isBusy())
+        resolve(transferring.length > 0 && transferring.every(({ role }) => role !== 'leader'));
+      else clock.after(POLL_MS, poll);
     };
-    for (const group of host.groups) group.schedule();
-    look();
+    for (const group of multiRaft.groups) group.schedule();
+    poll();
   });
 }

@@ -8,120 +8,120 @@ import { FRAME } from '../proto/frame.js';
 import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { JoinRequest } from '../transport/network.js';
-import { serveGuest } from './access/guests.js';
-import { UserDesk } from './access/user-desk.js';
-import { MemberDesk } from './admin/member-desk.js';
-import { PlacementDesk } from './admin/placement-desk.js';
-import { Backups } from './backups/backups.js';
-import { BackupBytes } from './backups/bytes.js';
-import { Compactions } from './backups/compactions.js';
-import { SnapshotDesk } from './backups/snapshot-desk.js';
+import { handleJoinRequest } from './access/guests.js';
+import { UserHandler } from './access/user-desk.js';
+import { MembershipHandler } from './admin/member-desk.js';
+import { PlacementHandler } from './admin/placement-desk.js';
+import { BackupHandler } from './backups/backups.js';
+import { BackupSource } from './backups/bytes.js';
+import { CompactionHandler } from './backups/compactions.js';
+import { SnapshotHandler } from './backups/snapshot-desk.js';
 import type { KvContext } from './context.js';
-import { CutDesk } from './cuts/cut-desk.js';
-import { kindOf } from './founders.js';
+import { CrossShardSnapshotHandler } from './cuts/cut-desk.js';
+import { clusterKindOf } from './founders.js';
 import { LocalShards } from './local-shards.js';
-import { Deadlines, type Pending } from './pending.js';
-import { Peeks } from './reads/peeks.js';
-import { Elsewhere } from './routing/elsewhere.js';
-import { Forwards } from './routing/forwards.js';
-import { Greetings } from './routing/greeting.js';
-import { Leaders } from './routing/leaders.js';
-import { whyNoLeader, whyNoneElsewhere } from './routing/no-leader.js';
+import { DeadlineWheel, type PendingRequest } from './pending.js';
+import { CachedReads } from './reads/peeks.js';
+import { RemoteShardRouter } from './routing/elsewhere.js';
+import { Forwarder } from './routing/forwards.js';
+import { HandshakeHandler } from './routing/greeting.js';
+import { LeaderTracker } from './routing/leaders.js';
+import { explainNoLeader, explainNoRemoteLeader } from './routing/no-leader.js';
 import { PeerRequesters } from './routing/peer-requesters.js';
 import { Router } from './routing/router.js';
 import type { KvServiceOptions } from './service-options.js';
-import { Splitter } from './splitting/splitter.js';
-import { StatusBoard } from './status/board.js';
+import { AutoSplitter } from './splitting/splitter.js';
+import { StatusCollector } from './status/board.js';
 
 /** The internals of the service. Creates its components, and dispatches events from `MultiRaft` to them. */
-export class Desks implements MultiRaftService<Pending> {
-  readonly snapshots: SnapshotDesk;
-  readonly peeks: Peeks;
-  readonly bytes: BackupBytes;
-  readonly #backups: Backups;
-  readonly #cuts: CutDesk;
-  readonly #compactions: Compactions;
+export class Desks implements MultiRaftService<PendingRequest> {
+  readonly snapshots: SnapshotHandler;
+  readonly cachedReads: CachedReads;
+  readonly backupSource: BackupSource;
+  readonly #backups: BackupHandler;
+  readonly #crossShardSnapshots: CrossShardSnapshotHandler;
+  readonly #compactions: CompactionHandler;
   readonly #options: KvServiceOptions;
-  readonly #host: MultiRaft<Pending>;
+  readonly #multiRaft: MultiRaft<PendingRequest>;
   readonly #context: KvContext;
   readonly shards: LocalShards;
-  readonly forwards: Forwards;
-  readonly #peers: PeerRequesters;
-  readonly #deadlines: Deadlines;
-  readonly board: StatusBoard;
-  readonly greetings: Greetings;
+  readonly forwarder: Forwarder;
+  readonly #peerRequesters: PeerRequesters;
+  readonly #deadlines: DeadlineWheel;
+  readonly statusCollector: StatusCollector;
+  readonly handshakes: HandshakeHandler;
   readonly router: Router;
-  readonly #placement: PlacementDesk;
-  readonly #splitter: Splitter;
-  readonly users: UserDesk;
-  readonly leaders: Leaders;
+  readonly #placement: PlacementHandler;
+  readonly #splitter: AutoSplitter;
+  readonly users: UserHandler;
+  readonly leaders: LeaderTracker;
   #closed = false;
 
   constructor(options: KvServiceOptions) {
-    this.snapshots = new SnapshotDesk(options.host);
+    this.snapshots = new SnapshotHandler(options.multiRaft);
     this.#options = options;
-    this.#host = options.host;
+    this.#multiRaft = options.multiRaft;
     this.#context = {
       ...options,
       // A timer callback may hit a storage failure before `MultiRaft` has noticed it, so exceptions in timers fail the
       // node.
-      clock: guarded(options.clock, (error) => this.#host.fail(error)),
-      ask: (frame, from) => this.router.take(frame, from, true),
-      again: (frame, pending) => this.router.again(frame, pending),
-      isLed: (group) => Boolean(this.#host.shardMap.find(group)?.leader || this.shards.all.get(group)?.group.raft.leader),
+      clock: guarded(options.clock, (error) => this.#multiRaft.fail(error)),
+      submit: (frame, requester) => this.router.handle(frame, requester, true),
+      reroute: (frame, pending) => this.router.reroute(frame, pending),
+      hasLeader: (group) => Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.shards.byGroup.get(group)?.replica.raft.leader),
       reject: (pending, error) => this.#reject(pending, error),
-      notLeader: (pending) => this.#reject(pending, this.leaders.notLeader(pending.group)),
+      rejectNotLeader: (pending) => this.#reject(pending, this.leaders.notLeaderError(pending.group)),
     };
     this.shards = new LocalShards(this.#context);
-    this.peeks = new Peeks(this.#context, this.shards.all);
-    this.leaders = new Leaders(options, this.shards);
-    this.forwards = new Forwards(this.#context);
-    this.#peers = new PeerRequesters(this.#context, () => this.shards.resume());
-    this.#deadlines = new Deadlines(options.clock.now());
-    const askPeer: Router['askPeer'] = (frame, from, to, deadlineMs) =>
-      this.router.askPeer(frame, from, to, deadlineMs);
+    this.cachedReads = new CachedReads(this.#context, this.shards.byGroup);
+    this.leaders = new LeaderTracker(options, this.shards);
+    this.forwarder = new Forwarder(this.#context);
+    this.#peerRequesters = new PeerRequesters(this.#context, () => this.shards.resumeReads());
+    this.#deadlines = new DeadlineWheel(options.clock.now());
+    const sendToPeer: Router['sendToPeer'] = (frame, requester, to, deadlineMs) =>
+      this.router.sendToPeer(frame, requester, to, deadlineMs);
     // A replicated state machine is never split, because each of its nodes needs the whole journal.
-    this.#splitter = new Splitter(this.#context, kindOf(options.founders) === 'engine' ? new Map() : this.shards.all);
-    const ofShards = () => ({ blockedSplits: this.#splitter.unsplit, blockedTransactions: this.shards.stuckLoans });
-    this.board = new StatusBoard(options, ofShards, askPeer);
-    this.#cuts = new CutDesk(this.#context, { ...options, shards: this.shards, forwards: this.forwards, askPeer });
-    this.bytes = new BackupBytes(this.#context, this.snapshots, this.#cuts.cutter);
-    this.#backups = new Backups(this.#context, this.bytes);
-    this.#compactions = new Compactions(this.#context, this.snapshots, askPeer);
-    const welcomed = ({ from }: Pending, { features }: Hello): void => {
-      if ((features & FEATURE.direct) === 0n) this.leaders.ofCluster.tell(from);
-      else this.router.takeDirectly(from);
+    this.#splitter = new AutoSplitter(this.#context, clusterKindOf(options.bootstrapId) === 'engine' ? new Map() : this.shards.byGroup);
+    const shardProblems = () => ({ blockedSplits: this.#splitter.blockedSplits, blockedTransactions: this.shards.blockedTransactions });
+    this.statusCollector = new StatusCollector(options, shardProblems, sendToPeer);
+    this.#crossShardSnapshots = new CrossShardSnapshotHandler(this.#context, { ...options, shards: this.shards, forwarder: this.forwarder, sendToPeer });
+    this.backupSource = new BackupSource(this.#context, this.snapshots, this.#crossShardSnapshots.coordinator);
+    this.#backups = new BackupHandler(this.#context, this.backupSource);
+    this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
+    const onWelcome = ({ requester }: PendingRequest, { features }: Hello): void => {
+      if ((features & FEATURE.direct) === 0n) this.leaders.metaGroupHints.sendHintOnce(requester);
+      else this.router.markDirect(requester);
     };
-    this.greetings = new Greetings(options, this.#context, welcomed, () => this.leaders.whyNone);
-    this.#placement = new PlacementDesk(this.#context, options.segmentBytes);
-    this.users = new UserDesk(this.#context, options.users, askPeer);
+    this.handshakes = new HandshakeHandler(options, this.#context, onWelcome, () => this.leaders.noLeaderReason);
+    this.#placement = new PlacementHandler(this.#context, options.segmentBytes);
+    this.users = new UserHandler(this.#context, options.users, sendToPeer);
     this.router = new Router({
-      host: options.host,
+      multiRaft: options.multiRaft,
       context: this.#context,
-      greetings: this.greetings,
-      shards: this.shards.all,
-      elsewhere: new Elsewhere(this.#context, this.forwards, this.shards.shared.waiting, (node) =>
+      handshakes: this.handshakes,
+      shards: this.shards.byGroup,
+      remoteShards: new RemoteShardRouter(this.#context, this.forwarder, this.shards.shared.leaderWaitBudget, (node) =>
         this.leaders.addressOf(node),
       ),
-      forwards: this.forwards,
+      forwarder: this.forwarder,
       deadlines: this.#deadlines,
-      board: this.board,
+      statusCollector: this.statusCollector,
       backups: this.#backups,
-      cuts: this.#cuts,
+      crossShardSnapshots: this.#crossShardSnapshots,
       compactions: this.#compactions,
-      members: new MemberDesk(this.#context, this.#placement, options.founders),
+      members: new MembershipHandler(this.#context, this.#placement, options.bootstrapId),
       placement: this.#placement,
       users: this.users,
-      viewsMax: options.viewsMax,
-      viewIdleMs: options.viewIdleMs,
+      readSnapshotsMax: options.readSnapshotsMax,
+      readSnapshotIdleMs: options.readSnapshotIdleMs,
     });
   }
 
-  onReplicaAdded(group: RaftDriver<Pending>): ReplicaListener<Pending> {
-    return this.shards.add(group);
+  onReplicaAdded(replica: RaftDriver<PendingRequest>): ReplicaListener<PendingRequest> {
+    return this.shards.add(replica);
   }
 
-  onReplicaRemoved({ id }: RaftDriver<Pending>): void {
+  onReplicaRemoved({ id }: RaftDriver<PendingRequest>): void {
     this.shards.remove(id);
   }
 
@@ -131,93 +131,93 @@ export class Desks implements MultiRaftService<Pending> {
   }
 
   afterApply(): boolean {
-    this.greetings.sweep();
-    const isAsked = this.#cuts.afterApply();
-    return this.shards.afterApply() || isAsked || this.greetings.demandCluster();
+    this.handshakes.sweep();
+    const applyRequested = this.#crossShardSnapshots.afterApply();
+    return this.shards.afterApply() || applyRequested || this.handshakes.requestApplyUntilFormed();
   }
 
-  onRoleChange(group: RaftDriver<Pending>): void {
-    const shard = this.shards.all.get(group.id);
+  onRoleChange(replica: RaftDriver<PendingRequest>): void {
+    const shard = this.shards.byGroup.get(replica.id);
     if (shard === undefined) return;
     shard.onRole();
-    this.leaders.lookUp(shard);
-    if (group === this.#host.group) {
-      if (group.raft.role !== 'leader') this.#placement.failAll(() => this.leaders.ofCluster.notLeader());
-      this.#options.onState(this.board.role, group.raft.term);
+    this.leaders.refreshHints(shard);
+    if (replica === this.#multiRaft.group) {
+      if (replica.raft.role !== 'leader') this.#placement.failAll(() => this.leaders.metaGroupHints.notLeaderError());
+      this.#options.onRoleChange(this.statusCollector.role, replica.raft.term);
     }
     this.router.onRole(shard);
   }
 
   onTick(now: number): void {
     this.#backups.sweep(now);
-    this.#cuts.tick(now);
+    this.#crossShardSnapshots.tick(now);
     this.#compactions.sweep(now);
     this.#deadlines.advance(now, (pending) => {
-      const shard = this.shards.all.get(pending.group);
+      const shard = this.shards.byGroup.get(pending.group);
       const code = pending.expire(
-        shard === undefined ? whyNoneElsewhere(this.#options, pending.group) : whyNoLeader(this.#options, shard.group),
+        shard === undefined ? explainNoRemoteLeader(this.#options, pending.group) : explainNoLeader(this.#options, shard.replica),
       );
-      if (code !== null) this.#options.counters.reject(code);
+      if (code !== null) this.#options.counters.countRejection(code);
     });
     this.leaders.tick();
-    this.forwards.tick();
-    this.greetings.sweep();
-    this.router.sweepViews();
-    this.router.lookElsewhere();
+    this.forwarder.tick();
+    this.handshakes.sweep();
+    this.router.sweepReadSnapshots();
+    this.router.retryRemoteRequests();
     this.#placement.tick(now);
     this.#splitter.tick(now);
     this.users.tick(now);
     this.shards.tick((shard) => this.router.releaseWaiting(shard));
   }
 
-  onForward(from: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
+  onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
     if (kind === PEER_FRAME.forwardReply) {
-      this.forwards.onAnswer(from, head, frame);
+      this.forwarder.onResponse(peer, head, frame);
       return;
     }
     const { request, deadlineMs } = decodeForward(head);
-    if (frame[0] !== FRAME.status) this.#options.counters.forwardedIn++;
-    this.router.takeForwarded(frame, this.#peers.requester(from, request), deadlineMs);
+    if (frame[0] !== FRAME.status) this.#options.counters.forwardsReceived++;
+    this.router.handleForwarded(frame, this.#peerRequesters.create(peer, request), deadlineMs);
   }
 
-  onJoinRequest(frame: Uint8Array, guest: JoinRequest): void {
-    serveGuest({ access: this.users.access, handle: (asked, from) => this.router.take(asked, from) }, frame, guest);
+  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
+    handleJoinRequest({ access: this.users.access, handle: (request, requester) => this.router.handle(request, requester) }, frame, connection);
   }
 
   onConnected(id: ReplicaId, connected: boolean): void {
-    if (!connected) this.forwards.onDisconnected(id);
-    for (const shard of this.shards.all.values()) {
-      this.leaders.lookUp(shard);
-      if (connected && id === shard.hints.leader.id) this.router.releaseWaiting(shard);
+    if (!connected) this.forwarder.onDisconnected(id);
+    for (const shard of this.shards.byGroup.values()) {
+      this.leaders.refreshHints(shard);
+      if (connected && id === shard.leaderHints.leader.id) this.router.releaseWaiting(shard);
     }
   }
 
   onFailed(error: EraftError): void {
     const message = error.message;
-    const honest = (inDoubt: boolean) =>
+    const makeError = (inDoubt: boolean) =>
       new EraftError('ERAFT_FAILED', message, { cause: error, outcome: inDoubt ? 'unknown' : 'not-applied' });
-    this.board.onFailed();
-    this.close(honest);
+    this.statusCollector.onFailed();
+    this.close(makeError);
     this.#options.onFailed(error);
   }
 
   /** Fails all pending and future requests with the error that `makeError` returns. */
-  close(error: (inDoubt: boolean) => EraftError): void {
+  close(makeError: (inDoubt: boolean) => EraftError): void {
     if (this.#closed) return;
     this.#closed = true;
-    this.router.close(error);
-    this.#cuts.close(error(false));
-    this.board.onDown();
+    this.router.close(makeError);
+    this.#crossShardSnapshots.close(makeError(false));
+    this.statusCollector.onStorageClosed();
     // first, because a shard knows which writes were never proposed
-    for (const shard of this.shards.all.values()) shard.failAll(error);
-    this.#deadlines.failAll(error);
-    const { code, message } = error(false);
-    this.#host.tags.failAll(ERRORS[code].wire, message);
+    for (const shard of this.shards.byGroup.values()) shard.failAll(makeError);
+    this.#deadlines.failAll(makeError);
+    const { code, message } = makeError(false);
+    this.#multiRaft.tags.failAll(ERRORS[code].wire, message);
   }
 
-  #reject(pending: Pending, error: EraftError): void {
+  #reject(pending: PendingRequest, error: EraftError): void {
     // a lock conflict is retried, so it is not counted as a rejection
-    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.reject(error.code);
+    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.countRejection(error.code);
     pending.fail(error);
   }
 }

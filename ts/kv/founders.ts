@@ -6,16 +6,16 @@ import type { ReplicaId } from '../raft/messages.js';
  * The first half of a replicated state machine's bootstrap id. It lets a node derive the cluster kind from any data
  * directory or peer handshake.
  */
-const ENGINE = Buffer.from('machine:').toString('hex');
+const STATE_MACHINE_PREFIX = Buffer.from('machine:').toString('hex');
 
 /** Descriptions of the cluster kinds, for error messages. */
-export const KIND_NAMES: Readonly<Record<ClusterKind, string>> = {
+export const CLUSTER_KIND_NAMES: Readonly<Record<ClusterKind, string>> = {
   store: 'a key-value store (Store.open, eraft serve)',
   engine: 'a custom state machine (ReplicatedStateMachine.open)',
 };
 
-export function kindOf(founders: string): ClusterKind {
-  return founders.startsWith(ENGINE) ? 'engine' : 'store';
+export function clusterKindOf(bootstrapId: string): ClusterKind {
+  return bootstrapId.startsWith(STATE_MACHINE_PREFIX) ? 'engine' : 'store';
 }
 
 /**
@@ -25,8 +25,8 @@ export function kindOf(founders: string): ClusterKind {
  * Addresses are not hashed, because they may change. A node that meets a foreign cluster with the same node ids is
  * detected by its directory id.
  */
-export function foundersOf(name: string, ids: readonly ReplicaId[], kind: ClusterKind = 'store'): string {
+export function computeBootstrapId(name: string, ids: readonly ReplicaId[], kind: ClusterKind = 'store'): string {
   const members = [...ids].sort((a, b) => a - b).join(',');
   const hash = createHash('sha256').update(`eraft cluster\n${name}\n${members}`).digest('hex');
-  return (kind === 'engine' ? ENGINE + hash : hash).slice(0, 32);
+  return (kind === 'engine' ? STATE_MACHINE_PREFIX + hash : hash).slice(0, 32);
 }

@@ -4,14 +4,14 @@ import { decodeScanRequest } from '../proto/scan-frames.js';
 import type { GroupRange } from '../storage/index.js';
 
 /** Returns whether a shard with this descriptor contains all keys of a request. */
-export type KeysAsked = (place: GroupRange) => boolean;
+export type CoversKeys = (descriptor: GroupRange) => boolean;
 
 /**
  * Returns the coverage check for a ReadBatch. `body` must not change while the check is in use.
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function keysOfRead(body: Uint8Array): KeysAsked {
+export function readKeyCoverage(body: Uint8Array): CoversKeys {
   const keys = decodeReadKeys(body);
   return ({ start, end, system }) =>
     !system && keys.every((key) => compareBytes(start, key) <= 0 && (end.length === 0 || compareBytes(key, end) < 0));
@@ -22,10 +22,10 @@ export function keysOfRead(body: Uint8Array): KeysAsked {
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function keysOfScan(body: Uint8Array): KeysAsked {
-  const { first, end: last } = decodeScanRequest(body);
+export function scanKeyCoverage(body: Uint8Array): CoversKeys {
+  const { first, end: scanEnd } = decodeScanRequest(body);
   return ({ start, end, system }) =>
     !system &&
     compareBytes(start, first) <= 0 &&
-    (end.length === 0 || (last.length > 0 && compareBytes(last, end) <= 0));
+    (end.length === 0 || (scanEnd.length > 0 && compareBytes(scanEnd, end) <= 0));
 }

@@ -1,107 +1,107 @@
 import type { RaftDriver } from '../host/group.js';
 import type { KvContext } from './context.js';
-import { Gauge, type Pending } from './pending.js';
-import type { Reads } from './reads/reads.js';
-import { ReadServing } from './reads/serving.js';
-import { Results } from './results.js';
-import { Shard, type ShardsShared } from './shard.js';
+import { RequestBudget, type PendingRequest } from './pending.js';
+import type { ReadQueue } from './reads/reads.js';
+import { ReadExecutor } from './reads/serving.js';
+import { ResultDispatcher } from './results.js';
+import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';
 
 /**
  * The shards that have a replica on this node. Holds their shared state, and tracks which of them have pending work.
  */
 export class LocalShards {
-  readonly all = new Map<number, Shard>();
-  readonly first: Shard;
-  readonly shared: ShardsShared;
+  readonly byGroup = new Map<number, Shard>();
+  readonly metaShard: Shard;
+  readonly shared: SharedShardState;
   readonly #context: KvContext;
-  readonly #serving: ReadServing;
+  readonly #readExecutor: ReadExecutor;
   /** The read queues that have work to do in this turn. */
-  readonly #reading = new Set<Reads>();
+  readonly #activeReads = new Set<ReadQueue>();
   /** The shards that have requests waiting for a leader. */
-  readonly #leaderless = new Set<Shard>();
+  readonly #waitingForLeader = new Set<Shard>();
 
   constructor(context: KvContext) {
-    const { limits, machine, host } = context;
-    const gauge = new Gauge(limits.readFramesMax, limits.readBytesMax);
-    const aside = new Gauge(limits.readFramesMax, limits.readBytesMax);
+    const { limits, stateMachine, multiRaft } = context;
+    const readBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
+    const parkedBudget = new RequestBudget(limits.readFramesMax, limits.readBytesMax);
     this.#context = context;
-    this.#serving = new ReadServing(context, aside);
+    this.#readExecutor = new ReadExecutor(context, parkedBudget);
     this.shared = {
-      proposals: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
-      loanSteps: new Gauge(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
-      waiting: new Gauge(limits.waitingFramesMax, limits.waitingBytesMax),
-      keyless: new Gauge(limits.proposalFramesMax, limits.proposalBytesMax),
-      watchers: new Gauge(limits.watchersMax, limits.readBytesMax),
-      expectLeader: (shard) => this.#leaderless.add(shard),
-      reads: { serving: this.#serving, gauge, aside, expect: (reads) => this.#reading.add(reads) },
-      results: new Results(machine, (group) => this.all.get(group)?.writes),
+      proposalBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+      txnStepBudget: new RequestBudget(Number.POSITIVE_INFINITY, Number.POSITIVE_INFINITY),
+      leaderWaitBudget: new RequestBudget(limits.waitingFramesMax, limits.waitingBytesMax),
+      lockWaitBudget: new RequestBudget(limits.proposalFramesMax, limits.proposalBytesMax),
+      watcherBudget: new RequestBudget(limits.watchersMax, limits.readBytesMax),
+      markWaitingForLeader: (shard) => this.#waitingForLeader.add(shard),
+      reads: { executor: this.#readExecutor, readBudget, parkedBudget, markActive: (reads) => this.#activeReads.add(reads) },
+      results: new ResultDispatcher(stateMachine, (group) => this.byGroup.get(group)?.writes),
     };
-    this.first = this.add(host.group);
+    this.metaShard = this.add(multiRaft.group);
   }
 
   gauges(forwardsPending: number): Gauges {
-    const { proposals, loanSteps, waiting, reads, watchers } = this.shared;
+    const { proposalBudget, txnStepBudget, leaderWaitBudget, reads, watcherBudget } = this.shared;
     return {
-      proposalsInFlight: proposals.frames,
-      loanStepsInFlight: loanSteps.frames,
-      readsWaiting: reads.gauge.frames + reads.aside.frames,
-      watchers: watchers.frames,
-      framesWaitingForLeader: waiting.frames,
+      proposalsInFlight: proposalBudget.frames,
+      txnStepsInFlight: txnStepBudget.frames,
+      readsWaiting: reads.readBudget.frames + reads.parkedBudget.frames,
+      watchers: watcherBudget.frames,
+      framesWaitingForLeader: leaderWaitBudget.frames,
       forwardsPending,
     };
   }
 
   /** The shards whose keys are blocked by an unresolved transaction, for the status. At most 32 are listed. */
-  get stuckLoans(): { shard: number; coordinator: number }[] {
-    return [...this.all]
-      .flatMap(([shard, { loans }]) => loans.awaitedHomes.map((home) => ({ shard, coordinator: home })))
+  get blockedTransactions(): { shard: number; coordinator: number }[] {
+    return [...this.byGroup]
+      .flatMap(([shard, { transactions }]) => transactions.blockingCoordinators.map((coordinator) => ({ shard, coordinator })))
       .slice(0, 32);
   }
 
-  add(group: RaftDriver<Pending>): Shard {
-    const shard = this.all.get(group.id) ?? new Shard(this.#context, this.shared, group);
-    this.all.set(group.id, shard);
+  add(replica: RaftDriver<PendingRequest>): Shard {
+    const shard = this.byGroup.get(replica.id) ?? new Shard(this.#context, this.shared, replica);
+    this.byGroup.set(replica.id, shard);
     return shard;
   }
 
   remove(group: number): void {
-    const shard = this.all.get(group);
-    this.all.delete(group);
-    shard?.leave();
+    const shard = this.byGroup.get(group);
+    this.byGroup.delete(group);
+    shard?.onRemoved();
   }
 
   /** Resumes the reads that were paused by backpressure. */
-  resume(): void {
-    this.#serving.resume();
+  resumeReads(): void {
+    this.#readExecutor.resume();
   }
 
   beforeTurn(): void {
-    this.#serving.newTurn();
-    for (const reads of this.#reading) reads.ask();
+    this.#readExecutor.startTurn();
+    for (const reads of this.#activeReads) reads.requestReadIndex();
   }
 
   /** Responds to the writes and reads that are ready. Returns whether an apply was requested. */
   afterApply(): boolean {
-    this.shared.results.drain(this.#context.host.progress.resultsBytes);
-    let more = false;
-    for (const reads of this.#reading) {
-      if (reads.serve()) more = true;
-      if (reads.isIdle) this.#reading.delete(reads);
+    this.shared.results.drain(this.#context.multiRaft.progress.resultsBytes);
+    let applyRequested = false;
+    for (const reads of this.#activeReads) {
+      if (reads.serve()) applyRequested = true;
+      if (reads.isIdle) this.#activeReads.delete(reads);
     }
-    this.#serving.serve();
-    return more;
+    this.#readExecutor.serve();
+    return applyRequested;
   }
 
   /** @param releaseWaiting - Routes the shard's waiting requests if it now has a leader. */
-  tick(release: (shard: Shard) => void): void {
-    for (const reads of this.#reading) reads.sweep();
-    for (const shard of this.#leaderless) {
-      shard.waiting.sweep();
-      release(shard);
-      if (shard.waiting.isEmpty) this.#leaderless.delete(shard);
+  tick(releaseWaiting: (shard: Shard) => void): void {
+    for (const reads of this.#activeReads) reads.sweep();
+    for (const shard of this.#waitingForLeader) {
+      shard.leaderWaitQueue.sweep();
+      releaseWaiting(shard);
+      if (shard.leaderWaitQueue.isEmpty) this.#waitingForLeader.delete(shard);
     }
-    this.#serving.sweep();
-    this.#serving.resume();
+    this.#readExecutor.sweep();
+    this.#readExecutor.resume();
   }
 }

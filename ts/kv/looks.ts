@@ -3,21 +3,21 @@ import { FRAME, writeFrameHeader } from '../proto/frame.js';
 import { encodeScanRequest, type ScanRequest, SNAPSHOT } from '../proto/scan-frames.js';
 import type { GroupRange } from '../storage/index.js';
 
-const LEAST_PAGE = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, snapshot: SNAPSHOT.none };
+const MINIMAL_SCAN = { reverse: false, keysOnly: true, limit: 1, pageBytes: 1, snapshot: SNAPSHOT.none };
 
-export type LookMode = Pick<ScanRequest, 'linearizable' | 'minRevision'>;
+export type ProbeMode = Pick<ScanRequest, 'linearizable' | 'minRevision'>;
 
 /** Reads the revision on the leader, after a ReadIndex round. */
-export const NEWEST: LookMode = { linearizable: true, minRevision: 0 };
+export const LINEARIZABLE_PROBE: ProbeMode = { linearizable: true, minRevision: 0 };
 
 /** Returns the request frame of a probe. The probe is rejected unless the group still has all keys of `range`. */
-export function lookFrame(
+export function revisionProbeFrame(
   group: number,
-  place: Pick<GroupRange, 'start' | 'end'>,
-  mode: LookMode,
+  range: Pick<GroupRange, 'start' | 'end'>,
+  mode: ProbeMode,
   deadlineMs: number,
 ): Uint8Array {
-  const frame = encodeScanRequest({ ...LEAST_PAGE, ...mode, first: place.start, end: place.end });
+  const frame = encodeScanRequest({ ...MINIMAL_SCAN, ...mode, first: range.start, end: range.end });
   writeFrameHeader(frame, 0, FRAME.scan, group, 0, deadlineMs);
   return frame;
 }

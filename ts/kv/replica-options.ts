@@ -29,8 +29,8 @@ import { NoNetwork } from '../transport/no-network.js';
 import { TcpNetwork } from '../transport/tcp-network.js';
 import type { AccessPolicy } from './access/access.js';
 import type { UserOptions } from './access/user-desk.js';
-import type { Folder, Joined, Newcomer } from './data-folder.js';
-import { foundersOf } from './founders.js';
+import type { DataDirOptions, JoinResult, JoinRequest } from './data-folder.js';
+import { computeBootstrapId } from './founders.js';
 
 /** The node's external dependencies. Tests replace them to run in virtual time. */
 export interface Environment {
@@ -43,7 +43,7 @@ export interface Environment {
   readonly build: Build;
 }
 
-export interface ReplicaOptions {
+export interface KvNodeOptions {
   /** The data directory. Only one node can have it open at a time. */
   readonly dir: string;
   /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
@@ -56,7 +56,7 @@ export interface ReplicaOptions {
    * Sends a join request to a running cluster. Called only if the data directory does not record a completed join.
    * Replaces `id` and `peers`, and requires `peerListen`.
    */
-  readonly join?: ((newcomer: Newcomer, tls?: Tls) => Promise<Joined>) | undefined;
+  readonly join?: ((request: JoinRequest, tls?: Tls) => Promise<JoinResult>) | undefined;
   /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
   readonly clusterName?: string | undefined;
   /** The kind of cluster. Data directories and peers of another kind are rejected. Default: 'store'. */
@@ -95,10 +95,10 @@ export interface ReplicaOptions {
 }
 
 /** The validated options, with defaults filled in. */
-export interface Settings {
+export interface NodeSettings {
   /** Zero for a joining node, whose id comes from the cluster or the data directory. */
   readonly id: ReplicaId;
-  readonly founders: string;
+  readonly bootstrapId: string;
   /** The initial cluster. Empty for a standalone store or a joining node. */
   readonly peers: ReadonlyMap<ReplicaId, string>;
   /** The node's peer address. Empty if it accepts no peer connections. */
@@ -116,82 +116,82 @@ export interface Settings {
 }
 
 /** @param onProgress - Called when the storage engine has completed some work. */
-export function folderOf(o: ReplicaOptions, settings: Settings, onProgress: () => void): Folder {
-  const { id, founders, peers, listen: address, random, build, tls } = settings;
-  const open = o.environment?.openStorage ?? openStorage;
-  const { join, mustExist, kind } = o;
-  const options = {
-    ...o.storage,
-    dir: o.dir,
+export function dataDirOptionsOf(options: KvNodeOptions, settings: NodeSettings, onProgress: () => void): DataDirOptions {
+  const { id, bootstrapId, peers, listen: address, random, build, tls } = settings;
+  const open = options.environment?.openStorage ?? openStorage;
+  const { join, mustExist, kind } = options;
+  const storageOptions = {
+    ...options.storage,
+    dir: options.dir,
     trackIncarnations: address !== '',
     repair: address !== '', // log repair needs peers
     onProgress,
   };
   return {
     id,
-    founders,
+    bootstrapId,
     mustExist,
-    join: join && ((newcomer) => join(kind ? { ...newcomer, kind } : newcomer, tls)),
+    join: join && ((request) => join(kind ? { ...request, kind } : request, tls)),
     address,
-    peers: Math.max(0, peers.size - 1),
+    peerCount: Math.max(0, peers.size - 1),
     random,
     build,
-    open: (more) => open({ ...options, ...more }),
+    open: (identity) => open({ ...storageOptions, ...identity }),
   };
 }
 
 /**
  * Returns undefined if busy polling is disabled, or in virtual time, which does not advance while the event loop spins.
  */
-export function vigilOf({ storage, environment }: ReplicaOptions, clock: Clock): BusyPoller | undefined {
+export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
   const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
   if (micros === 0 || environment?.clock !== undefined) return undefined;
   return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().giveWay });
 }
 
 /** @throws EraftError (rejects) ERAFT_TLS */
-export async function tlsOf(
+export async function resolveTls(
   tls: TlsOptions | Tls,
-  { peers = {}, peerListen, logger = SILENT }: ReplicaOptions,
+  { peers = {}, peerListen, logger = SILENT }: KvNodeOptions,
 ): Promise<Tls> {
   const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
   return 'material' in tls ? tls : await loadTls(tls, { hasPeers, logger });
 }
 
 /** @throws EraftError ERAFT_CONFIG */
-export function checked(o: ReplicaOptions, tls?: Tls): Settings {
-  const peers = new Map(Object.entries(o.peers ?? {}).map(([id, address]) => [Number(id), address]));
-  const alone = peers.size === 0;
-  const id = o.join === undefined ? (o.id ?? (alone ? 1 : 0)) : 0;
-  if (o.join === undefined) checkIds(id, peers);
-  const limits = { ...DEFAULT_NODE_LIMITS, ...defined(o.limits ?? {}) };
-  const { electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs, heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs } = o;
+export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings {
+  const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
+  const hasNoPeers = peers.size === 0;
+  const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
+  if (options.join === undefined) validateNodeIds(id, peers);
+  const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
+  const { electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs, heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs } = options;
   const times = { electionTimeoutMs, heartbeatIntervalMs };
   validateNodeOptions(limits, times);
-  const keepAlive = o.keepAlive ?? true;
-  const clock = o.environment?.clock ?? systemClock({ keepAlive });
-  const random = o.environment?.random ?? Math.random;
-  const listen = o.peerListen ?? peers.get(id) ?? '';
-  if (listen !== '' || !alone) for (const address of [listen, ...peers.values()]) parseHostPort(address);
-  if (alone && listen !== '' && isWildcard(parseHostPort(listen).host)) {
-    const why = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
-    throw new EraftError('ERAFT_CONFIG', `${why}. Listen for peers on a specific address or host name of this machine`);
+  const keepAlive = options.keepAlive ?? true;
+  const clock = options.environment?.clock ?? systemClock({ keepAlive });
+  const random = options.environment?.random ?? Math.random;
+  const listen = options.peerListen ?? peers.get(id) ?? '';
+  if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
+  if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
+    const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
+    throw new EraftError('ERAFT_CONFIG', `${reason}. Listen for peers on a specific address or host name of this machine`);
   }
-  const tcp = { listen, peers, clock, random, logger: o.logger ?? SILENT, keepAlive, tls };
-  const network = (own: ReplicaId): Network => {
-    if (o.environment?.network !== undefined) return o.environment.network(own);
+  const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT, keepAlive, tls };
+  const network = (nodeId: ReplicaId): Network => {
+    if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
-    const fault = tls === undefined ? '' : whyNotNode(tls.material.node, own);
-    if (fault !== '') throw new EraftError('ERAFT_TLS', `the certificate ${fault}. Give this node its own certificate`);
-    return new TcpNetwork({ ...tcp, id: own, queueBytesMax: limits.peerQueueBytesMax });
+    const certificateProblem = tls === undefined ? '' : whyNotNode(tls.material.node, nodeId);
+    if (certificateProblem !== '') throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
+    return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
   };
-  const founders = foundersOf(o.clusterName ?? 'eraft', alone ? [id] : [...peers.keys()], o.kind);
-  const build = o.environment?.build ?? BUILD;
-  const { clientAddress = '', labels = {} } = o;
+  const bootstrapId = computeBootstrapId(options.clusterName ?? 'eraft', hasNoPeers ? [id] : [...peers.keys()], options.kind);
+  const build = options.environment?.build ?? BUILD;
+  const { clientAddress = '', labels = {} } = options;
   checkLabels(labels);
   return {
     id,
-    founders,
+    bootstrapId,
     peers,
     listen,
     tls,
@@ -203,12 +203,12 @@ export function checked(o: ReplicaOptions, tls?: Tls): Settings {
     random,
     network,
     build,
-    users: usersOf(o),
+    users: resolveUserOptions(options),
   };
 }
 
 /** Rejects a root token without `auth`, because it would suggest protection that does not exist. */
-function usersOf({ auth = false, rootToken, access, environment }: Partial<ReplicaOptions>): UserOptions {
+function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
   if (rootToken !== undefined) checkedToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
@@ -216,7 +216,7 @@ function usersOf({ auth = false, rootToken, access, environment }: Partial<Repli
   return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
 }
 
-function checkIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
+function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
   for (const peer of [id, ...peers.keys()]) {
     if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
       throw new EraftError(
@@ -233,6 +233,6 @@ function checkIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
   }
 }
 
-function defined<T extends object>(given: T): Partial<T> {
-  return Object.fromEntries(Object.entries(given).filter(([, value]) => value !== undefined)) as Partial<T>;
+function withoutUndefined<T extends object>(values: T): Partial<T> {
+  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>;
 }

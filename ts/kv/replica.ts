@@ -13,66 +13,66 @@ import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
 import { worstOf } from '../tls/status.js';
 import type { Tls } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
-import { openFolder } from './data-folder.js';
-import { leave } from './departure.js';
-import type { Pending } from './pending.js';
-import { checked, folderOf, type ReplicaOptions, tlsOf, vigilOf } from './replica-options.js';
+import { openDataDir } from './data-folder.js';
+import { prepareShutdown } from './departure.js';
+import type { PendingRequest } from './pending.js';
+import { resolveSettings, dataDirOptionsOf, type KvNodeOptions, resolveTls, createBusyPoller } from './replica-options.js';
 import { KvService, type LeaderHint } from './service.js';
 import { Counters, type MetricsSnapshot } from './status/metrics.js';
-import { shardsHere } from './status/shard-list.js';
+import { countLocalShards } from './status/shard-list.js';
 import type { NodeRole } from './status/status.js';
 import { VitalSigns } from './status/vital-signs.js';
 
-export type { Joined, Newcomer } from './data-folder.js';
-export type { Environment, ReplicaOptions } from './replica-options.js';
+export type { JoinResult, JoinRequest } from './data-folder.js';
+export type { Environment, KvNodeOptions } from './replica-options.js';
 
-export interface ReplicaEvents {
+export interface KvNodeEvents {
   leader: [leader: LeaderHint];
   state: [role: NodeRole, term: number];
   failed: [error: EraftError];
 }
 
 const INFLIGHT_BATCHES_MAX = 256;
-const HOLD_MS = 1_000_000;
+const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
 
 /**
  * A key-value node. Owns the storage engine, the peer network, `MultiRaft` and the service, from recovery to shutdown.
  */
-export class ReplicaNode {
+export class KvNode {
   readonly id: ReplicaId;
   readonly service: KvService;
-  readonly events: EventEmitter<ReplicaEvents>;
+  readonly events: EventEmitter<KvNodeEvents>;
   readonly tls: Tls | undefined;
   /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
   readonly certificates: Set<Tls>;
-  readonly #host: MultiRaft<Pending>;
+  readonly #multiRaft: MultiRaft<PendingRequest>;
   readonly #storage: Storage;
   readonly #network: Network;
   readonly #clock: Clock;
   readonly #counters: Counters;
   readonly #vitals: VitalSigns | undefined;
-  readonly #vigil: BusyPoller | undefined;
+  readonly #busyPoller: BusyPoller | undefined;
   #closing: Promise<void> | null = null;
   /** The callbacks of pending `ready` calls. */
-  readonly #waiting = new Set<(error: EraftError | null) => void>();
+  readonly #readyWaiters = new Set<(error: EraftError | null) => void>();
 
-  private constructor(parts: Parts, events: EventEmitter<ReplicaEvents>) {
-    this.id = parts.id;
-    this.service = parts.service;
+  private constructor(deps: KvNodeDeps, events: EventEmitter<KvNodeEvents>) {
+    this.id = deps.id;
+    this.service = deps.service;
     this.events = events;
-    this.tls = parts.tls;
-    this.certificates = parts.certificates;
-    this.#host = parts.host;
-    this.#storage = parts.storage;
-    this.#network = parts.network;
-    this.#clock = parts.clock;
-    this.#counters = parts.counters;
-    this.#vitals = parts.vitals;
-    this.#vigil = parts.vigil;
-    let known: LeaderHint = parts.service.leader;
-    parts.service.onLeaderChange((leader) => {
-      if (leader === known) return;
-      known = leader;
+    this.tls = deps.tls;
+    this.certificates = deps.certificates;
+    this.#multiRaft = deps.multiRaft;
+    this.#storage = deps.storage;
+    this.#network = deps.network;
+    this.#clock = deps.clock;
+    this.#counters = deps.counters;
+    this.#vitals = deps.vitals;
+    this.#busyPoller = deps.busyPoller;
+    let lastLeader: LeaderHint = deps.service.leader;
+    deps.service.onLeaderChange((leader) => {
+      if (leader === lastLeader) return;
+      lastLeader = leader;
       emitSafely(events, 'leader', leader);
     });
   }
@@ -84,13 +84,13 @@ export class ReplicaNode {
    * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
    *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
    */
-  static async open(options: ReplicaOptions): Promise<ReplicaNode> {
-    const settings = checked(options, options.tls && (await tlsOf(options.tls, options)));
+  static async open(options: KvNodeOptions): Promise<KvNode> {
+    const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
     let wake = (): void => undefined;
     const logger = options.logger ?? SILENT;
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
-    const { storage, joined } = await openFolder(folderOf(options, settings, () => wake()));
+    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
     try {
       const id = storage.identity.replica;
       if (joined !== undefined) logger.info('joined the cluster', { replica: id });
@@ -98,18 +98,18 @@ export class ReplicaNode {
         logger.info('ignoring the join option: the data directory already belongs to a cluster');
       const network = settings.network(id);
       const { limits, times, clientAddress, labels, build } = settings;
-      const founders = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
-      const vigil = vigilOf(options, clock);
-      const host = new MultiRaft<Pending>({
+      const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
+      const busyPoller = createBusyPoller(options, clock);
+      const multiRaft = new MultiRaft<PendingRequest>({
         id,
-        initialCluster: founders,
+        initialCluster,
         joined,
         metaGroupId: META_GROUP,
         storage,
         snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
         network,
         clock,
-        busyPoller: vigil,
+        busyPoller,
         random,
         logger,
         limits,
@@ -118,17 +118,17 @@ export class ReplicaNode {
         labels,
         build,
       });
-      wake = () => host.requestTurn();
-      const events = new EventEmitter<ReplicaEvents>();
+      wake = () => multiRaft.requestTurn();
+      const events = new EventEmitter<KvNodeEvents>();
       const counters = new Counters();
       const certificates = new Set(tls && [tls]);
       const vitals = options.environment?.clock
         ? undefined
-        : new VitalSigns({ host, clock, counters, storage, dir: options.dir });
+        : new VitalSigns({ multiRaft, clock, counters, storage, dir: options.dir });
       const service = new KvService({
-        host,
+        multiRaft,
         log: storage.log,
-        machine: storage.stateMachine,
+        stateMachine: storage.stateMachine,
         network,
         clock,
         random,
@@ -137,23 +137,23 @@ export class ReplicaNode {
         counters,
         tls,
         certificates,
-        replica: id,
+        nodeId: id,
         users: settings.users,
-        founders: storage.identity.founders,
+        bootstrapId: storage.identity.founders,
         version: build.version,
         vitals,
         segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
-        viewsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
-        viewIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
+        readSnapshotsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
+        readSnapshotIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
         inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
-        onState: (role, term) => emitSafely(events, 'state', role, term),
+        onRoleChange: (role, term) => emitSafely(events, 'state', role, term),
         onFailed: (error) => emitSafely(events, 'failed', error),
       });
-      const node = new ReplicaNode(
-        { id, service, host, storage, network, clock, counters, vitals, vigil, tls, certificates },
+      const node = new KvNode(
+        { id, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
         events,
       );
-      await host.start(service.desks);
+      await multiRaft.start(service.desks);
       return node;
     } catch (error) {
       await storage.close();
@@ -173,28 +173,28 @@ export class ReplicaNode {
    */
   ready(timeoutMs?: number): Promise<void> {
     return new Promise((resolve, reject) => {
-      const hold = setInterval(() => undefined, HOLD_MS); // a pending call keeps the process running
+      const keepAlive = setInterval(() => undefined, KEEP_ALIVE_INTERVAL_MS); // a pending call keeps the process running
       const settle = (error: EraftError | null): void => {
-        clearInterval(hold);
-        this.#waiting.delete(settle);
-        stopListening();
+        clearInterval(keepAlive);
+        this.#readyWaiters.delete(settle);
+        unsubscribe();
         this.events.off('failed', settle);
         timer?.cancel();
         if (error === null) resolve();
         else reject(error);
       };
-      const late = (): void =>
-        settle(new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${this.service.whyNoLeader}`));
-      const timer = timeoutMs === undefined ? null : this.#clock.after(timeoutMs, late);
-      const look = (): void => {
-        if (this.service.isLed && this.clusterId !== '') settle(null);
+      const onTimeout = (): void =>
+        settle(new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${this.service.noLeaderReason}`));
+      const timer = timeoutMs === undefined ? null : this.#clock.after(timeoutMs, onTimeout);
+      const checkReady = (): void => {
+        if (this.service.canReachLeader && this.clusterId !== '') settle(null);
       };
-      const stopListening = this.service.onLeaders(look);
+      const unsubscribe = this.service.onLeaderReachability(checkReady);
       this.events.once('failed', settle);
-      this.#waiting.add(settle);
-      if (this.#host.failure !== null) settle(this.#host.failure);
-      else if (this.#closing !== null) settle(closed(false));
-      else this.service.whenFormed(look);
+      this.#readyWaiters.add(settle);
+      if (this.#multiRaft.failure !== null) settle(this.#multiRaft.failure);
+      else if (this.#closing !== null) settle(closedError(false));
+      else this.service.whenFormed(checkReady);
     });
   }
 
@@ -202,20 +202,20 @@ export class ReplicaNode {
    * Makes the meta group apply committed entries immediately. Calls `onApplied`, in the same turn, whenever stale reads
    * can see new data.
    */
-  readAlong(onApplied: () => void): void {
-    let told = -1;
-    this.#host.group.appliedObserver = (applied) => {
-      if (applied !== told) onApplied();
-      told = applied;
+  applyEagerly(onApplied: () => void): void {
+    let notifiedIndex = -1;
+    this.#multiRaft.group.appliedObserver = (applied) => {
+      if (applied !== notifiedIndex) onApplied();
+      notifiedIndex = applied;
     };
   }
 
   metrics(): MetricsSnapshot {
-    const { entryCounts, groups } = this.#host;
-    const { raft, applier } = this.#host.group;
-    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#host.progress;
+    const { entryCounts, groups } = this.#multiRaft;
+    const { raft, applier } = this.#multiRaft.group;
+    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
     const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
-    const down = this.#closing !== null || this.#host.failure !== null;
+    const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
     return {
       role: this.service.role,
       term: raft.term,
@@ -223,23 +223,23 @@ export class ReplicaNode {
       commitIndex: raft.commit,
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
-      revision: down ? 0 : this.#storage.stateMachine.revision(META_GROUP),
-      ...(down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(this.#host, this.#storage.stateMachine)),
+      revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
+      ...(isDown ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
       shardsLeaderless: groups.filter(
-        (each) => each.id !== META_GROUP && each.applier.applied > 0 && each.raft.leader === 0,
+        (replica) => replica.id !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
       ).length,
       logBytes,
       storeBytes,
       queuedBytes,
       diskFull: diskFull ? 1 : 0,
-      logDamaged: this.#host.isRepairingLog ? 1 : 0,
+      logDamaged: this.#multiRaft.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
-      polledSeconds: (this.#vigil?.polledMs ?? 0) / 1e3,
+      busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,
       ...worstOf(this.certificates),
       ...counts,
-      ...this.#vitals?.machine(),
-      committedRecords: entryCounts.committed,
-      appliedRecords: entryCounts.applied,
+      ...this.#vitals?.resourceUsage(),
+      committedEntries: entryCounts.committed,
+      appliedEntries: entryCounts.applied,
       rejected: { ...rejected },
       ...this.service.gauges,
       commitSeconds: commitSeconds.snapshot(),
@@ -247,9 +247,9 @@ export class ReplicaNode {
       peers: this.#network
         .counters()
         .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
-      ...this.#host.snapshots.counts(down ? null : this.#host.snapshots.latest),
+      ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
       snapshotInstalling: groups.some((group) => group.raft.installing) ? 1 : 0,
-      storage: down ? undefined : this.#storage.stats(),
+      storage: isDown ? undefined : this.#storage.stats(),
     };
   }
 
@@ -260,8 +260,8 @@ export class ReplicaNode {
    *
    * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
    */
-  handOver(): Promise<boolean> {
-    return leave(this.#host, this.service, this.#clock);
+  transferLeadership(): Promise<boolean> {
+    return prepareShutdown(this.#multiRaft, this.service, this.#clock);
   }
 
   /**
@@ -270,8 +270,8 @@ export class ReplicaNode {
    *
    * @param handOver - Whether to transfer leadership first, which takes at most two election timeouts. Default: true.
    */
-  close({ handOver = true }: { readonly handOver?: boolean } = {}): Promise<void> {
-    this.#closing ??= this.#close(handOver);
+  close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
+    this.#closing ??= this.#close(transferLeadership);
     return this.#closing;
   }
 
@@ -279,31 +279,31 @@ export class ReplicaNode {
     return this.close();
   }
 
-  async #close(handOver: boolean): Promise<void> {
-    for (const settle of this.#waiting) settle(closed(false));
-    if (handOver) await this.handOver();
-    this.#host.stop();
-    this.service.desks.close(closed);
+  async #close(transferLeadership: boolean): Promise<void> {
+    for (const settle of this.#readyWaiters) settle(closedError(false));
+    if (transferLeadership) await this.transferLeadership();
+    this.#multiRaft.stop();
+    this.service.desks.close(closedError);
     this.#network.flush();
     await this.#network.close();
     await this.#storage.close();
   }
 }
 
-function closed(inDoubt: boolean): EraftError {
+function closedError(inDoubt: boolean): EraftError {
   return new EraftError('ERAFT_CLOSED', 'the node is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
 }
 
-interface Parts {
+interface KvNodeDeps {
   readonly id: ReplicaId;
   readonly service: KvService;
-  readonly host: MultiRaft<Pending>;
+  readonly multiRaft: MultiRaft<PendingRequest>;
   readonly storage: Storage;
   readonly network: Network;
   readonly clock: Clock;
   readonly counters: Counters;
   readonly vitals: VitalSigns | undefined;
-  readonly vigil: BusyPoller | undefined;
+  readonly busyPoller: BusyPoller | undefined;
   readonly tls: Tls | undefined;
   readonly certificates: Set<Tls>;
 }

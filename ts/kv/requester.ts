@@ -2,28 +2,28 @@ import type { Room } from '../base/room.js';
 import type { Caller } from './access/access.js';
 
 /** The sender of a request: a client connection, a forwarding peer, or an in-process client. */
-export interface Requester extends Reader {
+export interface Requester extends ResponseSink {
   /**
    * Delivers one whole response frame (header and body). The frame is valid only during the call, so copy it or send it
    * immediately. Must not throw.
    */
   reply(frame: Uint8Array): void;
   /** The sink that this requester shares with others. If absent, the requester is its own sink. */
-  readonly reader?: Reader;
+  readonly sink?: ResponseSink;
   /** The caller that the listener has authenticated. */
   readonly caller?: Caller | undefined;
 }
 
 /** A destination for responses, to which backpressure applies. */
-export interface Reader {
+export interface ResponseSink {
   /** False after a disconnect. No further responses are sent. */
   readonly alive: boolean;
   /**
    * The size of read responses that the sink can accept now. A read that does not fit waits until
    * `KvService.resumeReads` is called, or a tick finds capacity. If absent, any size is accepted.
    */
-  readonly room?: Room;
+  readonly sendCapacity?: Room;
 }
 
 /** A requester that ignores the response. */
-export const NOBODY: Requester = { alive: true, reply: () => undefined };
+export const DISCARD_RESPONSE: Requester = { alive: true, reply: () => undefined };

@@ -2,16 +2,16 @@ import type { EraftError } from '../base/errors.js';
 import type { Tls } from '../tls/tls.js';
 import type { UserOptions } from './access/user-desk.js';
 import type { KvContext } from './context.js';
-import type { GreetingOptions } from './routing/greeting.js';
-import type { ReplicaStatus } from './status/status.js';
+import type { HandshakeOptions } from './routing/greeting.js';
+import type { NodeStatus } from './status/status.js';
 import type { VitalSigns } from './status/vital-signs.js';
 
 export interface KvServiceOptions
-  extends Omit<KvContext, 'ask' | 'again' | 'isLed' | 'reject' | 'notLeader'>,
-    GreetingOptions {
+  extends Omit<KvContext, 'submit' | 'reroute' | 'hasLeader' | 'reject' | 'rejectNotLeader'>,
+    HandshakeOptions {
   readonly users: UserOptions;
   /** The bootstrap id stored in the data directory. */
-  readonly founders: string;
+  readonly bootstrapId: string;
   /** The TLS configurations of all listeners. */
   readonly certificates: ReadonlySet<Tls>;
   /** Undefined in virtual time, where measurements of the real machine would break determinism. */
@@ -19,10 +19,10 @@ export interface KvServiceOptions
   /** The size of a WAL segment. */
   readonly segmentBytes: number;
   /** The maximum number of open read snapshots. */
-  readonly viewsMax: number;
+  readonly readSnapshotsMax: number;
   /** The idle time after which a read snapshot is released. */
-  readonly viewIdleMs: number;
+  readonly readSnapshotIdleMs: number;
   /** Called when the node's role or term in the meta group changes. */
-  readonly onState: (role: ReplicaStatus['role'], term: number) => void;
+  readonly onRoleChange: (role: NodeStatus['role'], term: number) => void;
   readonly onFailed: (error: EraftError) => void;
 }

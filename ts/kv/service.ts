@@ -21,76 +21,76 @@
 import type { Bytes } from '../base/bytes.js';
 import type { MultiRaft } from '../host/host.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Access } from './access/access.js';
-import type { SnapshotDesk } from './backups/snapshot-desk.js';
+import type { AccessControl } from './access/access.js';
+import type { SnapshotHandler } from './backups/snapshot-desk.js';
 import { Desks } from './desks.js';
-import type { Pending } from './pending.js';
-import type { Peeked, Peeks } from './reads/peeks.js';
+import type { PendingRequest } from './pending.js';
+import type { CachedValue, CachedReads } from './reads/peeks.js';
 import type { Requester } from './requester.js';
 import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
 import type { KvServiceOptions } from './service-options.js';
 import type { Gauges } from './status/metrics.js';
-import type { ClusterStatus, ReplicaStatus } from './status/status.js';
+import type { ClusterStatus, NodeStatus } from './status/status.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
-const STATUS_MS = 1_000;
+const STATUS_TIMEOUT_MS = 1_000;
 
 /** The service, as a node's listeners use it. */
 export class KvService {
-  readonly replica: ReplicaId;
+  readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
-  readonly access: Access;
+  readonly access: AccessControl;
   /** The internals of the service. For use by `KvNode` only. */
   readonly desks: Desks;
-  readonly #host: MultiRaft<Pending>;
+  readonly #multiRaft: MultiRaft<PendingRequest>;
 
   constructor(options: KvServiceOptions) {
-    this.replica = options.replica;
+    this.nodeId = options.nodeId;
     this.desks = new Desks(options);
     this.access = this.desks.users.access;
-    this.#host = options.host;
+    this.#multiRaft = options.multiRaft;
   }
 
-  get snapshots(): SnapshotDesk {
+  get snapshots(): SnapshotHandler {
     return this.desks.snapshots;
   }
 
-  get peeks(): Peeks {
-    return this.desks.peeks;
+  get cachedReads(): CachedReads {
+    return this.desks.cachedReads;
   }
 
   /** Empty until the cluster has formed. */
   get clusterId(): string {
-    return this.#host.membership.clusterId;
+    return this.#multiRaft.membership.clusterId;
   }
 
   get leader(): LeaderHint {
-    return this.desks.leaders.ofCluster.leader;
+    return this.desks.leaders.metaGroupHints.leader;
   }
 
   /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
-  get isLed(): boolean {
-    return this.desks.leaders.isAnyReached;
+  get canReachLeader(): boolean {
+    return this.desks.leaders.canReachAnyLeader;
   }
 
   get shardCount(): number {
-    return this.#host.shardMap.shards.length;
+    return this.#multiRaft.shardMap.shards.length;
   }
 
   /** The groups that this node leads and that have keys with a TTL. */
-  get timedGroups(): number[] {
-    return [...this.desks.shards.all].filter(([, { expiry }]) => expiry.isCounting).map(([group]) => group);
+  get groupsWithTtls(): number[] {
+    return [...this.desks.shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
   }
 
   /** Returns whether the store is split and the shard of `key` has no known leader. */
-  isLeaderless(key: Bytes): boolean {
-    return this.desks.leaders.isLeaderless(key);
+  isShardLeaderless(key: Bytes): boolean {
+    return this.desks.leaders.isShardLeaderless(key);
   }
 
   /** The client addresses of the members, as a comma-separated list of `host:port`. */
   get endpoints(): string {
-    return this.desks.leaders.ofCluster.endpoints;
+    return this.desks.leaders.metaGroupHints.endpoints;
   }
 
   /**
@@ -98,12 +98,12 @@ export class KvService {
    * no clients.
    */
   advertise(address: string): void {
-    this.#host.advertiseClientAddress(address);
-    this.desks.leaders.followAddresses();
+    this.#multiRaft.advertiseClientAddress(address);
+    this.desks.leaders.refreshAddresses();
   }
 
-  addToStatus(fields: () => object): void {
-    this.desks.board.more = fields;
+  setExtraStatusFields(fields: () => object): void {
+    this.desks.statusCollector.extraFields = fields;
   }
 
   /**
@@ -111,12 +111,12 @@ export class KvService {
    * unsubscribes.
    */
   onLeaderChange(listener: LeaderListener): () => void {
-    return this.desks.leaders.ofCluster.listen(listener);
+    return this.desks.leaders.metaGroupHints.subscribe(listener);
   }
 
   /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
-  onLeaders(listener: () => void): () => void {
-    return this.desks.leaders.listen(listener);
+  onLeaderReachability(listener: () => void): () => void {
+    return this.desks.leaders.subscribe(listener);
   }
 
   /**
@@ -124,62 +124,62 @@ export class KvService {
    *
    * @param shouldRetry - Called before each retry while a leader is unavailable.
    */
-  backup(goOn: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
-    return this.desks.bytes.all(goOn);
+  backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
+    return this.desks.backupSource.streamAll(shouldRetry);
   }
 
   /** Explains why the meta group has no leader, for use in timeout errors. */
-  get whyNoLeader(): string {
-    return this.desks.leaders.whyNone;
+  get noLeaderReason(): string {
+    return this.desks.leaders.noLeaderReason;
   }
 
   /** Calls `callback` once the cluster has an id, or immediately if it already has one. */
-  whenFormed(run: () => void): void {
-    this.desks.greetings.whenFormed(run);
+  whenFormed(callback: () => void): void {
+    this.desks.handshakes.whenFormed(callback);
   }
 
-  get role(): ReplicaStatus['role'] {
-    return this.desks.board.role;
+  get role(): NodeStatus['role'] {
+    return this.desks.statusCollector.role;
   }
 
-  status(): ReplicaStatus {
-    return this.desks.board.own();
+  status(): NodeStatus {
+    return this.desks.statusCollector.localStatus();
   }
 
   /**
    * Collects the status of every node over the peer connections. Nodes that do not respond in time are marked
    * unreachable. Never rejects.
    */
-  clusterStatus(timeoutMs = STATUS_MS): Promise<ClusterStatus> {
-    return this.desks.board.cluster(timeoutMs);
+  clusterStatus(timeoutMs = STATUS_TIMEOUT_MS): Promise<ClusterStatus> {
+    return this.desks.statusCollector.clusterStatus(timeoutMs);
   }
 
   /** Returns only the `nodes` of the cluster status, which is much cheaper if there are many shards. */
-  replicaStatuses(): Promise<readonly ReplicaStatus[]> {
-    return this.desks.board.replicas(STATUS_MS);
+  nodeStatuses(): Promise<readonly NodeStatus[]> {
+    return this.desks.statusCollector.nodeStatuses(STATUS_TIMEOUT_MS);
   }
 
   /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
-    return this.desks.shards.gauges(this.desks.forwards.count);
+    return this.desks.shards.gauges(this.desks.forwarder.pendingCount);
   }
 
   /**
    * Handles one client frame, which is valid only during the call. Responses are sent to `requester`, usually in a
    * later turn. An invalid frame causes an error response, not an exception.
    */
-  handle(frame: Uint8Array, from: Requester): void {
-    this.desks.router.take(frame, from);
+  handle(frame: Uint8Array, requester: Requester): void {
+    this.desks.router.handle(frame, requester);
   }
 
   /** Resumes the reads that were paused by backpressure. Call it when a requester's send capacity has grown. */
-  resume(): void {
-    this.desks.shards.resume();
+  resumeReads(): void {
+    this.desks.shards.resumeReads();
   }
 
   /** See `CachedReads.getCached`. */
-  peek(key: Bytes): Peeked {
-    this.desks.router.demandOpen();
-    return this.desks.peeks.peek(key);
+  getCached(key: Bytes): CachedValue {
+    this.desks.router.assertOpen();
+    return this.desks.cachedReads.getCached(key);
   }
 }

@@ -3,93 +3,93 @@ import type { RaftDriver } from '../host/group.js';
 import type { ReplicaListener } from '../host/group-listener.js';
 import type { PendingRecord } from '../host/log/proposals.js';
 import type { KvContext } from './context.js';
-import { Expiry } from './expiry.js';
-import { Loans } from './loans/loans.js';
-import type { Gauge, Pending } from './pending.js';
-import { Reads, type ReadsShared } from './reads/reads.js';
-import type { Results } from './results.js';
+import { KeyExpiry } from './expiry.js';
+import { Transactions } from './loans/loans.js';
+import type { RequestBudget, PendingRequest } from './pending.js';
+import { ReadQueue, type SharedReadState } from './reads/reads.js';
+import type { ResultDispatcher } from './results.js';
 import { LeaderHints } from './routing/leader-hints.js';
-import { WaitingForLeader } from './routing/waiting.js';
-import { Meter } from './splitting/meter.js';
+import { LeaderWaitQueue } from './routing/waiting.js';
+import { LoadMeter } from './splitting/meter.js';
 import { ChangeFeed } from './watches/change-feed.js';
-import { type WriteGauges, Writes } from './writes.js';
+import { type WriteBudgets, WritePipeline } from './writes.js';
 
-const GONE = 'the replica that was handling the write moved to another node. The write may have been applied';
+const REPLICA_MOVED_MESSAGE = 'the replica that was handling the write moved to another node. The write may have been applied';
 
 /** The state that all shards of a node share. The budgets apply to all shards together. */
-export interface ShardsShared extends WriteGauges {
-  readonly waiting: Gauge;
+export interface SharedShardState extends WriteBudgets {
+  readonly leaderWaitBudget: RequestBudget;
   /** The budget for requests that wait for locked keys, or for keys from other shards. */
-  readonly keyless: Gauge;
-  readonly watchers: Gauge;
+  readonly lockWaitBudget: RequestBudget;
+  readonly watcherBudget: RequestBudget;
   /** Registers a shard that has requests waiting for a leader. It stays registered until its queue is empty. */
-  readonly expectLeader: (shard: Shard) => void;
-  readonly reads: ReadsShared;
-  readonly results: Results;
+  readonly markWaitingForLeader: (shard: Shard) => void;
+  readonly reads: SharedReadState;
+  readonly results: ResultDispatcher;
 }
 
 /** The service's state for one local replica: its pending writes, reads, transactions and watches. */
-export class Shard implements ReplicaListener<Pending> {
-  readonly group: RaftDriver<Pending>;
-  readonly writes: Writes;
-  readonly reads: Reads;
-  readonly loans: Loans;
+export class Shard implements ReplicaListener<PendingRequest> {
+  readonly replica: RaftDriver<PendingRequest>;
+  readonly writes: WritePipeline;
+  readonly reads: ReadQueue;
+  readonly transactions: Transactions;
   /** Holds the requests that need the group's leader while none is available. */
-  readonly waiting: WaitingForLeader;
-  readonly hints: LeaderHints;
-  readonly meter: Meter;
+  readonly leaderWaitQueue: LeaderWaitQueue;
+  readonly leaderHints: LeaderHints;
+  readonly meter: LoadMeter;
   readonly #context: KvContext;
-  readonly #shared: ShardsShared;
-  readonly expiry: Expiry;
+  readonly #shared: SharedShardState;
+  readonly expiry: KeyExpiry;
   /** Null until the first watch. */
-  #feed: ChangeFeed | null = null;
+  #changeFeed: ChangeFeed | null = null;
 
-  constructor(context: KvContext, shared: ShardsShared, group: RaftDriver<Pending>) {
-    this.group = group;
-    this.meter = new Meter(context.random);
-    this.writes = new Writes(context, group, shared, this.meter);
-    this.loans = new Loans({ context, group, writes: this.writes, gauge: shared.keyless });
-    this.expiry = new Expiry(context, group);
-    this.reads = new Reads(context, group, shared.reads, this.expiry, this.meter);
-    this.waiting = new WaitingForLeader(context, shared.waiting, () => shared.expectLeader(this));
-    this.hints = new LeaderHints(context.host.membership.id, group.id);
+  constructor(context: KvContext, shared: SharedShardState, replica: RaftDriver<PendingRequest>) {
+    this.replica = replica;
+    this.meter = new LoadMeter(context.random);
+    this.writes = new WritePipeline(context, replica, shared, this.meter);
+    this.transactions = new Transactions({ context, replica, writes: this.writes, lockWaitBudget: shared.lockWaitBudget });
+    this.expiry = new KeyExpiry(context, replica);
+    this.reads = new ReadQueue(context, replica, shared.reads, this.expiry, this.meter);
+    this.leaderWaitQueue = new LeaderWaitQueue(context, shared.leaderWaitBudget, () => shared.markWaitingForLeader(this));
+    this.leaderHints = new LeaderHints(context.multiRaft.membership.id, replica.id);
     this.#context = context;
     this.#shared = shared;
   }
 
-  get feed(): ChangeFeed {
-    const { reads, watchers } = this.#shared;
-    this.#feed ??= new ChangeFeed(this.#context, this.group, reads.serving, watchers);
-    return this.#feed;
+  get changeFeed(): ChangeFeed {
+    const { reads, watcherBudget } = this.#shared;
+    this.#changeFeed ??= new ChangeFeed(this.#context, this.replica, reads.executor, watcherBudget);
+    return this.#changeFeed;
   }
 
   onApplied(): void {
     this.expiry.onApplied();
-    this.loans.onApplied();
-    this.#feed?.onApplied();
+    this.transactions.onApplied();
+    this.#changeFeed?.onApplied();
   }
 
   beforeLeadershipTransfer(): void {
-    this.expiry.keepTime();
+    this.expiry.persistLogTime();
   }
 
-  onProposed(index: number, term: number, record: PendingRecord<Pending>): void {
+  onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     this.writes.onProposed(index, term, record);
-    this.loans.onProposed(index, record.waiters);
-    this.#shared.results.expect(this.writes);
+    this.transactions.onProposed(index, record.waiters);
+    this.#shared.results.markWaiting(this.writes);
   }
 
-  onNotProposed(record: PendingRecord<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
-    this.loans.onProposed(this.group.raft.lastIndex, record.waiters);
-    this.writes.onNotProposed(record, why);
+  onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
+    this.transactions.onProposed(this.replica.raft.lastIndex, record.waiters);
+    this.writes.onNotProposed(record, reason);
   }
 
-  onReadIndex(context: number, index: number): void {
-    this.reads.onRead(context, index);
+  onReadIndex(readId: number, index: number): void {
+    this.reads.onRead(readId, index);
   }
 
-  onReadAborted(context: number): void {
-    this.reads.onReadLost(context);
+  onReadAborted(readId: number): void {
+    this.reads.onReadLost(readId);
   }
 
   wantsResults(from: number, to: number): boolean {
@@ -98,21 +98,21 @@ export class Shard implements ReplicaListener<Pending> {
 
   /** Called when the replica's role, term or leader has changed. */
   onRole(): void {
-    const { raft, changes } = this.group;
-    if (raft.role !== 'leader') changes.failAll(() => this.hints.notLeader());
-    this.writes.lose(raft.role === 'leader', raft.term);
-    if (raft.role !== 'leader') this.loans.stop();
+    const { raft, changes } = this.replica;
+    if (raft.role !== 'leader') changes.failAll(() => this.leaderHints.notLeaderError());
+    this.writes.onLeadershipChange(raft.role === 'leader', raft.term);
+    if (raft.role !== 'leader') this.transactions.stop();
   }
 
   /** Fails all pending requests, because the replica has been removed from this node. */
-  leave(): void {
-    this.writes.lose(false, Number.POSITIVE_INFINITY);
-    this.failAll((inDoubt) => (inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', GONE) : this.hints.notLeader()));
+  onRemoved(): void {
+    this.writes.onLeadershipChange(false, Number.POSITIVE_INFINITY);
+    this.failAll((inDoubt) => (inDoubt ? new EraftError('ERAFT_OUTCOME_UNKNOWN', REPLICA_MOVED_MESSAGE) : this.leaderHints.notLeaderError()));
   }
 
-  failAll(error: (inDoubt: boolean) => EraftError): void {
-    for (const part of [this.writes, this.reads, this.waiting, this.#feed]) part?.failAll(error);
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    for (const component of [this.writes, this.reads, this.leaderWaitQueue, this.#changeFeed]) component?.failAll(makeError);
     this.expiry.stop();
-    this.loans.stop();
+    this.transactions.stop();
   }
 }

@@ -7,27 +7,27 @@ import { u32At } from '../proto/integers.js';
 import { nodeOf } from '../proto/replica-ids.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { KvContext } from './context.js';
-import type { Gauge, Pending } from './pending.js';
-import type { Meter } from './splitting/meter.js';
+import type { RequestBudget, PendingRequest } from './pending.js';
+import type { LoadMeter } from './splitting/meter.js';
 
 const BATCH_PREFIX_BYTES = 8; // a u32 length and four zero bytes
 
 /** The write budgets, which all groups of a node share. */
-export interface WriteGauges {
-  readonly proposals: Gauge;
+export interface WriteBudgets {
+  readonly proposalBudget: RequestBudget;
   /**
    * The budget for two-phase commit steps, which are bounded by the client batches that cause them. It is separate from
    * the proposal budget: with one shared budget, waiting batches could starve the steps that unblock them.
    */
-  readonly loanSteps: Gauge;
+  readonly txnStepBudget: RequestBudget;
 }
 
 /** A log entry that this replica proposed, and the requests that wait for its results. */
-interface Proposed {
+interface ProposedEntry {
   readonly index: number;
   readonly term: number;
-  readonly waiters: readonly Pending[];
-  readonly since: number;
+  readonly waiters: readonly PendingRequest[];
+  readonly proposedAt: number;
 }
 
 /**
@@ -37,43 +37,43 @@ interface Proposed {
  * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
  * another leader's entry at an index where it had proposed its own.
  */
-export class Writes {
-  readonly #gauges: WriteGauges;
-  readonly #meter: Meter;
+export class WritePipeline {
+  readonly #budgets: WriteBudgets;
+  readonly #meter: LoadMeter;
   readonly #context: KvContext;
-  readonly #group: RaftDriver<Pending>;
-  #proposed: (Proposed | undefined)[] = [];
+  readonly #replica: RaftDriver<PendingRequest>;
+  #proposed: (ProposedEntry | undefined)[] = [];
   #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
 
-  constructor(context: KvContext, group: RaftDriver<Pending>, gauges: WriteGauges, meter: Meter) {
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
     this.#meter = meter;
     this.#context = context;
-    this.#group = group;
-    this.#gauges = gauges;
+    this.#replica = replica;
+    this.#budgets = budgets;
   }
 
   /**
    * Adds a write frame to this turn's proposal. Returns false if it rejected the request. `frame` is valid only during
    * the call.
    */
-  take(frame: Uint8Array, pending: Pending): boolean {
-    const commands = this.admit(frame, pending, pending.isOfLoan ? this.#gauges.loanSteps : this.#gauges.proposals);
+  propose(frame: Uint8Array, pending: PendingRequest): boolean {
+    const commands = this.admit(frame, pending, pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget);
     if (commands === 0) return false;
-    pending.fate = 'in-doubt';
-    this.#group.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
+    pending.dispatchState = 'in-doubt';
+    this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
     this.#context.counters.proposedBatches++;
-    this.#meter.onWrite(frame, pending.isOfLoan ? 0 : commands);
-    this.#group.onCommandsAdded();
+    this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commands);
+    this.#replica.onCommandsAdded();
     return true;
   }
 
   /**
    * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
    */
-  admit(frame: Uint8Array, pending: Pending, gauge: Gauge): number {
-    const refusal = whyNoRoom(this.#group.raft.roomless) ?? whyTooMuch(gauge, frame);
-    if (refusal !== null) {
-      this.#context.reject(pending, refusal);
+  admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
+    const error = diskFullError(this.#replica.raft.roomless) ?? overloadError(budget, frame);
+    if (error !== null) {
+      this.#context.reject(pending, error);
       return 0;
     }
     const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
@@ -82,22 +82,22 @@ export class Writes {
       this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }
-    pending.charge(gauge, frame.length);
+    pending.charge(budget, frame.length);
     return commands;
   }
 
-  onProposed(index: number, term: number, record: PendingRecord<Pending>): void {
+  onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
     const { counters, clock } = this.#context;
     counters.proposals++;
     counters.proposedCommands += record.commands;
     counters.proposedBytes += record.end - record.start;
     counters.batchCommands.observe(record.commands);
-    this.#proposed.push({ index, term, waiters: record.waiters, since: clock.now() });
+    this.#proposed.push({ index, term, waiters: record.waiters, proposedAt: clock.now() });
   }
 
-  onNotProposed(record: PendingRecord<Pending>, why: 'not-leader' | 'uncommitted-limit'): void {
+  onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
     for (const pending of record.waiters) {
-      if (why === 'not-leader') this.#context.notLeader(pending);
+      if (reason === 'not-leader') this.#context.rejectNotLeader(pending);
       else
         this.#context.reject(
           pending,
@@ -110,7 +110,7 @@ export class Writes {
   }
 
   /** True if a proposed entry is still waiting for its results. */
-  get waits(): boolean {
+  get hasPendingProposals(): boolean {
     return this.#head < this.#proposed.length;
   }
 
@@ -129,9 +129,9 @@ export class Writes {
   /**
    * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batches` results, beginning at `start`.
    */
-  onResults(index: number, term: number, slab: Uint8Array, start: number, batches: number): void {
-    const proposed = this.#take(index, term);
-    if (proposed !== undefined) this.#answerRecord(proposed, slab, start, batches);
+  onResults(index: number, term: number, buffer: Uint8Array, start: number, batches: number): void {
+    const proposed = this.#dequeue(index, term);
+    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batches);
   }
 
   /**
@@ -139,32 +139,32 @@ export class Writes {
    * whether they commit. Proposals that are already committed and locally durable are kept: they will be applied here
    * under any leader, unless the disk is unhealthy.
    */
-  lose(leads: boolean, term: number): void {
-    const { raft } = this.#group;
-    const certain = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
-    const kept: Proposed[] = [];
+  onLeadershipChange(isLeader: boolean, term: number): void {
+    const { raft } = this.#replica;
+    const safeIndex = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
+    const kept: ProposedEntry[] = [];
     for (let i = this.#head; i < this.#proposed.length; i++) {
       const proposed = this.#proposed[i];
       if (proposed === undefined) continue;
-      const { index, term: proposedIn } = proposed;
-      if (leads && proposedIn === term) kept.push(proposed);
-      else if (index <= certain && raft.termAt(index) === proposedIn) kept.push(proposed);
-      else this.#doubt(proposed);
+      const { index, term: proposalTerm } = proposed;
+      if (isLeader && proposalTerm === term) kept.push(proposed);
+      else if (index <= safeIndex && raft.termAt(index) === proposalTerm) kept.push(proposed);
+      else this.#rejectOutcomeUnknown(proposed);
     }
     this.#proposed = kept;
     this.#head = 0;
   }
 
-  failAll(error: (inDoubt: boolean) => EraftError): void {
-    for (const proposed of this.#proposed) for (const pending of proposed?.waiters ?? []) pending.fail(error(true));
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    for (const proposed of this.#proposed) for (const pending of proposed?.waiters ?? []) pending.fail(makeError(true));
     this.#proposed = [];
     this.#head = 0;
-    for (const { waiters } of this.#group.proposals.abandon()) {
-      for (const pending of waiters) pending.fail(error(false));
+    for (const { waiters } of this.#replica.proposals.abandon()) {
+      for (const pending of waiters) pending.fail(makeError(false));
     }
   }
 
-  #doubt({ waiters }: Proposed): void {
+  #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {
     const message = 'leadership was lost while the write was in progress. The write may have been applied';
     for (const pending of waiters) this.#context.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
   }
@@ -173,57 +173,57 @@ export class Writes {
    * Removes and returns the proposal for the entry (`index`, `term`), if this replica proposed it. Earlier or
    * overwritten proposals fail with an unknown outcome.
    */
-  #take(index: number, term: number): Proposed | undefined {
-    let first = this.#proposed[this.#head];
-    while (first !== undefined && (first.index < index || (first.index === index && first.term !== term))) {
-      this.#doubt(first);
+  #dequeue(index: number, term: number): ProposedEntry | undefined {
+    let oldest = this.#proposed[this.#head];
+    while (oldest !== undefined && (oldest.index < index || (oldest.index === index && oldest.term !== term))) {
+      this.#rejectOutcomeUnknown(oldest);
       this.#proposed[this.#head++] = undefined;
-      first = this.#proposed[this.#head];
+      oldest = this.#proposed[this.#head];
     }
-    if (first === undefined || first.index !== index) return undefined;
+    if (oldest === undefined || oldest.index !== index) return undefined;
     this.#proposed[this.#head++] = undefined;
     if (this.#head > 1024 && this.#head * 2 > this.#proposed.length) {
       this.#proposed = this.#proposed.slice(this.#head);
       this.#head = 0;
     }
-    return first;
+    return oldest;
   }
 
   /**
    * Sends each waiter its result. Each frame header is written in place, over the already consumed bytes before the
    * ResultBatch.
    */
-  #answerRecord({ waiters, since }: Proposed, slab: Uint8Array, start: number, batches: number): void {
+  #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batches: number): void {
     if (batches > waiters.length) throw new Error(`${batches} results for ${waiters.length} batches`);
-    let at = start;
-    let answered = 0;
+    let offset = start;
+    let responseCount = 0;
     for (const pending of waiters) {
-      if (answered++ >= batches) {
+      if (responseCount++ >= batches) {
         const message = 'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
         this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
         continue;
       }
-      const length = u32At(slab, at);
-      const from = at + BATCH_PREFIX_BYTES;
-      writeFrameHeader(slab, from - FRAME_HEADER_BYTES, FRAME.writeReply, pending.group, pending.request, 0);
-      pending.reply(slab.subarray(from - FRAME_HEADER_BYTES, from + length));
-      at = from + Math.ceil(length / 8) * 8;
+      const length = u32At(buffer, offset);
+      const resultOffset = offset + BATCH_PREFIX_BYTES;
+      writeFrameHeader(buffer, resultOffset - FRAME_HEADER_BYTES, FRAME.writeReply, pending.group, pending.requestId, 0);
+      pending.reply(buffer.subarray(resultOffset - FRAME_HEADER_BYTES, resultOffset + length));
+      offset = resultOffset + Math.ceil(length / 8) * 8;
     }
-    this.#context.counters.commitSeconds.observe((this.#context.clock.now() - since) / 1000);
+    this.#context.counters.commitSeconds.observe((this.#context.clock.now() - proposedAt) / 1000);
   }
 }
 
-function whyNoRoom(replicas: readonly ReplicaId[]): EraftError | null {
+function diskFullError(replicas: readonly ReplicaId[]): EraftError | null {
   if (replicas.length === 0) return null;
-  const full = replicas.map(nodeOf);
-  const where =
-    full.length === 1 ? `the disk of node ${full[0]} is` : `the disks of nodes ${full.join(', ')} are`;
-  return new EraftError('ERAFT_DISK_FULL', `${where} full. Writes are rejected until disk space is freed`);
+  const fullNodes = replicas.map(nodeOf);
+  const subject =
+    fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;
+  return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
 }
 
-function whyTooMuch(gauge: Gauge, frame: Uint8Array): EraftError | null {
-  if (gauge.admits(frame.length)) return null;
-  const { frames, bytes } = gauge;
+function overloadError(budget: RequestBudget, frame: Uint8Array): EraftError | null {
+  if (budget.hasCapacityFor(frame.length)) return null;
+  const { frames, bytes } = budget;
   return new EraftError(
     'ERAFT_OVERLOADED',
     `too many pending writes on this node (${frames} batches, ${bytes} bytes). Retry later`,

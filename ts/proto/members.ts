@@ -26,7 +26,7 @@ export type MembershipChange =
        * True if the node was already assigned an id. If it has been removed since, it is rejected instead of getting a
        * new id.
        */
-      readonly again?: boolean;
+      readonly isRetry?: boolean;
       /** The kind of cluster that the node expects. Default: `'store'`. */
       readonly kind?: ClusterKind;
     } & BuildInfo)
@@ -140,7 +140,7 @@ export function decodeMembersRequest(body: Uint8Array): MembersRequest {
       return {
         type: 'join',
         ...(fields.id === undefined ? {} : { id: readInteger('id', UINT32_MAX) }),
-        again: fields.again === true,
+        isRetry: fields.again === true,
         ...(fields.kind === 'engine' ? { kind: 'engine' } : {}),
         uid: matchString(fields.uid, UID_PATTERN),
         address: matchString(fields.address, ADDRESS_PATTERN),

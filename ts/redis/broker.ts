@@ -111,7 +111,7 @@ export class Broker {
       const { pattern: patterns } = this.#listeners;
       if (kind === 'pattern' && patterns.size + names.filter((name) => !patterns.has(name)).length > PATTERNS_MAX)
         refuse(`ERR a node supports at most ${PATTERNS_MAX} distinct patterns; subscribe to channels instead`);
-      const refusal = session.caller?.refusalOfWatches(
+      const refusal = session.caller?.checkWatchLimit(
         names.filter((name) => !session.subscribed[kind].has(name)).length,
       );
       if (refusal !== undefined) throw refusal;
@@ -128,7 +128,7 @@ export class Broker {
       session.subscribed[kind].add(name);
       for (const feed of this.#feedsOf(kind, name)) feed.hold();
       this.#counts.subscriptions++;
-      session.caller?.countWatches(session.subscriptions);
+      session.caller?.setWatchCount(session.subscriptions);
       session.line.hold(SUBSCRIPTION_BYTES + name.length);
     }
     return session.subscriptions;
@@ -141,7 +141,7 @@ export class Broker {
     if (listeners?.size === 0) this.#listeners[kind].delete(name);
     for (const feed of this.#feedsOf(kind, name)) feed.release();
     this.#counts.subscriptions--;
-    session.caller?.countWatches(session.subscriptions);
+    session.caller?.setWatchCount(session.subscriptions);
     session.line.hold(-SUBSCRIPTION_BYTES - name.length);
   }
 

@@ -1,5 +1,5 @@
 // The definition of a Redis command in the command table.
-import { ALL_KEYS, type Fence, type Need } from '../kv/access/access.js';
+import { ALL_KEYS, type AclScope, type Permission } from '../kv/access/access.js';
 import type { Answer, Reply } from './replies.js';
 import type { Words } from './request-reader.js';
 import type { Session } from './session.js';
@@ -14,7 +14,7 @@ export interface Logged {
   readonly words: Words;
   readonly keys: Words;
   /** The key prefixes that a script may access. Scripts can use keys that they do not declare. */
-  readonly fence?: Fence | undefined;
+  readonly fence?: AclScope | undefined;
   /** Transforms a successful reply on this node before it is sent. */
   readonly finish?: (reply: Reply) => Answer;
 }
@@ -29,7 +29,7 @@ export interface Command {
    * retry.
    */
   readonly mayRunAgain?: boolean;
-  readonly needs?: (words: Words) => readonly Need[];
+  readonly needs?: (words: Words) => readonly Permission[];
   /** True if the command is written to the audit log. */
   readonly isAct?: true;
   /** Builds the command for the state machine. If `run` is also defined, this form is used only inside MULTI. */
@@ -42,8 +42,8 @@ export interface Command {
 /** Maps lower-case command names to commands. A subcommand is named like `client|id`. */
 export type Commands = Readonly<Record<string, Command>>;
 
-export const READS_ALL = (): Need[] => [{ right: 'read', keys: ALL_KEYS }];
-export const WRITES_ALL = (): Need[] => [{ right: 'write', keys: ALL_KEYS }];
+export const READS_ALL = (): Permission[] => [{ right: 'read', keys: ALL_KEYS }];
+export const WRITES_ALL = (): Permission[] => [{ right: 'write', keys: ALL_KEYS }];
 
 export function wordAt(words: Words, at: number): Buffer {
   return words[at] ?? Buffer.alloc(0);

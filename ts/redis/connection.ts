@@ -124,7 +124,7 @@ export class Connection implements Line {
     this.#shared.broker.leaveAll(this.#session);
     this.#shared.sessions.delete(this.#session);
     this.#shared.strangers.delete(this);
-    this.#session.caller?.leave();
+    this.#session.caller?.close();
     this.#due.length = 0;
     this.#socket.destroy();
   }
@@ -237,7 +237,7 @@ export class Connection implements Line {
     this.#due.push(place);
     return (reply) => {
       place.reply = reply;
-      this.#session.caller?.sent(reply.length);
+      this.#session.caller?.recordBytesSent(reply.length);
       this.#unreadBytes += reply.length;
       this.hold(reply.length);
       this.#wake();

@@ -2,7 +2,7 @@
 // keys, and the fast paths that bypass that interpreter.
 import { EraftError } from '../base/errors.js';
 import { LIMITS, MiB } from '../base/limits.js';
-import { needOfKey } from '../kv/access/access.js';
+import { keyPermission } from '../kv/access/access.js';
 import { type Command, type Commands, wordAt } from './command.js';
 import { type Answer, array, bulk, integer, integerIn, nil, OK, type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
@@ -24,7 +24,7 @@ function writes(arity: number, keysOf = FIRST, right: 'read' | 'write' = 'write'
   return {
     arity,
     lane: 'write',
-    needs: (words) => keysOf(words).map((key) => needOfKey(right, key)),
+    needs: (words) => keysOf(words).map((key) => keyPermission(right, key)),
     logged: (_, words) => ({ words, keys: keysOf(words) }),
   };
 }

@@ -65,7 +65,7 @@ export function answer(session: Session, call: Call, lane: Lane | undefined): An
     throw error;
   }
   if (command.isAct !== true) return perform(session, command, words, lane);
-  const tell = session.caller?.acts({ act: `redis.${name.replace('|', '.')}` });
+  const tell = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
   return settled(() => perform(session, command, words, lane)).then((reply) => {
     tell?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
     return reply;
@@ -90,7 +90,7 @@ function admitted(session: Session, { name, command, words }: Call): Command {
   if (arity < 0 ? words.length < -arity : words.length !== arity) wrongArity(name);
   if (session.caller === undefined && !BEFORE_AUTH.has(name)) refuse(NO_AUTH);
   const bytes = words.reduce((sum, word) => sum + word.length, 0);
-  const refusal = FREE.has(name) ? undefined : session.caller?.refusal(needs, words, bytes);
+  const refusal = FREE.has(name) ? undefined : session.caller?.authorize(needs, words, bytes);
   if (refusal !== undefined) throw refusal;
   if (session.onlyListens && !OF_LISTENERS.has(name))
     refuse(

@@ -134,7 +134,7 @@ export class RedisDoor {
     };
     const told = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
     const redisAddress = advertise ?? this.#addressAt((told ?? listen).host);
-    service.addToStatus((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
+    service.setExtraStatusFields((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
     this.#stopListening = service.onLeaderChange(() => {
       sentinel.onLeaderChange().catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
     });
@@ -144,7 +144,7 @@ export class RedisDoor {
   async close(): Promise<void> {
     this.#stopListening?.();
     this.#gate?.close();
-    this.#shared?.service.addToStatus(() => ({}));
+    this.#shared?.service.setExtraStatusFields(() => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
     const late = this.#clock.after(this.#options.drainMs, () => {

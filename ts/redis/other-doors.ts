@@ -22,10 +22,10 @@ export interface KnownDoor extends HostPort {
 
 /** Returns the nodes that have a Redis listener and respond in time, including this one. */
 export async function doorsOf(service: RedisService): Promise<KnownDoor[]> {
-  const { replicas, leader } = await service.clusterStatus(STATUS_MS);
+  const { nodes: replicas, leader } = await service.clusterStatus(STATUS_MS);
   return replicas.flatMap(({ id: node, redisAddress, hasRedisSubscribers, leader: its }) => {
     const address = tryParseHostPort(String(redisAddress));
-    const facts = { node, isOwn: node === service.replica, leads: node === leader, isLed: its !== 0 };
+    const facts = { node, isOwn: node === service.nodeId, leads: node === leader, isLed: its !== 0 };
     return address === null ? [] : [{ ...address, ...facts, hasSubscribers: hasRedisSubscribers === true }];
   });
 }

@@ -2,7 +2,7 @@
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { parseRange } from '../client/range.js';
-import { type Need, needOfKey, OBSERVE } from '../kv/access/access.js';
+import { type Permission, keyPermission, OBSERVE } from '../kv/access/access.js';
 import { isAboutKeys, type Kind, OF_SENTINEL } from './broker.js';
 import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
 import { demandPattern, matches, prefixOf } from './glob.js';
@@ -16,11 +16,11 @@ const CHANNEL_BYTES_MAX = KEYSPACE.length + LIMITS.keyBytesMax;
  * A key's `__keyspace` channel requires read access to that key. `__keyevent` channels reveal all keys, so they require
  * read access to all of them.
  */
-function needsOfSubscription(kind: Kind, name: string): Need[] {
+function needsOfSubscription(kind: Kind, name: string): Permission[] {
   if (OF_SENTINEL.test(name)) return [];
   if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();
   const key = name.startsWith(KEYSPACE) ? name.slice(KEYSPACE.length) : name;
-  if (kind === 'channel') return [needOfKey('read', fromLatin1(key))];
+  if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
   return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(prefixOf(key)) }) }];
 }
 
@@ -66,7 +66,7 @@ export const PUBSUB: Commands = {
   publish: {
     arity: 3,
     lane: 'publish',
-    needs: (words) => [needOfKey('write', wordAt(words, 1))],
+    needs: (words) => [keyPermission('write', wordAt(words, 1))],
     logged: ({ shared }, words) => ({
       words,
       keys: [],
@@ -76,7 +76,7 @@ export const PUBSUB: Commands = {
   'pubsub|numsub': {
     arity: -2,
     lane: 'read',
-    needs: (words) => words.slice(2).map((channel) => needOfKey('read', channel)),
+    needs: (words) => words.slice(2).map((channel) => keyPermission('read', channel)),
     async run({ shared }, words) {
       const channels = words.slice(2).map(textOf);
       const counts = await shared.broker.rollCall.count(channels);

@@ -68,7 +68,7 @@ export class RollCall {
     if (what === 'tell') this.#open.get(id)?.(rest.map(Number));
     if (what !== 'ask' || this.#open.has(id)) return;
     const counts = rest.map((channel) => this.#countHere(Buffer.from(channel, 'hex').toString('latin1')));
-    this.#say(['tell', id, this.#service.replica, ...counts]).catch(() => undefined); // the querying node times out
+    this.#say(['tell', id, this.#service.nodeId, ...counts]).catch(() => undefined); // the querying node times out
   }
 
   async #say(words: readonly (string | number)[]): Promise<void> {

@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
-import { ADMIN, needOfKey, SOME_KEYS } from '../kv/access/access.js';
+import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../kv/access/access.js';
 import { type Command, type Commands, wordAt } from './command.js';
 import { array, integer, nameOf, OK, parseInteger, refuse } from './replies.js';
 import type { Words } from './request-reader.js';
@@ -30,11 +30,11 @@ function evaluates(name: 'eval' | 'eval_ro', sourceOf: typeof recall): Command {
     arity: -3,
     lane: 'write',
     mayRunAgain: true,
-    needs: (words) => (keysOf(words).length === 0 ? [SOME_KEYS] : keysOf(words).map((key) => needOfKey('read', key))),
+    needs: (words) => (keysOf(words).length === 0 ? [READ_EMPTY_RANGE] : keysOf(words).map((key) => keyPermission('read', key))),
     logged: (session, words) => ({
       words: [word, sourceOf(session, wordAt(words, 1)), ...words.slice(2)],
       keys: keysOf(words),
-      fence: session.caller?.fence,
+      fence: session.caller?.aclScope,
     }),
   };
 }
@@ -48,7 +48,7 @@ export const SCRIPTS: Commands = {
     arity: 3,
     lane: 'write',
     mayRunAgain: true,
-    needs: () => [SOME_KEYS],
+    needs: () => [READ_EMPTY_RANGE],
     logged(session, words) {
       remember(session, wordAt(words, 2));
       return { words, keys: [] };

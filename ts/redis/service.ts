@@ -1,16 +1,16 @@
 // The interface through which the Redis server uses its node, and the statistics that it exports.
 import type { FrameService } from '../client/local-link.js';
-import type { Access } from '../kv/access/access.js';
+import type { AccessControl } from '../kv/access/access.js';
 import type { ClusterStatus } from '../kv/status/status.js';
 
 /** The part of KvService that the Redis server uses. */
 export interface RedisService extends FrameService {
-  readonly replica: number;
-  readonly access: Access;
+  readonly nodeId: number;
+  readonly access: AccessControl;
   /** `address` is where the node serves WebSocket and HTTP clients. */
   status(): { readonly address: string };
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
-  addToStatus(fields: () => object): void;
+  setExtraStatusFields(fields: () => object): void;
   onLeaderChange(listener: () => void): () => void;
 }
 

@@ -85,7 +85,7 @@ export class Session {
     this.transaction.discard();
     this.resp3 = false;
     this.about.name = '';
-    this.caller?.leave();
+    this.caller?.close();
     this.caller = undefined;
     const { certificate } = this.line;
     const refusal = this.logIn(certificate === undefined ? undefined : { user: '', secret: '', certificate });
@@ -95,15 +95,15 @@ export class Session {
   /** Changes the session's user. On failure, returns the error and keeps the previous user. */
   logIn(credentials: Credentials | undefined): EraftError | undefined {
     const { shared, line, caller: before } = this;
-    const visitor = { door: 'redis', from: { remote: line.address }, credentials, dismiss: () => line.end() } as const;
-    const caller = shared.service.access.identify(visitor, before);
+    const visitor = { protocol: 'redis', socket: { remote: line.address }, credentials, onRevoked: () => line.end() } as const;
+    const caller = shared.service.access.authenticate(visitor, before);
     if (EraftError.is(caller)) return caller;
     if (caller.name !== before?.name) {
       shared.broker.leaveAll(this);
       if (this.transaction.isWatching) this.transaction.spoil();
     }
     this.caller = caller;
-    caller.countWatches(this.subscriptions);
+    caller.setWatchCount(this.subscriptions);
     shared.strangers.delete(line);
     return undefined;
   }

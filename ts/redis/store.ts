@@ -8,7 +8,7 @@ import type { Command } from '../client/options.js';
 import { createCommand } from '../client/options.js';
 import type { TypedHandleDeps } from '../client/view.js';
 import { appliedWithoutResult, assertCommandOk, WriteCall, type ResultDecoder } from '../client/writes/call.js';
-import type { Fence } from '../kv/access/access.js';
+import type { AclScope } from '../kv/access/access.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../proto/command-batch.js';
 import { type Reply, refuse, textOf } from './replies.js';
 import type { Words } from './request-reader.js';
@@ -24,7 +24,7 @@ export interface Request {
   /** If true, no command runs if a watched key has changed. */
   readonly ifUnchanged?: boolean;
   /** The whole request is rolled back if a command accesses a key outside this scope. */
-  readonly fence?: Fence | undefined;
+  readonly fence?: AclScope | undefined;
 }
 
 /** Limited, because a request is retried once for each undeclared key in another shard. */

@@ -8,7 +8,7 @@
 // Tested:  test/redis/commands.test.ts
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
-import { needOfKey } from '../kv/access/access.js';
+import { keyPermission } from '../kv/access/access.js';
 import { type Command, type Commands, finished, type Logged } from './command.js';
 import { type Answer, array, OK, type Reply, refuse, settled, textOf } from './replies.js';
 import { REQUEST_BYTES_MAX, type Words, weightOf } from './request-reader.js';
@@ -128,7 +128,7 @@ export class Transaction {
     const steps = queue.map((queued) => this.#stepOf(queued));
     const logged = steps.filter((step) => typeof step !== 'function');
     const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];
-    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true, fence: caller?.fence });
+    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true, fence: caller?.aclScope });
     if (result.hasWatchedKeyChanged) return notRun;
     const ofLog = result.replies().reverse();
     const replies: Reply[] = [];
@@ -178,7 +178,7 @@ export const TRANSACTIONS: Commands = {
     arity: -2,
     inMulti: 'runs',
     lane: 'alone',
-    needs: (words) => words.slice(1).map((key) => needOfKey('read', key)),
+    needs: (words) => words.slice(1).map((key) => keyPermission('read', key)),
     run: ({ transaction }, words) => transaction.watch(words.slice(1)),
   },
   unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },

@@ -98,7 +98,7 @@ export class ConnectionHub implements ConnectionShared {
       { remote, certificate, authorization: request.header('authorization') },
       () => undefined,
     );
-    if (!EraftError.is(caller)) return void caller.leave();
+    if (!EraftError.is(caller)) return void caller.close();
     this.refused(caller.code);
     return { status: caller.code === 'ERAFT_UNAUTHENTICATED' ? 401 : 503, body: `${caller.message}\n` };
   }
@@ -144,7 +144,7 @@ export class ConnectionHub implements ConnectionShared {
     if (this.#service === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node is still recovering its data');
     const credentials = credentialsOf(from.authorization ?? '', from.certificate);
-    return this.#service.access.identify({ door: 'websocket', from, credentials, dismiss });
+    return this.#service.access.authenticate({ protocol: 'websocket', socket: from, credentials, onRevoked: dismiss });
   }
 
   handle(frame: Uint8Array, from: Requester): void {

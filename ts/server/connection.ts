@@ -10,8 +10,8 @@ import { EraftError, type ErrorCode } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import type { Room } from '../base/room.js';
 import type { Caller } from '../kv/access/access.js';
-import { FrameActs } from '../kv/access/frame-acts.js';
-import { needsOfFrame } from '../kv/access/frame-needs.js';
+import { FrameAuditor } from '../kv/access/frame-acts.js';
+import { framePermissions } from '../kv/access/frame-needs.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
 import { META_GROUP, FRAME, type FrameHeader, readFrameHeader, readRequestId } from '../proto/frame.js';
@@ -60,7 +60,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
    */
   readonly caller: Caller | undefined;
   readonly #denial: EraftError | undefined;
-  readonly #acts = new FrameActs();
+  readonly #acts = new FrameAuditor();
   /** Maps the number of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
@@ -84,7 +84,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
   // ---- ConnectionEvents: called by the HTTP backend
 
   frame(bytes: Uint8Array, binary: boolean): void {
-    if (!this.alive || this.caller?.hasLeft) return;
+    if (!this.alive || this.caller?.isClosed) return;
     if (!binary) {
       this.close(CLOSE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
       return;
@@ -130,8 +130,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
     this.#acts.abandon();
-    this.caller?.share?.take(this.#hub, -this.#inFlightBytes);
-    this.caller?.leave();
+    this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
+    this.caller?.close();
     this.#stopTimer();
     this.#hub.ended(this, this.#inFlight.size, this.#inFlightBytes, code);
     this.#answers.end();
@@ -144,7 +144,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
-  get room(): Room {
+  get sendCapacity(): Room {
     return this.#answers.room;
   }
 
@@ -155,8 +155,8 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.#greeted(frame, kind === FRAME.welcome);
       return;
     }
-    if (!this.#acts.end(frame) && this.caller?.hasLeft) return;
-    this.caller?.sent(frame.length);
+    if (!this.#acts.onResponse(frame) && this.caller?.isClosed) return;
+    this.caller?.recordBytesSent(frame.length);
     if (kind === FRAME.leader) this.#leaderTold = true;
     else this.#release(readRequestId(frame));
     if (frame.length < LARGE_BYTES || this.#front.copies !== true) this.#put(Buffer.from(frame));
@@ -165,7 +165,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
       this.flush(); // `frame` is valid only during this call
     }
     if (this.#leaving) this.leave();
-    if (this.caller?.hasLeft) this.#dismiss();
+    if (this.caller?.isClosed) this.#dismiss();
   }
 
   /**
@@ -277,21 +277,21 @@ export class ClientConnection implements ConnectionEvents, Requester {
       return;
     }
     const refusal =
-      caller.refusal(needsOfFrame, bytes, bytes.length) ??
-      (isWatch ? caller.refusalOfWatches(1) : undefined) ??
-      this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.share?.reserveOf(this.#hub) ?? 0));
+      caller.authorize(framePermissions, bytes, bytes.length) ??
+      (isWatch ? caller.checkWatchLimit(1) : undefined) ??
+      this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.fairShare?.requiredReserve(this.#hub) ?? 0));
     if (refusal !== undefined) {
       this.#answerError(header, refusal);
       return;
     }
-    this.#acts.begin(caller, bytes);
+    this.#acts.onRequest(caller, bytes);
     if (isWatch) {
       this.#watches.add(header.request, true);
-      caller.countWatches(this.#watches.size);
+      caller.setWatchCount(this.#watches.size);
     }
     this.#inFlight.add(header.request, bytes.length);
     this.#inFlightBytes += bytes.length;
-    caller.share?.take(this.#hub, bytes.length);
+    caller.fairShare?.adjustUsage(this.#hub, bytes.length);
     this.#hub.handle(bytes, this);
   }
 
@@ -307,9 +307,9 @@ export class ClientConnection implements ConnectionEvents, Requester {
   #release(request: number): void {
     const bytes = this.#inFlight.remove(request);
     if (bytes === undefined) return;
-    if (this.#watches.remove(request)) this.caller?.countWatches(this.#watches.size);
+    if (this.#watches.remove(request)) this.caller?.setWatchCount(this.#watches.size);
     this.#inFlightBytes -= bytes;
-    this.caller?.share?.take(this.#hub, -bytes);
+    this.caller?.fairShare?.adjustUsage(this.#hub, -bytes);
     this.#hub.answered(bytes);
   }
 

@@ -85,7 +85,7 @@ export class Metrics {
   constructor(sources: MetricsSources) {
     this.#sources = sources;
     this.#now = sources.replica.metrics();
-    this.#registry.setDefaultLabels({ replica: String(sources.replica.service.replica) });
+    this.#registry.setDefaultLabels({ replica: String(sources.replica.service.nodeId) });
     this.#registerRaft();
     this.#registerWork();
     this.#registerStorage();
@@ -174,14 +174,14 @@ export class Metrics {
     this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (now) => now.proposedBatches);
     this.#counter('eraft_proposed_commands_total', 'Commands proposed', (now) => now.proposedCommands);
     this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (now) => now.proposedBytes);
-    this.#counter('eraft_committed_records_total', 'Log entries committed', (now) => now.committedRecords);
-    this.#counter('eraft_applied_records_total', 'Log entries applied', (now) => now.appliedRecords);
+    this.#counter('eraft_committed_records_total', 'Log entries committed', (now) => now.committedEntries);
+    this.#counter('eraft_applied_records_total', 'Log entries applied', (now) => now.appliedEntries);
     this.#counter('eraft_read_batches_total', 'Read batches', (now) => now.reads);
     this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (now) => now.readKeys);
     this.#counter('eraft_read_rounds_total', 'ReadIndex rounds that confirmed linearizable reads', (now) => now.readRounds);
     this.#counter('eraft_scan_pages_total', 'Scan pages', (now) => now.scans);
     this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (now) => now.forwarded);
-    this.#counter('eraft_forwards_received_total', 'Frames that other nodes forwarded to this node', (now) => now.forwardedIn);
+    this.#counter('eraft_forwards_received_total', 'Frames that other nodes forwarded to this node', (now) => now.forwardsReceived);
     this.#gauge('eraft_proposals_in_flight', 'Proposed batches awaiting a response', (now) => now.proposalsInFlight);
     this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (now) => now.readsWaiting);
     this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (now) => now.watchers);
@@ -298,7 +298,7 @@ export class Metrics {
     this.#counter(
       'eraft_event_loop_polling_seconds_total',
       'Part of the busy time that the event loop spent busy polling (see pollMicros)',
-      (now) => now.polledSeconds,
+      (now) => now.busyPollSeconds,
     );
     this.#gauge('process_start_time_seconds', 'Start time of the process, in seconds since the Unix epoch', () => performance.timeOrigin / 1e3);
     this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());

@@ -1,10 +1,10 @@
 // The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
 import type { Bytes } from '../base/bytes.js';
 import type { EraftError } from '../base/errors.js';
-import type { Access } from '../kv/access/access.js';
+import type { AccessControl } from '../kv/access/access.js';
 import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
-import type { ClusterStatus, ReplicaStatus } from '../kv/status/status.js';
+import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
 
 export interface ServedLeader {
   /** The leader's node id, or zero if no leader is known. */
@@ -28,27 +28,27 @@ export interface ServedSnapshots {
 
 /** The part of KvService that the server uses. */
 export interface ServedService {
-  readonly access: Access;
+  readonly access: AccessControl;
   readonly clusterId: string;
-  readonly replica: number;
+  readonly nodeId: number;
   readonly leader: ServedLeader;
   /** True if the leader of the meta group or of any other shard is reachable. */
-  readonly isLed: boolean;
+  readonly canReachLeader: boolean;
   readonly shardCount: number;
   /** The client addresses of all members, as a comma-separated list of host:port. */
   readonly endpoints: string;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
-  isLeaderless(key: Bytes): boolean;
+  isShardLeaderless(key: Bytes): boolean;
   handle(frame: Uint8Array, from: Requester): void;
   /** Retries responses that were waiting for send capacity. */
-  resume(): void;
+  resumeReads(): void;
   onLeaderChange(listener: (leader: ServedLeader, endpoints: string) => void): () => void;
-  status(): ReplicaStatus;
+  status(): NodeStatus;
   /** Adds the fields that `fields` returns to the node's status. It replaces any previously registered function. */
-  addToStatus(fields: () => object): void;
+  setExtraStatusFields(fields: () => object): void;
   clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
   /** Returns only the `nodes` field of `clusterStatus`. */
-  replicaStatuses(): Promise<readonly ReplicaStatus[]>;
+  nodeStatuses(): Promise<readonly NodeStatus[]>;
   readonly snapshots: ServedSnapshots;
   /**
    * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
@@ -65,4 +65,4 @@ export interface ServedReplica {
   metrics(): MetricsSnapshot;
 }
 
-export type { ClusterStatus, EraftError, MetricsSnapshot, ReplicaStatus, Requester };
+export type { ClusterStatus, EraftError, MetricsSnapshot, NodeStatus, Requester };

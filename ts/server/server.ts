@@ -149,7 +149,7 @@ export class Server implements AsyncDisposable {
     });
     this.#hub.serve(service);
     this.#redis?.serve(service);
-    unread.onRead = () => service.resume();
+    unread.onRead = () => service.resumeReads();
   }
 
   /** Resolves when the last WebSocket client has disconnected, or after `timeoutMs`. */
@@ -162,8 +162,8 @@ export class Server implements AsyncDisposable {
    * get time to move to the new leader one by one. Disconnecting them all at once would delay the new leader's first
    * writes.
    */
-  async leave(replica: { handOver(): Promise<boolean> }): Promise<void> {
-    if (await replica.handOver()) await this.deserted(CLIENTS_LEAVE_MS);
+  async leave(replica: { transferLeadership(): Promise<boolean> }): Promise<void> {
+    if (await replica.transferLeadership()) await this.deserted(CLIENTS_LEAVE_MS);
     await this.close();
   }
 

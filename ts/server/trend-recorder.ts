@@ -31,10 +31,10 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
-    const replicas = await this.#service.replicaStatuses();
+    const replicas = await this.#service.nodeStatuses();
     const before = this.#before;
     this.#before = replicas;
-    const own = replicas.find(({ id }) => id === this.#service.replica)?.vitals;
+    const own = replicas.find(({ id }) => id === this.#service.nodeId)?.vitals;
     if (own !== undefined) this.points = appendTrendPoints(this.points, [computeTrendPoint(own.timeMs, before, replicas)]);
   }
 }

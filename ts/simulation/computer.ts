@@ -3,7 +3,7 @@ import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
 import { Engine } from '../engine/engine.js';
 import { CHUNKS_SENT_MAX } from '../engine/snapshots.js';
-import { ReplicaNode, type ReplicaOptions } from '../kv/replica.js';
+import { KvNode, type KvNodeOptions } from '../kv/replica.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
 import { Drive } from './drive.js';
@@ -18,11 +18,11 @@ const FRAMES_OF_A_RECORD = 8;
 export const TIMEOUT_MS = 1_000;
 
 /** The options with which a node forms or joins its cluster. */
-export type Origin = Pick<ReplicaOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
+export type Origin = Pick<KvNodeOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
 
 interface Process {
   readonly clock: ProcessClock;
-  readonly node: ReplicaNode;
+  readonly node: KvNode;
   readonly engine: Engine;
   readonly subject: Subject;
 }
@@ -58,7 +58,7 @@ export class Computer {
       this.#network = world.hub.endpoint(id, clock);
       return this.#network;
     };
-    const node = await ReplicaNode.open({
+    const node = await KvNode.open({
       ...this.#origin,
       ...small(world.settings.commandBytesMax),
       environment: { clock, random, network, openStorage: (o) => this.#open(o, clock) },
@@ -90,7 +90,7 @@ export class Computer {
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
     storage?.crash(this.#world.chance.seed());
-    await this.#world.outside(async () => await (process?.node.close({ handOver: false }) ?? storage?.close()));
+    await this.#world.outside(async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()));
   }
 
   /** Crashes the node and deletes its disk. */
@@ -126,7 +126,7 @@ export class Computer {
  * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
  * Every record fits in half a segment.
  */
-function small(commandBytesMax: number): ReplicaOptions {
+function small(commandBytesMax: number): KvNodeOptions {
   const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_SENT_MAX * CHUNK_BYTES + KiB;
   const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_OF_A_RECORD * frameBytes)));
   return {

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
 import { checkedToken } from '../../../ts/base/token.js';
-import { changed, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
+import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
 import { decodeJoinToken } from '../../../ts/proto/members.js';
 import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
 import { rightsOf } from '../../../ts/server/http/users.js';
@@ -30,7 +30,7 @@ export const ACCESS: Target = {
     // A user table that cannot be decoded again would lock out all users.
     check(request) {
       try {
-        const table = 'change' in request ? changed(TABLE, request, 2) : TABLE;
+        const table = 'change' in request ? applyUserChange(TABLE, request, 2) : TABLE;
         assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
       } catch (error) {
         if (!withCode('ERAFT_BAD_REQUEST')(error)) throw error;

@@ -1,6 +1,6 @@
 // Fuzz targets for the requests that a client sends to a node.
 import assert from 'node:assert/strict';
-import { needsOfFrame } from '../../../ts/kv/access/frame-needs.js';
+import { framePermissions } from '../../../ts/kv/access/frame-needs.js';
 import {
   decodeBackupRequest,
   decodeCompactRequest,
@@ -63,7 +63,7 @@ export const CLIENT_FRAMES: Target = {
       encodeChangeRequest(WATCH),
       encodeSystemScan('a', 'b', 1),
     ],
-    decode: needsOfFrame,
+    decode: framePermissions,
     check(needs, frame) {
       if (isSystemRequest(readFrameHeader(frame).kind, frameBody(frame)))
         assert.ok(needs.some(({ right }) => right === 'admin'));
@@ -120,7 +120,7 @@ export const CLIENT_FRAMES: Target = {
         type: 'join',
         uid: UID,
         address: '[::1]:2470',
-        again: true,
+        isRetry: true,
         kind: 'engine',
         version: '0.1.0',
         levelMin: 1,

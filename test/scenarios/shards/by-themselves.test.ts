@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { KiB, MiB } from '../../../ts/base/limits.js';
 import type { ShardInfo } from '../../../ts/client.js';
 import { unsplitShardWarnings } from '../../../ts/doctor/splits.js';
-import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../../ts/kv/replica.js';
 import { goldenFile } from '../../support/golden.js';
 import { maskNumbers, numbersIn } from '../../support/messages.js';
 import { seededBytes } from '../../support/seeds.js';
@@ -16,7 +16,7 @@ const AFTER_MS = 1_200;
 const VALUE = seededBytes(8 * KiB);
 const BY_SIZE = { by: 'size', limit: MiB };
 
-function open(seed: number, nodes: number, more: Partial<ReplicaOptions> = {}): Promise<ShardedStore> {
+function open(seed: number, nodes: number, more: Partial<KvNodeOptions> = {}): Promise<ShardedStore> {
   const options = { limits: { splitAfterMs: AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...more };
   return ShardedStore.open({ seed, nodes, splits: '', options });
 }

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { test } from 'node:test';
 import { replicaOnNode } from '../../../ts/host/shards/shard-members.js';
-import { KEPT_MS } from '../../../ts/kv/cuts/holds.js';
+import { PIN_TIMEOUT_MS } from '../../../ts/kv/cuts/holds.js';
 import { encodeCrossShardSnapshotRequest } from '../../../ts/proto/cut-frames.js';
 import { isRaftFrame } from '../../../ts/transport/memory-network.js';
 import { entriesOf } from '../../simulation/backup-file.js';
@@ -223,7 +223,7 @@ test('a cross-shard snapshot is unaffected by later splits, moves and expiry, an
   await store.wait(climb(text));
   await store.wait(cluster.move(await shardOf(store, 3), [1, 2, 4]));
   await store.wait(cluster.split('25'));
-  store.sim.run(KEPT_MS + 5_000);
+  store.sim.run(PIN_TIMEOUT_MS + 5_000);
   assert.deepEqual(await rest(), ['0', '0', 'lives']);
   const entries = entriesOf(Buffer.concat([...parts, await store.wait(buffer(backup))]));
   assert.deepEqual([entries.get('2')?.value, entries.get('3')?.value], ['0', '0']);
@@ -241,7 +241,7 @@ test('a cross-shard snapshot is released when its client closes, or its coordina
   await begun(store, at(store, 3));
   await store.crash(3);
   await assert.rejects(rest(), { code: 'ERAFT_SNAPSHOT_LOST' });
-  store.sim.run(KEPT_MS + 1_000);
+  store.sim.run(PIN_TIMEOUT_MS + 1_000);
   assert.equal(views(store, [1, 2]), 0);
 });
 

@@ -132,7 +132,7 @@ test('while a replica is moving to a node, a cached read there reports a cache m
     isOver = true;
   });
   await store.until(() => {
-    const value = store.sim.node(here.outsider).service.peek(Buffer.from('00'));
+    const value = store.sim.node(here.outsider).service.getCached(Buffer.from('00'));
     found.add(value === null ? 'not in memory' : value === undefined ? 'absent' : 'there');
     return isOver;
   }, 'the move to finish');

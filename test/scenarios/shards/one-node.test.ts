@@ -32,7 +32,7 @@ test('when a restarted node catches up, all shards of a leader node share one ra
   await store.crash(3);
   for (let i = 0; i < 40; i++)
     for (const key of KEYS) await store.wait(store.client.put(key, new Uint8Array(10 * KiB)));
-  assert.ok(store.sim.node(1).metrics().committedRecords > 400, 'metrics must count the entries of all shards');
+  assert.ok(store.sim.node(1).metrics().committedEntries > 400, 'metrics must count the entries of all shards');
   await store.pass(3_000);
   await store.start(3);
   await store.pass(2_000);

@@ -70,8 +70,8 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   await store.wait(store.sim.node(4).ready(5_000));
   await store.pass(3_000);
   const { service } = store.sim.node(4);
-  assert.deepEqual([service.leader.id, service.isLed], [0, true]);
-  assert.deepEqual([service.isLeaderless('0'), service.isLeaderless('9')], [true, false]);
+  assert.deepEqual([service.leader.id, service.canReachLeader], [0, true]);
+  assert.deepEqual([service.isShardLeaderless('0'), service.isShardLeaderless('9')], [true, false]);
   const named = goldenError('read of a shard without a leader', 'ERAFT_READ_TIMEOUT', {
     mentions: [`${first}`, 1],
     mask: (message) => message.replaceAll(/\d+ s\b/g, 'N s'),
@@ -79,7 +79,7 @@ test('without a meta group quorum, a node is ready while any shard has a leader,
   await assert.rejects(store.wait(store.text.get('0', { timeoutMs: 1_000 })), named);
   await store.crash(5, 6);
   await store.pass(5_000);
-  assert.equal(service.isLed, false);
+  assert.equal(service.canReachLeader, false);
 });
 
 test('calls that wait for a shard without a quorum leave client queue capacity for other shards', async () => {

@@ -1,6 +1,6 @@
 import { EraftError } from '../../../ts/base/errors.js';
 import { joinedOf } from '../../../ts/embed/joining.js';
-import type { Joined, Newcomer } from '../../../ts/kv/replica.js';
+import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
 import type { Stage } from '../faults/stage.js';
 import type { Replica } from '../replica.js';
 import { ask } from './ask.js';
@@ -45,7 +45,7 @@ export class Newcomers {
     for (const replica of [...this.#waiting.keys()]) this.dismiss(replica);
   }
 
-  #join(replica: Replica, newcomer: Newcomer): Promise<Joined> {
+  #join(replica: Replica, newcomer: JoinRequest): Promise<JoinResult> {
     return new Promise((resolve, reject) => {
       this.#waiting.set(replica, (error) => {
         this.#waiting.delete(replica);
@@ -56,7 +56,7 @@ export class Newcomers {
     });
   }
 
-  #insist(replica: Replica, newcomer: Newcomer, tell: (joined: Joined) => void): void {
+  #insist(replica: Replica, newcomer: JoinRequest, tell: (joined: JoinResult) => void): void {
     const stage = this.#stage;
     ask(stage, { type: 'join', ...newcomer }, (answer) => {
       if (!this.#waiting.has(replica)) return;

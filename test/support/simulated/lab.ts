@@ -5,7 +5,7 @@
 // in the labs: it is a power failure, so unsynced writes are lost or torn.
 import assert from 'node:assert/strict';
 import type { PeerEvents } from '../../../ts/host/peers/events.js';
-import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../../ts/kv/replica.js';
 import { decodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
 import type { Message, RaftNode } from '../../../ts/raft/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../../ts/transport/memory-network.js';
@@ -17,7 +17,7 @@ import { Asker, Simulation } from './simulation.js';
 export interface LabOptions {
   readonly seed: number;
   readonly replicas: number;
-  readonly options?: Partial<ReplicaOptions>;
+  readonly options?: Partial<KvNodeOptions>;
 }
 
 /** A write that a node accepted while it considered itself the leader. */
@@ -40,7 +40,7 @@ export interface Traffic {
 const NO_TRAFFIC: Traffic = { frames: 0, bytes: 0, messages: 0, refusals: 0 };
 
 /** Timeouts that are five times shorter than the defaults, for scenarios that need many leader changes. */
-export const QUICK_ELECTIONS: Partial<ReplicaOptions> = { electionTimeoutMs: 200, heartbeatIntervalMs: 20 };
+export const QUICK_ELECTIONS: Partial<KvNodeOptions> = { electionTimeoutMs: 200, heartbeatIntervalMs: 20 };
 
 const PROPOSAL_DEADLINE_MS = 60_000;
 const READ_KEYS = 1_000;

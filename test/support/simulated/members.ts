@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { BUILD } from '../../../ts/base/version.js';
 import { joinedOf } from '../../../ts/embed/joining.js';
-import type { Joined, Newcomer } from '../../../ts/kv/replica.js';
+import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
 import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js';
 import { codeOf, membersFrame } from './frames.js';
 import type { Asker, Simulation } from './simulation.js';
@@ -31,8 +31,8 @@ export function change(
 }
 
 interface Asked {
-  readonly newcomer: Newcomer;
-  readonly answer: (joined: Joined) => void;
+  readonly newcomer: JoinRequest;
+  readonly answer: (joined: JoinResult) => void;
 }
 
 /** Starts a new node, joins it to the cluster and returns its id. */
@@ -43,7 +43,7 @@ export function join(sim: Simulation, asker: Asker, build = BUILD): Promise<numb
 /** Like `joinNode`, but `sendJoinRequest` delivers the join request to the cluster. */
 export async function joinBy(
   sim: Simulation,
-  ask: (newcomer: Newcomer) => Promise<MembersReply>,
+  ask: (newcomer: JoinRequest) => Promise<MembersReply>,
   build = BUILD,
 ): Promise<number> {
   let started = Promise.resolve();

@@ -5,7 +5,7 @@
 import assert from 'node:assert/strict';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import { Client, type ClientOptions } from '../../../ts/client/client.js';
-import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../../ts/kv/replica.js';
 import { SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
 import { Trace } from '../../../ts/simulation/trace.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
@@ -22,7 +22,7 @@ export interface ShardedOptions {
   readonly nodes: number;
   /** The split keys, one per character. Default: the odd digits. */
   readonly splits?: string;
-  readonly options?: Partial<ReplicaOptions>;
+  readonly options?: Partial<KvNodeOptions>;
   readonly serverLimits?: Partial<ServerLimits>;
 }
 

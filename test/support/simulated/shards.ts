@@ -1,7 +1,7 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
 import type { RaftDriver } from '../../../ts/host/group.js';
-import type { Pending } from '../../../ts/kv/pending.js';
+import type { PendingRequest } from '../../../ts/kv/pending.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
@@ -30,7 +30,7 @@ export async function pass(sim: Simulation, ms: number): Promise<void> {
 }
 
 /** Returns the node's replica of the group, or undefined if it has none. */
-export function groupAt(sim: Simulation, at: number, id: number): RaftDriver<Pending> | undefined {
+export function groupAt(sim: Simulation, at: number, id: number): RaftDriver<PendingRequest> | undefined {
   return sim.process(at).host?.groups.find((group) => group.id === id);
 }
 

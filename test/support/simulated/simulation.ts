@@ -2,7 +2,7 @@
 
 import { createHash, type Hash } from 'node:crypto';
 import { seededRandom } from '../../../ts/base/random.js';
-import type { ReplicaOptions } from '../../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../../ts/kv/replica.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { Cluster } from '../../simulation/cluster.js';
 import type { Replica } from '../../simulation/replica.js';
@@ -12,7 +12,7 @@ import { type Answer, readAnswer } from './frames.js';
 export interface SimulationOptions {
   readonly seed: number;
   readonly ids?: readonly number[];
-  readonly options?: Partial<ReplicaOptions>;
+  readonly options?: Partial<KvNodeOptions>;
 }
 
 /** A simulated cluster that checks the simulator's invariants after every step. */

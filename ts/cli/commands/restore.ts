@@ -4,7 +4,7 @@ import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { type FeatureLevel, infoOf, whyTooOld } from '../../base/feature-level.js';
 import { BUILD } from '../../base/version.js';
-import { foundersOf } from '../../kv/founders.js';
+import { computeBootstrapId } from '../../kv/founders.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
 import type { InspectedSnapshot } from '../../storage/files.js';
 import type { Peers } from '../config/kinds.js';
@@ -45,7 +45,7 @@ function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): Restore
   const id = settingValue<number>('id');
   const peers = Object.keys(settingValue<Peers | undefined>('peers') ?? {}).map(Number);
   const nodeIds = peers.length === 0 ? [id] : peers;
-  if (nodeIds.includes(id)) return { dataDir: settingValue('dataDir'), id, nodeIds, bootstrapId: foundersOf(settingValue('clusterName'), nodeIds) };
+  if (nodeIds.includes(id)) return { dataDir: settingValue('dataDir'), id, nodeIds, bootstrapId: computeBootstrapId(settingValue('clusterName'), nodeIds) };
   throw new UsageError(
     `node ${id} is not among the peers ${nodeIds.join(', ')}`,
     '--peers must list every node, including this one',

@@ -8,7 +8,7 @@ import type { Logger } from '../../base/logger.js';
 import { VERSION } from '../../base/version.js';
 import { askToJoin } from '../../embed/joining.js';
 import { LoopbackRefusal } from '../../embed/loopback.js';
-import { type Joined, type Newcomer, ReplicaNode } from '../../kv/replica.js';
+import { type JoinResult, type JoinRequest, KvNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
 import { loadOsScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
@@ -101,7 +101,7 @@ function keepRunningAfter({ cause, message }: EraftError, logger: Logger): boole
 
 interface RunningNode {
   readonly server: Server;
-  readonly node: ReplicaNode;
+  readonly node: KvNode;
 }
 
 /**
@@ -121,7 +121,7 @@ async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNo
     limits: config.serverLimits,
   });
   try {
-    const node = await ReplicaNode.open({
+    const node = await KvNode.open({
       dir: config.dataDir,
       mustExist: config.mustExist,
       ...(config.join === undefined
@@ -157,7 +157,7 @@ function createJoinCallback(
   endpoints: string,
   token: string | undefined,
   logger: Logger,
-): (joinRequest: Newcomer, tls?: Tls) => Promise<Joined> {
+): (joinRequest: JoinRequest, tls?: Tls) => Promise<JoinResult> {
   return async (joinRequest, tls) => {
     logger.info(`requesting to join the cluster at ${endpoints}`);
     try {

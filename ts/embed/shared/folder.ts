@@ -21,7 +21,7 @@ import { CALL_DEFAULTS } from '../../client/linked-key-value.js';
 import { type FrameService, LocalTransport } from '../../client/local-link.js';
 import { closedError } from '../../client/view.js';
 import { SEGMENT_BYTES_MIN } from '../../host/options.js';
-import { ReplicaNode, type ReplicaOptions } from '../../kv/replica.js';
+import { KvNode, type KvNodeOptions } from '../../kv/replica.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
 import type { Home, HomeEvents } from '../home.js';
@@ -53,14 +53,14 @@ export class SharedFolder implements Home {
   readonly link = new LocalTransport(undefined);
   readonly events = new EventEmitter<HomeEvents>();
   facts: News = {
-    replica: 0,
+    nodeId: 0,
     clusterId: '',
     leader: { id: 0, address: '' },
     role: 'follower',
     term: 0,
     isReady: false,
   };
-  readonly #options: ReplicaOptions;
+  readonly #options: KvNodeOptions;
   readonly #timeoutMs: number;
   readonly #letExit: (() => void) | undefined;
   readonly #seeking: Promise<void>;
@@ -77,7 +77,7 @@ export class SharedFolder implements Home {
   #over: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
-  private constructor(options: ReplicaOptions, timeoutMs: number) {
+  private constructor(options: KvNodeOptions, timeoutMs: number) {
     this.#options = { ...options, dir: resolve(options.dir) };
     this.#timeoutMs = timeoutMs;
     this.#letExit = options.keepAlive === true ? keepAlive() : undefined;
@@ -89,7 +89,7 @@ export class SharedFolder implements Home {
    * Resolves when this process owns the directory, or has received the owner's status. Throws the errors of
    * `KvNode.open`.
    */
-  static async open(options: ReplicaOptions, timeoutMs: number | undefined): Promise<SharedFolder> {
+  static async open(options: KvNodeOptions, timeoutMs: number | undefined): Promise<SharedFolder> {
     const folder = new SharedFolder(options, timeoutMs ?? CALL_DEFAULTS.timeoutMs);
     try {
       await folder.#opened(timeoutMs ?? OPEN_MS);
@@ -102,13 +102,13 @@ export class SharedFolder implements Home {
     }
   }
 
-  get node(): ReplicaNode | undefined {
+  get node(): KvNode | undefined {
     return this.#isUp ? this.#holder?.node : undefined;
   }
 
   async ready(timeoutMs: number | undefined): Promise<void> {
     if (await this.#until(() => this.#isUp && this.facts.isReady, timeoutMs)) return;
-    const why = this.node?.service.whyNoLeader ?? (this.#isUp ? 'no leader is known' : this.#away().message);
+    const why = this.node?.service.noLeaderReason ?? (this.#isUp ? 'no leader is known' : this.#away().message);
     throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${why}`);
   }
 
@@ -166,10 +166,10 @@ export class SharedFolder implements Home {
 
   /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
   async #hold(triedMs: number): Promise<boolean> {
-    const isTakeover = this.facts.replica !== 0;
+    const isTakeover = this.facts.nodeId !== 0;
     const { dir, mustExist, logger } = this.#options;
     this.#locked = undefined;
-    const node = await ReplicaNode.open({ ...this.#options, mustExist: isTakeover || mustExist }).catch(
+    const node = await KvNode.open({ ...this.#options, mustExist: isTakeover || mustExist }).catch(
       (error: EraftError) => {
         if (error.code === 'ERAFT_DATA_LOCKED') this.#locked = error;
         else if (error.code !== 'ERAFT_PORT_IN_USE' || triedMs > PORT_MS) throw error;
@@ -220,16 +220,16 @@ export class SharedFolder implements Home {
   }
 
   #objectionTo({ news, versions: [min, max] }: Note & { what: 'news' }): EraftError | undefined {
-    const { dir, id = news.replica } = this.#options;
+    const { dir, id = news.nodeId } = this.#options;
     if (min > PROTOCOL_VERSION_MAX || max < PROTOCOL_VERSION_MIN)
       return new EraftError(
         'ERAFT_VERSION',
         `the owner of ${dir} uses an incompatible protocol version; upgrade the process with the older eraft`,
       );
-    if (id !== news.replica)
+    if (id !== news.nodeId)
       return new EraftError(
         'ERAFT_DATA_MISMATCH',
-        `${dir} belongs to node ${news.replica}, not ${id}; correct the id or dir option`,
+        `${dir} belongs to node ${news.nodeId}, not ${id}; correct the id or dir option`,
       );
     if (this.facts.clusterId === '' || [this.facts.clusterId, ''].includes(news.clusterId)) return undefined;
     return new EraftError(

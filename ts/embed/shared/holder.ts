@@ -5,8 +5,8 @@ import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
 import type { Room } from '../../base/room.js';
 import { type Caller, OBSERVE } from '../../kv/access/access.js';
-import { needsOfFrame } from '../../kv/access/frame-needs.js';
-import type { ReplicaNode } from '../../kv/replica.js';
+import { framePermissions } from '../../kv/access/frame-needs.js';
+import type { KvNode } from '../../kv/replica.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/control-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
@@ -22,7 +22,7 @@ const UNREAD_BYTES_MAX = 64 * MiB;
 const VISITORS_MAX = 4_096;
 
 export class Holder {
-  readonly node: ReplicaNode;
+  readonly node: KvNode;
   readonly #onNote: (note: Note) => void;
   readonly #visitors = new Set<Visitor>();
   #note: Note;
@@ -30,7 +30,7 @@ export class Holder {
   #stopListening: (() => Promise<void>) | undefined;
 
   /** @param onMessage - Receives the same status messages as the IPC clients, for the Store in this process. */
-  constructor(node: ReplicaNode, onNote: (note: Note) => void) {
+  constructor(node: KvNode, onNote: (note: Note) => void) {
     this.node = node;
     this.#onNote = onNote;
     this.#term = node.service.status().term ?? 0;
@@ -44,7 +44,7 @@ export class Holder {
       look();
       this.#tell({ what: 'end', error: refusalOf(error) });
     });
-    node.service.onLeaders(look);
+    node.service.onLeaderReachability(look);
     node.service.whenFormed(look);
   }
 
@@ -59,11 +59,11 @@ export class Holder {
    * unlocked, and resend their requests to the next owner.
    */
   async close(): Promise<void> {
-    await this.node.handOver();
+    await this.node.transferLeadership();
     await this.#stopListening?.();
     for (const visitor of this.#visitors) visitor.alive = false;
     try {
-      await this.node.close({ handOver: false });
+      await this.node.close({ transferLeadership: false });
     } finally {
       for (const visitor of this.#visitors) visitor.pipe.close();
     }
@@ -76,8 +76,8 @@ export class Holder {
   }
 
   #news(): Note {
-    const { replica, clusterId, leader, role, isLed } = this.node.service;
-    const news: News = { replica, clusterId, leader, role, term: this.#term, isReady: isLed && clusterId !== '' };
+    const { nodeId, clusterId, leader, role, canReachLeader } = this.node.service;
+    const news: News = { nodeId, clusterId, leader, role, term: this.#term, isReady: canReachLeader && clusterId !== '' };
     return { what: 'news', news, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }
 
@@ -94,10 +94,10 @@ class Visitor implements Requester {
   alive = true;
   readonly pipe: Pipe;
   readonly #socket: Socket;
-  readonly #node: ReplicaNode;
+  readonly #node: KvNode;
   readonly #caller: Caller | undefined;
 
-  constructor(socket: Socket, node: ReplicaNode, onGone: () => void) {
+  constructor(socket: Socket, node: KvNode, onGone: () => void) {
     this.#socket = socket;
     this.#node = node;
     this.pipe = new Pipe(socket, {
@@ -110,16 +110,16 @@ class Visitor implements Requester {
     });
     socket.on('drain', () => {
       socket.resume();
-      if (this.alive) node.service.resume();
+      if (this.alive) node.service.resumeReads();
     });
-    const caller = node.service.access.identify({ door: 'shared', from: {} });
+    const caller = node.service.access.authenticate({ protocol: 'shared', socket: {} });
     if (EraftError.is(caller)) {
       this.tell({ what: 'end', error: refusalOf(caller) });
       socket.end();
     } else this.#caller = caller;
   }
 
-  get room(): Room {
+  get sendCapacity(): Room {
     return this.#socket.writableLength < PAUSE_BYTES ? 'any' : 'none';
   }
 
@@ -135,20 +135,20 @@ class Visitor implements Requester {
 
   #holdBack(): void {
     if (this.#socket.writableLength > UNREAD_BYTES_MAX) this.pipe.close();
-    else if (this.room === 'none') this.#socket.pause();
+    else if (this.sendCapacity === 'none') this.#socket.pause();
   }
 
   #take(frame: Uint8Array): void {
     if (!this.alive || this.#caller === undefined) return;
     const { group, request } = readFrameHeader(frame);
-    const refusal = this.#caller.refusal(needsOfFrame, frame);
+    const refusal = this.#caller.authorize(framePermissions, frame);
     if (refusal === undefined) this.#node.service.handle(frame, this);
     else this.reply(encodeError(refusal, group, request));
   }
 
   #answer(note: Note): void {
     if (note.what !== 'measure' || this.#caller === undefined) return;
-    const refusal = this.#caller.refusal(() => [OBSERVE], note);
+    const refusal = this.#caller.authorize(() => [OBSERVE], note);
     if (refusal === undefined) this.tell({ what: 'metrics', metrics: this.#node.metrics() });
     else this.tell({ what: 'refused', error: refusalOf(refusal) });
   }

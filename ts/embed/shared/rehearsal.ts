@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { KeyValueClient } from '../../client/linked-key-value.js';
 import { LocalTransport } from '../../client/local-link.js';
-import { ReplicaNode } from '../../kv/replica.js';
+import { KvNode } from '../../kv/replica.js';
 import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
 import { FOLDER } from './socket-file.js';
 
@@ -31,7 +31,7 @@ export function keepRehearsing(dir: string, clock: Clock, isStandingBy: () => bo
 export async function rehearse(dir: string): Promise<void> {
   const memory = randomUUID();
   try {
-    await using node = await ReplicaNode.open({
+    await using node = await KvNode.open({
       dir: join(dir, FOLDER, 'rehearsal'),
       storage: { cacheBytes: MiB, memtableBytes: MiB },
       environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memory }) },

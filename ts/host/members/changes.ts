@@ -229,10 +229,10 @@ function applyDrop(conf: GroupConf, replica: ReplicaId): GroupConf {
 }
 
 function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): GroupConf {
-  const { uid, address, again = false } = joiningNode;
+  const { uid, address, isRetry = false } = joiningNode;
   const members = [...conf.members];
   if (members.some(([id, member]) => member.uid === uid && id === (joiningNode.id ?? id))) return conf;
-  if (again) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
+  if (isRetry) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
   const problem = whyNotIn(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
   const neverSeen = members.find(([, member]) => member.uid === null);

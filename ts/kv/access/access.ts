@@ -10,14 +10,14 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { NO_RIGHTS, type Whoami } from '../../proto/users.js';
-import type { Allowance, Share } from './allowance.js';
-import type { Act, Audit, Who } from './audit.js';
+import type { Quota, FairShare } from './allowance.js';
+import type { AuditAction, AuditLog, AuditActor } from './audit.js';
 
 /**
  * The protocol over which a caller connected. `peer` is a joining node on the peer port. `shared` is the IPC socket of
  * a shared directory.
  */
-export type Door = 'websocket' | 'http' | 'redis' | 'peer' | 'shared';
+export type Protocol = 'websocket' | 'http' | 'redis' | 'peer' | 'shared';
 
 export interface Credentials {
   /** The user name. Empty if the caller presents only a token. */
@@ -34,7 +34,7 @@ export interface KeyRange {
 }
 
 /** A range that contains exactly one key. This is the common case, so `end` is computed only on demand. */
-export class OneKey implements KeyRange {
+export class SingleKeyRange implements KeyRange {
   readonly first: Uint8Array;
 
   constructor(key: Uint8Array) {
@@ -47,7 +47,7 @@ export class OneKey implements KeyRange {
 }
 
 /** A permission that a request requires. */
-export type Need =
+export type Permission =
   /** Watches require `read`. A permitted write may return the existing values of its keys. */
   | { readonly right: 'read' | 'write'; readonly keys: KeyRange; readonly isStale?: boolean }
   /**
@@ -60,69 +60,69 @@ export type Need =
  * The key prefixes that a caller may access. Used for scripts, whose keys are known only when the state machine runs
  * them.
  */
-export type Fence = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
+export type AclScope = Readonly<Record<'read' | 'write', readonly Buffer[]>>;
 
 /** An authenticated identity. Every identity may open sessions and look up shards and leaders. */
 export interface Identity {
   readonly name: string;
-  readonly may: 'everything' | ((need: Need) => boolean);
+  readonly permits: 'everything' | ((permission: Permission) => boolean);
   /** Default: no keys, unless the identity is permitted everything. */
-  readonly fence?: Fence;
-  readonly allowance?: Allowance | undefined;
+  readonly aclScope?: AclScope;
+  readonly quota?: Quota | undefined;
   readonly whoami?: Whoami;
   /** Returns whether the same credentials would still be accepted, with the same rights. Default: always true. */
-  readonly holds?: () => boolean;
+  readonly isStillValid?: () => boolean;
   /** Returns whether this node's user data is old enough to have missed a revocation. Default: always false. */
-  readonly isInDoubt?: () => boolean;
+  readonly mayBeOutdated?: () => boolean;
   /** Limits the identity's use of the node's shared resources. Default: no limit. */
-  readonly share?: Share | undefined;
+  readonly fairShare?: FairShare | undefined;
 }
 
 /** Maps credentials to an identity. To reject them, it returns undefined or a more specific error. Must not throw. */
-export type AccessPolicy = (door: Door, credentials: Credentials | undefined) => Identity | EraftError | undefined;
+export type AccessPolicy = (protocol: Protocol, credentials: Credentials | undefined) => Identity | EraftError | undefined;
 
-export interface Visitor {
-  readonly door: Door;
+export interface ConnectionInfo {
+  readonly protocol: Protocol;
   /** Provides the remote address, which is read only when a line is logged. */
-  readonly from: { readonly remote?: string };
+  readonly socket: { readonly remote?: string };
   readonly credentials?: Credentials | undefined;
   /**
    * Called when the caller's token or rights are no longer valid. The listener must stop sending data to the caller.
    */
-  readonly dismiss?: () => void;
+  readonly onRevoked?: () => void;
 }
 
-export const ANYBODY: Whoami = { name: 'anybody', ...NO_RIGHTS, admin: true, authenticated: false, token: null };
-export const UNRESTRICTED: Identity = { name: ANYBODY.name, may: 'everything', whoami: ANYBODY };
-export const OPEN_TO_ALL: AccessPolicy = () => UNRESTRICTED;
+export const ANONYMOUS_USER: Whoami = { name: 'anybody', ...NO_RIGHTS, admin: true, authenticated: false, token: null };
+export const UNRESTRICTED: Identity = { name: ANONYMOUS_USER.name, permits: 'everything', whoami: ANONYMOUS_USER };
+export const ALLOW_ALL_POLICY: AccessPolicy = () => UNRESTRICTED;
 
-export const OBSERVE: Need = { right: 'observe' };
-export const ADMIN: Need = { right: 'admin' };
+export const OBSERVE: Permission = { right: 'observe' };
+export const ADMIN: Permission = { right: 'admin' };
 export const ALL_KEYS: KeyRange = { first: new Uint8Array(0), end: new Uint8Array(0) };
 /** Read permission for an empty range. Any caller with at least one readable prefix has it. */
-export const SOME_KEYS: Need = { right: 'read', keys: { first: new Uint8Array(1), end: new Uint8Array(1) } };
+export const READ_EMPTY_RANGE: Permission = { right: 'read', keys: { first: new Uint8Array(1), end: new Uint8Array(1) } };
 
 /** Returns the permission for one key. The result may share memory with `key`. */
-export function needOfKey(right: 'read' | 'write', key: Bytes): Need {
-  return { right, keys: new OneKey(typeof key === 'string' ? Buffer.from(key) : key) };
+export function keyPermission(right: 'read' | 'write', key: Bytes): Permission {
+  return { right, keys: new SingleKeyRange(typeof key === 'string' ? Buffer.from(key) : key) };
 }
 
 /** Marks the read permissions as belonging to stale reads, which do not involve the leader. */
-export function asStale(needs: readonly Need[]): Need[] {
-  return needs.map((need) => (need.right === 'read' ? { ...need, isStale: true } : need));
+export function asStaleReads(permissions: readonly Permission[]): Permission[] {
+  return permissions.map((permission) => (permission.right === 'read' ? { ...permission, isStale: true } : permission));
 }
 
-function isLocal(need: Need): boolean {
-  return 'keys' in need ? need.isStale === true : need.right === 'observe';
+function isServedLocally(permission: Permission): boolean {
+  return 'keys' in permission ? permission.isStale === true : permission.right === 'observe';
 }
 
-export class Access {
+export class AccessControl {
   readonly #policy: AccessPolicy;
-  readonly #audit: Audit;
+  readonly #audit: AuditLog;
   /** The callers whose access can expire or be revoked. */
-  readonly #present = new Set<Caller>();
+  readonly #revocableCallers = new Set<Caller>();
 
-  constructor(policy: AccessPolicy, audit: Audit) {
+  constructor(policy: AccessPolicy, audit: AuditLog) {
     this.#policy = policy;
     this.#audit = audit;
   }
@@ -133,42 +133,42 @@ export class Access {
    * @param previousCaller - The connection's current caller, if any. It is closed if authentication succeeds.
    * @returns The caller, or an error: ERAFT_UNAUTHENTICATED, ERAFT_OVERLOADED or ERAFT_UNAVAILABLE.
    */
-  identify(visitor: Visitor, before?: Caller): Caller | EraftError {
-    const { door, credentials, from } = visitor;
-    const identity = this.#policy(door, credentials) ?? unknown(credentials);
+  authenticate(connection: ConnectionInfo, previousCaller?: Caller): Caller | EraftError {
+    const { protocol, credentials, socket } = connection;
+    const identity = this.#policy(protocol, credentials) ?? unauthenticatedError(credentials);
     if (EraftError.is(identity)) {
-      if (credentials !== undefined) this.#audit.refused({ door, remote: from.remote }, identity);
+      if (credentials !== undefined) this.#audit.logDenial({ protocol, remote: socket.remote }, identity);
       return identity;
     }
-    const refusal = before?.name === identity.name ? undefined : identity.allowance?.refusalOf('connections', 1);
-    if (refusal !== undefined) return refusal;
-    before?.leave();
-    return new Caller(identity, visitor, this.#audit, this.#present);
+    const quotaError = previousCaller?.name === identity.name ? undefined : identity.quota?.checkLimit('connections', 1);
+    if (quotaError !== undefined) return quotaError;
+    previousCaller?.close();
+    return new Caller(identity, connection, this.#audit, this.#revocableCallers);
   }
 
   /** Returns an unrestricted caller for a peer that presented a node certificate on the peer port. */
-  ofNode(node: number): Caller {
+  callerForNode(node: number): Caller {
     return new Caller(
-      { name: `node ${node}`, may: 'everything' },
-      { door: 'peer', from: {} },
+      { name: `node ${node}`, permits: 'everything' },
+      { protocol: 'peer', socket: {} },
       this.#audit,
-      this.#present,
+      this.#revocableCallers,
     );
   }
 
   /** Closes the callers that are no longer valid. Called after users or tokens have changed. */
-  review(): void {
-    for (const caller of this.#present) caller.review();
+  revalidateCallers(): void {
+    for (const caller of this.#revocableCallers) caller.revalidate();
   }
 }
 
-function unknown(credentials: Credentials | undefined): EraftError {
-  const what = credentials === undefined ? 'callers without credentials' : 'these credentials';
-  return new EraftError('ERAFT_UNAUTHENTICATED', `this node does not accept ${what}`);
+function unauthenticatedError(credentials: Credentials | undefined): EraftError {
+  const description = credentials === undefined ? 'callers without credentials' : 'these credentials';
+  return new EraftError('ERAFT_UNAUTHENTICATED', `this node does not accept ${description}`);
 }
 
-const KEY_BYTES_SHOWN = 100;
-const DEEDS = {
+const ERROR_KEY_BYTES_MAX = 100;
+const RIGHT_DESCRIPTIONS = {
   read: 'read these keys',
   write: 'write these keys',
   observe: 'see the state of the cluster',
@@ -179,41 +179,41 @@ const DEEDS = {
 export class Caller {
   readonly name: string;
   readonly #identity: Identity;
-  readonly #visitor: Visitor;
-  readonly #audit: Audit;
-  readonly #present: Set<Caller>;
-  #watches = 0;
-  #hasLeft = false;
+  readonly #connection: ConnectionInfo;
+  readonly #audit: AuditLog;
+  readonly #revocableCallers: Set<Caller>;
+  #watchCount = 0;
+  #isClosed = false;
 
-  constructor(identity: Identity, visitor: Visitor, audit: Audit, present: Set<Caller>) {
+  constructor(identity: Identity, connection: ConnectionInfo, audit: AuditLog, revocableCallers: Set<Caller>) {
     this.name = identity.name;
     this.#identity = identity;
-    this.#visitor = visitor;
+    this.#connection = connection;
     this.#audit = audit;
-    this.#present = present;
-    identity.allowance?.hold('connections', 1);
-    if (identity.holds !== undefined) present.add(this);
+    this.#revocableCallers = revocableCallers;
+    identity.quota?.adjustCount('connections', 1);
+    if (identity.isStillValid !== undefined) revocableCallers.add(this);
   }
 
   get whoami(): Whoami {
-    return this.#identity.whoami ?? { ...ANYBODY, name: this.name, admin: this.may(ADMIN), authenticated: true };
+    return this.#identity.whoami ?? { ...ANONYMOUS_USER, name: this.name, admin: this.isPermitted(ADMIN), authenticated: true };
   }
 
   /** The key prefixes that the caller may access. Undefined if it may access every key. */
-  get fence(): Fence | undefined {
-    return this.#identity.may === 'everything' ? undefined : (this.#identity.fence ?? { read: [], write: [] });
+  get aclScope(): AclScope | undefined {
+    return this.#identity.permits === 'everything' ? undefined : (this.#identity.aclScope ?? { read: [], write: [] });
   }
 
-  get share(): Share | undefined {
-    return this.#identity.share;
+  get fairShare(): FairShare | undefined {
+    return this.#identity.fairShare;
   }
 
-  get hasLeft(): boolean {
-    return this.#hasLeft;
+  get isClosed(): boolean {
+    return this.#isClosed;
   }
 
-  may(need: Need): boolean {
-    return this.#identity.may === 'everything' || this.#identity.may(need);
+  isPermitted(permission: Permission): boolean {
+    return this.#identity.permits === 'everything' || this.#identity.permits(permission);
   }
 
   /**
@@ -222,81 +222,81 @@ export class Caller {
    * @returns Undefined if the request may be served. Otherwise ERAFT_FORBIDDEN, ERAFT_OVERLOADED,
    *   ERAFT_UNAUTHENTICATED, ERAFT_UNAVAILABLE, or the EraftError that `permissionsOf` threw.
    */
-  refusal<R>(needsOf: (request: R) => readonly Need[], request: R, bytes = 0): EraftError | undefined {
-    if (this.#hasLeft)
+  authorize<R>(permissionsOf: (request: R) => readonly Permission[], request: R, bytes = 0): EraftError | undefined {
+    if (this.#isClosed)
       return new EraftError('ERAFT_UNAUTHENTICATED', `the token or the rights of ${this.name} have changed`);
-    const { may, allowance } = this.#identity;
-    const isInDoubt = this.#identity.isInDoubt?.() === true;
-    if (may === 'everything' && allowance === undefined && !isInDoubt) return undefined;
-    const tooMuch = allowance?.refusal();
-    if (tooMuch !== undefined) return tooMuch;
-    let needs: readonly Need[] = [];
+    const { permits: isPermitted, quota } = this.#identity;
+    const mayBeOutdated = this.#identity.mayBeOutdated?.() === true;
+    if (isPermitted === 'everything' && quota === undefined && !mayBeOutdated) return undefined;
+    const quotaError = quota?.checkRates();
+    if (quotaError !== undefined) return quotaError;
+    let permissions: readonly Permission[] = [];
     try {
-      needs = needsOf(request);
+      permissions = permissionsOf(request);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       return error;
     } finally {
-      allowance?.spend(Math.max(1, needs.length), bytes);
+      quota?.charge(Math.max(1, permissions.length), bytes);
     }
-    if (isInDoubt && !needs.every(isLocal))
+    if (mayBeOutdated && !permissions.every(isServedLocally))
       return new EraftError(
         'ERAFT_UNAVAILABLE',
         'this node cannot reach a leader to confirm that its user data is current. Retry, or use another node',
       );
-    const lacking = needs.find((need) => !this.may(need));
-    if (lacking === undefined) return undefined;
-    const refusal = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${DEEDS[lacking.right]}`);
-    this.#audit.refused(this.#who, refusal); // logged before the key is added, to keep keys out of the log
-    if (!('keys' in lacking && lacking.keys instanceof OneKey)) return refusal;
-    const key = JSON.stringify(Buffer.from(lacking.keys.first.subarray(0, KEY_BYTES_SHOWN)).toString());
-    const beside = needs.length > 1 ? ', so the whole batch was rejected' : '';
-    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${lacking.right} the key ${key}${beside}`);
+    const missing = permissions.find((permission) => !this.isPermitted(permission));
+    if (missing === undefined) return undefined;
+    const forbiddenError = new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${RIGHT_DESCRIPTIONS[missing.right]}`);
+    this.#audit.logDenial(this.#actor, forbiddenError); // logged before the key is added, to keep keys out of the log
+    if (!('keys' in missing && missing.keys instanceof SingleKeyRange)) return forbiddenError;
+    const key = JSON.stringify(Buffer.from(missing.keys.first.subarray(0, ERROR_KEY_BYTES_MAX)).toString());
+    const batchNote = permissions.length > 1 ? ', so the whole batch was rejected' : '';
+    return new EraftError('ERAFT_FORBIDDEN', `${this.name} may not ${missing.right} the key ${key}${batchNote}`);
   }
 
   /** Charges response bytes to the caller's quota. */
-  sent(bytes: number): void {
-    this.#identity.allowance?.spend(0, bytes);
+  recordBytesSent(bytes: number): void {
+    this.#identity.quota?.charge(0, bytes);
   }
 
   /** Returns ERAFT_OVERLOADED if `additional` more watches would exceed the caller's quota. */
-  refusalOfWatches(more: number): EraftError | undefined {
-    return this.#identity.allowance?.refusalOf('watches', more);
+  checkWatchLimit(additional: number): EraftError | undefined {
+    return this.#identity.quota?.checkLimit('watches', additional);
   }
 
   /** Sets the number of watches that this caller has open. */
-  countWatches(watches: number): void {
-    if (this.#hasLeft) return;
-    this.#identity.allowance?.hold('watches', watches - this.#watches);
-    this.#watches = watches;
+  setWatchCount(watches: number): void {
+    if (this.#isClosed) return;
+    this.#identity.quota?.adjustCount('watches', watches - this.#watchCount);
+    this.#watchCount = watches;
   }
 
   /**
    * Starts auditing an administrative action. Returns a function to call once with the outcome: `ok`, an error code, or
    * `unknown`.
    */
-  acts(act: Act): (outcome: string) => void {
-    const who = this.#who;
-    return (outcome) => this.#audit.acted(who, act, outcome);
+  beginAudit(action: AuditAction): (outcome: string) => void {
+    const actor = this.#actor;
+    return (outcome) => this.#audit.logAction(actor, action, outcome);
   }
 
-  review(): void {
-    if (this.#identity.holds?.() !== false) return;
-    this.leave();
-    this.#visitor.dismiss?.();
+  revalidate(): void {
+    if (this.#identity.isStillValid?.() !== false) return;
+    this.close();
+    this.#connection.onRevoked?.();
   }
 
   /** Releases the caller's connection and watches from its quota. Idempotent. */
-  leave(): void {
-    if (this.#hasLeft) return;
-    this.countWatches(0);
-    this.#hasLeft = true;
-    this.#identity.allowance?.hold('connections', -1);
-    this.#present.delete(this);
+  close(): void {
+    if (this.#isClosed) return;
+    this.setWatchCount(0);
+    this.#isClosed = true;
+    this.#identity.quota?.adjustCount('connections', -1);
+    this.#revocableCallers.delete(this);
   }
 
-  get #who(): Who {
-    const { door, from } = this.#visitor;
-    return { user: this.name, tokenId: this.whoami.token?.id, door, remote: from.remote };
+  get #actor(): AuditActor {
+    const { protocol, socket } = this.#connection;
+    return { user: this.name, tokenId: this.whoami.token?.id, protocol, remote: socket.remote };
   }
 }

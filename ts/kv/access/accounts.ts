@@ -11,9 +11,9 @@ import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { prefixToBytes, hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
-import { type AccessPolicy, ANYBODY, type Identity, type KeyRange, type Need, OneKey, UNRESTRICTED } from './access.js';
-import { Allowance, Share } from './allowance.js';
-import { infoOf, ROOT, type StoredUser } from './user-table.js';
+import { type AccessPolicy, ANONYMOUS_USER, type Identity, type KeyRange, type Permission, SingleKeyRange, UNRESTRICTED } from './access.js';
+import { Quota, FairShare } from './allowance.js';
+import { toTokenInfo, ROOT, type StoredUser } from './user-table.js';
 
 /** A user's identity. The object is replaced when the user's rights change. */
 interface Account extends Identity {
@@ -24,9 +24,9 @@ interface Account extends Identity {
  * How long a quorum's confirmation of the user table is trusted. Longer than an election, so that requests wait through
  * an election as they do without access control.
  */
-const TRUST_MS = 10_000;
+const CONFIRMATION_VALID_MS = 10_000;
 const NEVER = Number.POSITIVE_INFINITY;
-const AS_ROOT: Identity = { name: ROOT, may: 'everything', whoami: { ...ANYBODY, name: ROOT, authenticated: true } };
+const ROOT_IDENTITY: Identity = { name: ROOT, permits: 'everything', whoami: { ...ANONYMOUS_USER, name: ROOT, authenticated: true } };
 
 export class Accounts {
   readonly #rootHash: string | undefined;
@@ -37,9 +37,9 @@ export class Accounts {
   /** Keyed by token hash, so that lookup timing reveals nothing about a token. */
   readonly #byHash = new Map<string, { readonly account: Account; readonly token: TokenInfo }>();
   /** The expiry times of all tokens, in descending order. */
-  #ends: number[] = [];
+  #expiryTimes: number[] = [];
   #confirmedAt = Number.NEGATIVE_INFINITY;
-  readonly #isInDoubt = (): boolean => this.#clock.now() - this.#confirmedAt > TRUST_MS;
+  readonly #mayBeOutdated = (): boolean => this.#clock.now() - this.#confirmedAt > CONFIRMATION_VALID_MS;
 
   constructor(rootToken: string | undefined, clock: Clock, unixMs: () => number) {
     this.#rootHash = rootToken === undefined ? undefined : hashToken(rootToken);
@@ -51,62 +51,62 @@ export class Accounts {
     return this.#rootHash !== undefined || [...(this.#byName?.values() ?? [])].some(({ rights }) => rights.admin);
   }
 
-  readonly policy: AccessPolicy = (door, credentials) => {
+  readonly policy: AccessPolicy = (protocol, credentials) => {
     // a process that can reach the IPC socket can also read the data directory
-    if (door === 'shared') return UNRESTRICTED;
+    if (protocol === 'shared') return UNRESTRICTED;
     if (credentials === undefined) return undefined;
     const { user, secret, certificate = '' } = credentials;
-    const found = secret === '' ? this.#ofCertificate(certificate) : this.#ofHash(hashToken(secret));
+    const found = secret === '' ? this.#identityForCertificate(certificate) : this.#identityForTokenHash(hashToken(secret));
     if (found === undefined && this.#byName === undefined)
       return new EraftError('ERAFT_UNAVAILABLE', 'this node has not loaded its users yet. Retry shortly');
     return EraftError.is(found) || user === '' || user === found?.name ? found : undefined;
   };
 
-  adopt(users: readonly StoredUser[]): void {
+  setUsers(users: readonly StoredUser[]): void {
     const byName = new Map<string, Account>();
     this.#byHash.clear();
     for (const { name, tokens, rights } of users) {
-      const before = this.#byName?.get(name);
-      const isSame = before !== undefined && JSON.stringify(before.rights) === JSON.stringify(rights);
-      const account = isSame ? before : { ...accountOf(name, rights, this.#clock), isInDoubt: this.#isInDoubt };
+      const previous = this.#byName?.get(name);
+      const hasSameRights = previous !== undefined && JSON.stringify(previous.rights) === JSON.stringify(rights);
+      const account = hasSameRights ? previous : { ...createAccount(name, rights, this.#clock), mayBeOutdated: this.#mayBeOutdated };
       byName.set(name, account);
-      for (const token of tokens) this.#byHash.set(token.hash, { account, token: infoOf(token) });
+      for (const token of tokens) this.#byHash.set(token.hash, { account, token: toTokenInfo(token) });
     }
     this.#byName = byName;
-    this.#ends = users
+    this.#expiryTimes = users
       .flatMap(({ tokens }) => tokens.flatMap(({ expiresAt }) => expiresAt ?? []))
       .sort((a, b) => b - a);
   }
 
   /** Records that all user changes made before `time`, on the node's clock, have been loaded. */
-  confirm(at: number): void {
-    this.#confirmedAt = Math.max(this.#confirmedAt, at);
+  markConfirmed(time: number): void {
+    this.#confirmedAt = Math.max(this.#confirmedAt, time);
   }
 
   /** Discards expiry times that have passed. Returns whether any token has expired since the last call. */
-  takeExpired(): boolean {
-    const before = this.#ends.length;
-    while ((this.#ends.at(-1) ?? NEVER) <= this.#unixMs()) this.#ends.pop();
-    return this.#ends.length < before;
+  removeExpired(): boolean {
+    const previousCount = this.#expiryTimes.length;
+    while ((this.#expiryTimes.at(-1) ?? NEVER) <= this.#unixMs()) this.#expiryTimes.pop();
+    return this.#expiryTimes.length < previousCount;
   }
 
-  #ofHash(hash: string): Identity | EraftError | undefined {
-    if (hash === this.#rootHash) return AS_ROOT;
+  #identityForTokenHash(hash: string): Identity | EraftError | undefined {
+    if (hash === this.#rootHash) return ROOT_IDENTITY;
     const found = this.#byHash.get(hash);
     if (found === undefined) return undefined;
     const { account, token } = found;
-    const holds = (): boolean => {
-      const now = this.#byHash.get(hash);
-      return now?.account === account && this.#unixMs() < (now.token.expiresAt ?? NEVER);
+    const isStillValid = (): boolean => {
+      const current = this.#byHash.get(hash);
+      return current?.account === account && this.#unixMs() < (current.token.expiresAt ?? NEVER);
     };
-    if (holds()) return { ...account, whoami: whoamiOf(account, token), holds };
+    if (isStillValid()) return { ...account, whoami: whoamiOf(account, token), isStillValid };
     return new EraftError('ERAFT_UNAUTHENTICATED', `token ${token.id} of ${account.name} has expired`);
   }
 
-  #ofCertificate(name: string): Identity | undefined {
+  #identityForCertificate(name: string): Identity | undefined {
     const account = this.#byName?.get(name);
     if (account?.rights.certificate !== true) return undefined;
-    return { ...account, whoami: whoamiOf(account, null), holds: () => this.#byName?.get(name) === account };
+    return { ...account, whoami: whoamiOf(account, null), isStillValid: () => this.#byName?.get(name) === account };
   }
 }
 
@@ -114,28 +114,28 @@ function whoamiOf({ name, rights }: Account, token: TokenInfo | null): Whoami {
   return { name, ...rights, authenticated: true, token };
 }
 
-function accountOf(name: string, rights: Rights, clock: Clock): Account {
+function createAccount(name: string, rights: Rights, clock: Clock): Account {
   const { admin, monitor, limits } = rights;
   const write = rights.write.map(prefixToBytes);
-  const fence = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
-  const may = (need: Need): boolean =>
-    'keys' in need
-      ? fence[need.right].some((prefix) => covers(prefix, need.keys))
-      : monitor && need.right === 'observe';
-  const allowance = Object.keys(limits).length > 0 ? new Allowance(name, limits, clock) : undefined;
-  return { name, rights, may: admin ? 'everything' : may, fence, allowance, share: admin ? undefined : new Share() };
+  const aclScope = { write, read: [...write, ...rights.read.map(prefixToBytes)] };
+  const permits = (permission: Permission): boolean =>
+    'keys' in permission
+      ? aclScope[permission.right].some((prefix) => prefixCovers(prefix, permission.keys))
+      : monitor && permission.right === 'observe';
+  const quota = Object.keys(limits).length > 0 ? new Quota(name, limits, clock) : undefined;
+  return { name, rights, permits: admin ? 'everything' : permits, aclScope, quota, fairShare: admin ? undefined : new FairShare() };
 }
 
 /** Returns whether every key of the range starts with `prefix`. */
-function covers(prefix: Uint8Array, keys: KeyRange): boolean {
-  if (keys instanceof OneKey) return begins(keys.first, prefix);
+function prefixCovers(prefix: Uint8Array, keys: KeyRange): boolean {
+  if (keys instanceof SingleKeyRange) return startsWith(keys.first, prefix);
   const { first, end } = keys;
   if (end.length > 0 && equalBytes(first, end)) return true; // the range is empty
-  const behind = prefixEnd(prefix);
-  return begins(first, prefix) && (behind === undefined || (end.length > 0 && compareBytes(end, behind) <= 0));
+  const upperBound = prefixEnd(prefix);
+  return startsWith(first, prefix) && (upperBound === undefined || (end.length > 0 && compareBytes(end, upperBound) <= 0));
 }
 
-function begins(key: Uint8Array, prefix: Uint8Array): boolean {
-  for (let at = 0; at < prefix.length; at++) if (key[at] !== prefix[at]) return false;
+function startsWith(key: Uint8Array, prefix: Uint8Array): boolean {
+  for (let i = 0; i < prefix.length; i++) if (key[i] !== prefix[i]) return false;
   return true;
 }

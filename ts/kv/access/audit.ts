@@ -3,52 +3,52 @@ import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
 import { AUDIT, type Logger } from '../../base/logger.js';
 
-export interface Who {
+export interface AuditActor {
   readonly user?: string;
   readonly tokenId?: string | undefined;
-  readonly door: string;
+  readonly protocol: string;
   readonly remote: string | undefined;
 }
 
-export interface Act {
+export interface AuditAction {
   /** The name of the action, such as `users.add`, `nodes.remove` or `backup`. */
-  readonly act: string;
+  readonly action: string;
   /** The parameters of the request, without secrets. */
   readonly details?: object;
 }
 
 /** Denials are rate-limited in the log, because unauthenticated clients can cause them. */
-const REFUSALS_PER_SECOND_MAX = 10;
+const DENIALS_LOGGED_PER_SECOND_MAX = 10;
 
-export class Audit {
+export class AuditLog {
   readonly #logger: Logger;
   readonly #clock: Clock;
-  #second = 0;
-  #refusals = 0;
-  #leftOut = 0;
+  #currentSecond = 0;
+  #denialsThisSecond = 0;
+  #suppressedCount = 0;
 
   constructor(logger: Logger, clock: Clock) {
     this.#logger = logger;
     this.#clock = clock;
   }
 
-  acted(who: Who, act: Act, outcome: string): void {
-    this.#logger.info(AUDIT, known({ ...act, outcome, ...who }));
+  logAction(actor: AuditActor, action: AuditAction, outcome: string): void {
+    this.#logger.info(AUDIT, withoutUndefined({ ...action, outcome, ...actor }));
   }
 
-  refused(who: Who, { code, message }: EraftError): void {
+  logDenial(actor: AuditActor, { code, message }: EraftError): void {
     const second = Math.floor(this.#clock.now() / 1000);
-    this.#refusals = second === this.#second ? this.#refusals + 1 : 1;
-    this.#second = second;
-    if (this.#refusals > REFUSALS_PER_SECOND_MAX) {
-      this.#leftOut++;
+    this.#denialsThisSecond = second === this.#currentSecond ? this.#denialsThisSecond + 1 : 1;
+    this.#currentSecond = second;
+    if (this.#denialsThisSecond > DENIALS_LOGGED_PER_SECOND_MAX) {
+      this.#suppressedCount++;
       return;
     }
-    this.#logger.warn('access denied', known({ code, why: message, ...who, leftOut: this.#leftOut || undefined }));
-    this.#leftOut = 0;
+    this.#logger.warn('access denied', withoutUndefined({ code, why: message, ...actor, leftOut: this.#suppressedCount || undefined }));
+    this.#suppressedCount = 0;
   }
 }
 
-function known(fields: object): Record<string, unknown> {
+function withoutUndefined(fields: object): Record<string, unknown> {
   return Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== undefined));
 }

@@ -9,35 +9,35 @@ import { decodePlacementRequest } from '../../proto/placement.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest, tokenIdFromHash, type UsersRequest } from '../../proto/users.js';
 import type { Caller } from './access.js';
-import type { Act } from './audit.js';
+import type { AuditAction } from './audit.js';
 
 /** Tracks the administrative actions of one connection until their responses are sent. */
-export class FrameActs {
-  readonly #open = new Map<number, (outcome: string) => void>();
+export class FrameAuditor {
+  readonly #pendingActions = new Map<number, (outcome: string) => void>();
   /** Clients poll a compaction job until it finishes. Only the first request is audited. */
-  #compaction = -1;
+  #lastCompactionJob = -1;
 
   get isEmpty(): boolean {
-    return this.#open.size === 0;
+    return this.#pendingActions.size === 0;
   }
 
   /** Called before a request frame is served. */
-  begin(caller: Caller, frame: Uint8Array): void {
+  onRequest(caller: Caller, frame: Uint8Array): void {
     try {
-      const act = this.#actOf(caller, frame);
-      if (act !== undefined) this.#open.set(readRequestId(frame), caller.acts(act));
+      const action = this.#actionOf(caller, frame);
+      if (action !== undefined) this.#pendingActions.set(readRequestId(frame), caller.beginAudit(action));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.#open.set(readRequestId(frame), caller.acts({ act: 'unreadable', details: { kind: frame[0] } }));
+      this.#pendingActions.set(readRequestId(frame), caller.beginAudit({ action: 'unreadable', details: { kind: frame[0] } }));
     }
   }
 
   /** Logs the outcome if `response` completes an audited action, and returns whether it does. */
-  end(answer: Uint8Array): boolean {
+  onResponse(response: Uint8Array): boolean {
     if (this.isEmpty) return false;
-    const request = readRequestId(answer);
-    this.#open.get(request)?.(answer[0] === FRAME.error ? decodeError(frameBody(answer)).code : 'ok');
-    return this.#open.delete(request);
+    const requestId = readRequestId(response);
+    this.#pendingActions.get(requestId)?.(response[0] === FRAME.error ? decodeError(frameBody(response)).code : 'ok');
+    return this.#pendingActions.delete(requestId);
   }
 
   /**
@@ -45,34 +45,34 @@ export class FrameActs {
    * complete.
    */
   abandon(): void {
-    for (const tell of this.#open.values()) tell('unknown');
-    this.#open.clear();
+    for (const logOutcome of this.#pendingActions.values()) logOutcome('unknown');
+    this.#pendingActions.clear();
   }
 
-  #actOf(caller: Caller, frame: Uint8Array): Act | undefined {
+  #actionOf(caller: Caller, frame: Uint8Array): AuditAction | undefined {
     switch (frame[0]) {
       case FRAME.members: {
         const request = decodeMembersRequest(frameBody(frame));
-        return changeOf(request.type === 'limits' ? 'shards' : 'nodes', request, 'list');
+        return changeAction(request.type === 'limits' ? 'shards' : 'nodes', request, 'list');
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
-        const readable = 'key' in request && { key: jsonBytes(Buffer.from(request.key, 'base64')) };
-        return changeOf('shards', { ...request, ...readable }, 'shards');
+        const readableKey = 'key' in request && { key: jsonBytes(Buffer.from(request.key, 'base64')) };
+        return changeAction('shards', { ...request, ...readableKey }, 'shards');
       }
       case FRAME.users:
-        return actOfUsers(decodeUsersRequest(frameBody(frame)));
+        return userAction(decodeUsersRequest(frameBody(frame)));
       case FRAME.backup:
-        return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { act: 'backup' } : undefined;
+        return decodeBackupRequest(frameBody(frame)).chunkIndex === 0 ? { action: 'backup' } : undefined;
       case FRAME.compact: {
-        const before = this.#compaction;
-        this.#compaction = decodeCompactRequest(frameBody(frame));
-        return before === this.#compaction ? undefined : { act: 'snapshot' };
+        const previousJob = this.#lastCompactionJob;
+        this.#lastCompactionJob = decodeCompactRequest(frameBody(frame));
+        return previousJob === this.#lastCompactionJob ? undefined : { action: 'snapshot' };
       }
       case FRAME.write: {
         const { authenticated, admin } = caller.whoami;
         return authenticated && admin && isSystemRequest(FRAME.write, frameBody(frame))
-          ? { act: 'rows.write' }
+          ? { action: 'rows.write' }
           : undefined;
       }
       default:
@@ -82,12 +82,12 @@ export class FrameActs {
 }
 
 /** Returns the audit action for a request, or undefined if its operation is `readOnlyOperation`. */
-function changeOf(subject: string, { type, ...details }: { readonly type: string }, question: string): Act | undefined {
-  return type === question ? undefined : { act: `${subject}.${type}`, details };
+function changeAction(subject: string, { type, ...details }: { readonly type: string }, readOnlyOperation: string): AuditAction | undefined {
+  return type === readOnlyOperation ? undefined : { action: `${subject}.${type}`, details };
 }
 
-function actOfUsers(request: UsersRequest): Act | undefined {
+function userAction(request: UsersRequest): AuditAction | undefined {
   if (!('change' in request)) return undefined;
   const { type, change: _, hash, ...details } = { hash: '', ...request };
-  return { act: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
+  return { action: `users.${type}`, details: hash === '' ? details : { ...details, id: tokenIdFromHash(hash) } };
 }

@@ -10,20 +10,20 @@ import { decodeReadSummary, decodeReadKeys } from '../../proto/read-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { isSystemRequest } from '../../proto/system-frames.js';
 import { decodeUsersRequest } from '../../proto/users.js';
-import { ADMIN, ALL_KEYS, asStale, type Need, needOfKey, OBSERVE } from './access.js';
+import { ADMIN, ALL_KEYS, asStaleReads, type Permission, keyPermission, OBSERVE } from './access.js';
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
-const WITHOUT_KEY = kinds('register', 'transact');
-const READING = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
-const WRITING = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
+const KEYLESS_COMMANDS = kinds('register', 'transact');
+const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
+const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * The change kinds whose key is an ordinary data key. Redis pub/sub messages and lock grants are also in the change
  * log, but their keys do not identify the recipient, so watching them requires read access to all keys.
  */
-const OF_KEYS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
+const KEY_CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete) | (1 << CHANGE.touch) | (1 << CHANGE.split);
 
 /** @throws EraftError ERAFT_BAD_REQUEST */
-export function needsOfFrame(frame: Uint8Array): readonly Need[] {
+export function framePermissions(frame: Uint8Array): readonly Permission[] {
   const { kind, group } = readFrameHeader(frame);
   const body = frameBody(frame);
   if (isSystemRequest(kind, body)) return [ADMIN];
@@ -34,11 +34,11 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
       return [];
     case FRAME.write:
       return decodeCommands(body)
-        .filter((command) => !WITHOUT_KEY.has(command.kind))
-        .map(needOfCommand);
+        .filter((command) => !KEYLESS_COMMANDS.has(command.kind))
+        .map(commandPermission);
     case FRAME.read: {
-      const needs = decodeReadKeys(body).map((key) => needOfKey('read', key));
-      return decodeReadSummary(body).linearizable ? needs : asStale(needs);
+      const permissions = decodeReadKeys(body).map((key) => keyPermission('read', key));
+      return decodeReadSummary(body).linearizable ? permissions : asStaleReads(permissions);
     }
     case FRAME.scan: {
       const { first, end, linearizable } = decodeScanRequest(body);
@@ -50,7 +50,7 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
       return request.type === 'close' ? [] : [ADMIN];
     }
     case FRAME.watch:
-      return needsOfWatch(decodeChangeRequest(body, group));
+      return watchPermissions(decodeChangeRequest(body, group));
     case FRAME.status:
       return [OBSERVE];
     case FRAME.members:
@@ -64,16 +64,16 @@ export function needsOfFrame(frame: Uint8Array): readonly Need[] {
   }
 }
 
-function needOfCommand({ kind, key, value }: DecodedCommand): Need {
-  if (WRITING.has(kind)) return needOfKey('write', key);
-  if (READING.has(kind)) return needOfKey('read', key);
+function commandPermission({ kind, key, value }: DecodedCommand): Permission {
+  if (WRITE_COMMANDS.has(kind)) return keyPermission('write', key);
+  if (READ_COMMANDS.has(kind)) return keyPermission('read', key);
   return kind === COMMAND.deleteRange ? { right: 'write', keys: { first: key, end: value } } : ADMIN;
 }
 
-function needsOfWatch({ first, end, nextUnsentKey, kinds }: ChangeRequest): Need[] {
-  const range: Need = { right: 'read', keys: (kinds & ~OF_KEYS) === 0 ? { first, end } : ALL_KEYS };
+function watchPermissions({ first, end, nextUnsentKey, kinds }: ChangeRequest): Permission[] {
+  const range: Permission = { right: 'read', keys: (kinds & ~KEY_CHANGE_KINDS) === 0 ? { first, end } : ALL_KEYS };
   if (nextUnsentKey.length > 0) return [range, { right: 'read', keys: { first: nextUnsentKey, end } }];
   // A lock waiter watches the secret id of its own lock request instead of a data key, so it needs no permission.
-  const isOwnTurn = kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
-  return isOwnTurn ? [] : [range];
+  const isOwnLockGrant = kinds === 1 << CHANGE.lockAvailable && compareBytes(end, Buffer.concat([first], first.length + 1)) === 0;
+  return isOwnLockGrant ? [] : [range];
 }

@@ -6,13 +6,13 @@ import { decodeMembersRequest, decodeJoinToken } from '../../proto/members.js';
 import { malformed } from '../../proto/table.js';
 import type { JoinRequest } from '../../transport/network.js';
 import type { Requester } from '../requester.js';
-import type { Access, Caller } from './access.js';
-import { FrameActs } from './frame-acts.js';
-import { needsOfFrame } from './frame-needs.js';
+import type { AccessControl, Caller } from './access.js';
+import { FrameAuditor } from './frame-acts.js';
+import { framePermissions } from './frame-needs.js';
 
 interface Service {
-  readonly access: Access;
-  handle(frame: Uint8Array, from: Requester): void;
+  readonly access: AccessControl;
+  handle(frame: Uint8Array, requester: Requester): void;
 }
 
 /**
@@ -20,45 +20,45 @@ interface Service {
  *
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function serveGuest(service: Service, frame: Uint8Array, guest: JoinRequest): void {
+export function handleJoinRequest(service: Service, frame: Uint8Array, connection: JoinRequest): void {
   const { kind, group, request } = readFrameHeader(frame);
-  const asked = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
-  if (asked?.type !== 'join') throw malformed('a request other than join on the peer port');
-  const caller = guest.node ? asNode(service, guest.node, asked.id) : asAnybody(service, frame);
-  if (EraftError.is(caller)) guest.respond(encodeError(caller, group, request));
-  else pass(service, frame, guest, caller);
+  const membersRequest = kind === FRAME.members ? decodeMembersRequest(frameBody(frame)) : undefined;
+  if (membersRequest?.type !== 'join') throw malformed('a request other than join on the peer port');
+  const caller = connection.node ? authenticateByCertificate(service, connection.node, membersRequest.id) : authenticateByToken(service, frame);
+  if (EraftError.is(caller)) connection.respond(encodeError(caller, group, request));
+  else dispatchAudited(service, frame, connection, caller);
 }
 
-function pass(service: Service, frame: Uint8Array, guest: JoinRequest, caller: Caller): void {
-  const acts = new FrameActs();
-  acts.begin(caller, frame);
+function dispatchAudited(service: Service, frame: Uint8Array, connection: JoinRequest, caller: Caller): void {
+  const auditor = new FrameAuditor();
+  auditor.onRequest(caller, frame);
   service.handle(frame, {
     get alive() {
-      if (!guest.isOpen) acts.abandon(); // there is no disconnect event, so a disconnect is detected here
-      return guest.isOpen;
+      if (!connection.isOpen) auditor.abandon(); // there is no disconnect event, so a disconnect is detected here
+      return connection.isOpen;
     },
-    reply: (said) => {
-      if (said[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
-      acts.end(said);
-      guest.respond(said);
+    reply: (response) => {
+      if (response[0] === FRAME.leader) return; // leader hints are useful only on long-lived connections
+      auditor.onResponse(response);
+      connection.respond(response);
     },
   });
 }
 
 /** A node certificate allows its holder to join only under the node id that the certificate names. */
-function asNode({ access }: Service, node: number, asked: number | undefined): Caller | EraftError {
-  if (asked === node) return access.ofNode(node);
+function authenticateByCertificate({ access }: Service, node: number, requestedId: number | undefined): Caller | EraftError {
+  if (requestedId === node) return access.callerForNode(node);
   return new EraftError(
     'ERAFT_TLS',
     `cannot join: the certificate is for node ${node}, but the request names a different node id`,
   );
 }
 
-function asAnybody({ access }: Service, frame: Uint8Array): Caller | EraftError {
+function authenticateByToken({ access }: Service, frame: Uint8Array): Caller | EraftError {
   const secret = decodeJoinToken(frameBody(frame));
-  const caller = access.identify({ door: 'peer', from: {}, credentials: secret ? { user: '', secret } : undefined });
+  const caller = access.authenticate({ protocol: 'peer', socket: {}, credentials: secret ? { user: '', secret } : undefined });
   if (EraftError.is(caller)) return caller;
-  const refusal = caller.refusal(needsOfFrame, frame);
-  caller.leave();
-  return refusal ?? caller;
+  const error = caller.authorize(framePermissions, frame);
+  caller.close();
+  return error ?? caller;
 }

@@ -3,14 +3,14 @@ import { META_GROUP, FRAME } from '../../proto/frame.js';
 import { encodeJson } from '../../proto/json-frames.js';
 import { decodeUsersRequest, type UserChange, type UsersRequest } from '../../proto/users.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 import type { Requester } from '../requester.js';
-import { Access, type AccessPolicy, ANYBODY, OPEN_TO_ALL } from './access.js';
+import { AccessControl, type AccessPolicy, ANONYMOUS_USER, ALLOW_ALL_POLICY } from './access.js';
 import { Accounts } from './accounts.js';
-import { Audit } from './audit.js';
-import { UserNews } from './user-news.js';
-import { UserRow } from './user-row.js';
-import { changed, type UserTable, userOf } from './user-table.js';
+import { AuditLog } from './audit.js';
+import { UserRefresher } from './user-news.js';
+import { UserStore } from './user-row.js';
+import { applyUserChange, type UserTable, toUser } from './user-table.js';
 
 export interface UserOptions {
   readonly auth: boolean;
@@ -22,10 +22,10 @@ export interface UserOptions {
 }
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
-type AskPeer = (frame: Uint8Array, from: Requester, to: number) => boolean;
-type Change = UserChange & { readonly change: string };
+type SendToPeer = (frame: Uint8Array, requester: Requester, to: number) => boolean;
+type UserChangeRequest = UserChange & { readonly change: string };
 
-const WAITING_MAX = 256;
+const QUEUED_CHANGES_MAX = 256;
 
 /**
  * Handles requests about users, on any node.
@@ -37,35 +37,35 @@ const WAITING_MAX = 256;
  *          removed it.
  * Tested:  test/access/cluster.test.ts
  */
-export class UserDesk {
-  readonly access: Access;
+export class UserHandler {
+  readonly access: AccessControl;
   readonly #context: KvContext;
-  readonly #row: UserRow;
-  readonly #news: UserNews | undefined;
+  readonly #userStore: UserStore;
+  readonly #refresher: UserRefresher | undefined;
   readonly #unixMs: () => number;
-  readonly #askPeer: AskPeer;
+  readonly #sendToPeer: SendToPeer;
   /** The tail of the queue that serializes user changes on this node. Never rejects. */
-  #last: Promise<unknown> = Promise.resolve();
-  #waiting = 0;
+  #queueTail: Promise<unknown> = Promise.resolve();
+  #queuedCount = 0;
 
-  constructor(context: KvContext, { auth, rootToken, policy, unixMs }: UserOptions, askPeer: AskPeer) {
+  constructor(context: KvContext, { auth, rootToken, policy, unixMs }: UserOptions, sendToPeer: SendToPeer) {
     const accounts = auth ? new Accounts(rootToken, context.clock, unixMs) : undefined;
-    this.access = new Access(accounts?.policy ?? policy ?? OPEN_TO_ALL, new Audit(context.logger, context.clock));
+    this.access = new AccessControl(accounts?.policy ?? policy ?? ALLOW_ALL_POLICY, new AuditLog(context.logger, context.clock));
     this.#context = context;
-    this.#row = new UserRow(context);
-    this.#news = accounts && new UserNews(context, accounts, this.access);
+    this.#userStore = new UserStore(context);
+    this.#refresher = accounts && new UserRefresher(context, accounts, this.access);
     this.#unixMs = unixMs;
-    this.#askPeer = askPeer;
+    this.#sendToPeer = sendToPeer;
   }
 
   tick(now: number): void {
-    this.#news?.tick(now);
+    this.#refresher?.tick(now);
   }
 
   /** @throws EraftError ERAFT_BAD_REQUEST */
-  take(body: Uint8Array, pending: Pending): void {
-    this.#answer(decodeUsersRequest(body), pending).then(
-      (answer) => pending.reply(encodeJson(answer, FRAME.usersReply, pending.group, pending.request)),
+  handle(body: Uint8Array, pending: PendingRequest): void {
+    this.#execute(decodeUsersRequest(body), pending).then(
+      (response) => pending.reply(encodeJson(response, FRAME.usersReply, pending.group, pending.requestId)),
       (cause) => {
         const error = EraftError.is(cause)
           ? cause
@@ -75,38 +75,38 @@ export class UserDesk {
     );
   }
 
-  async #answer(request: UsersRequest, pending: Pending): Promise<object> {
+  async #execute(request: UsersRequest, pending: PendingRequest): Promise<object> {
     if ('change' in request) {
-      const { users } = await this.#inTurn(() => this.#change(request, pending));
-      await this.#tellAll();
-      return { users: users.filter(({ name }) => name === request.name).map(userOf) };
+      const { users } = await this.#enqueue(() => this.#applyChange(request, pending));
+      await this.#refreshAllNodes();
+      return { users: users.filter(({ name }) => name === request.name).map(toUser) };
     }
-    if (request.type === 'whoami') return pending.from.caller?.whoami ?? ANYBODY;
-    if (request.type === 'list') return { users: (await this.#row.newest()).table.users.map(userOf) };
-    await this.#news?.refresh();
+    if (request.type === 'whoami') return pending.requester.caller?.whoami ?? ANONYMOUS_USER;
+    if (request.type === 'list') return { users: (await this.#userStore.readLatest()).table.users.map(toUser) };
+    await this.#refresher?.refresh();
     return {};
   }
 
-  #inTurn<T>(work: () => Promise<T>): Promise<T> {
-    if (this.#waiting >= WAITING_MAX)
-      throw new EraftError('ERAFT_OVERLOADED', `too many user changes are queued (limit: ${WAITING_MAX}). Retry later`);
-    this.#waiting++;
-    const done = this.#last.then(work).finally(() => this.#waiting--);
-    this.#last = done.catch(() => undefined);
-    return done;
+  #enqueue<T>(task: () => Promise<T>): Promise<T> {
+    if (this.#queuedCount >= QUEUED_CHANGES_MAX)
+      throw new EraftError('ERAFT_OVERLOADED', `too many user changes are queued (limit: ${QUEUED_CHANGES_MAX}). Retry later`);
+    this.#queuedCount++;
+    const result = this.#queueTail.then(task).finally(() => this.#queuedCount--);
+    this.#queueTail = result.catch(() => undefined);
+    return result;
   }
 
-  async #change(request: Change, pending: Pending): Promise<UserTable> {
-    pending.isChange = true;
-    pending.fate = 'in-doubt';
-    while (!pending.abandoned()) {
-      const { revision, table } = await this.#row.newest();
+  async #applyChange(request: UserChangeRequest, pending: PendingRequest): Promise<UserTable> {
+    pending.isAdminChange = true;
+    pending.dispatchState = 'in-doubt';
+    while (!pending.releaseIfAbandoned()) {
+      const { revision, table } = await this.#userStore.readLatest();
       if (table.changes.includes(request.change)) return table;
-      this.#news?.adopt({ revision, table });
-      if (pending.from.caller?.hasLeft)
+      this.#refresher?.loadIfNewer({ revision, table });
+      if (pending.requester.caller?.isClosed)
         throw new EraftError('ERAFT_FORBIDDEN', 'the token or the rights of the caller changed while the request was waiting');
-      const next = changed(table, request, this.#unixMs());
-      if (await this.#row.replace(revision, next)) return next;
+      const updatedTable = applyUserChange(table, request, this.#unixMs());
+      if (await this.#userStore.compareAndSwap(revision, updatedTable)) return updatedTable;
     }
     throw new EraftError('ERAFT_TIMEOUT', 'the user change was abandoned: the request timed out or the client disconnected');
   }
@@ -115,13 +115,13 @@ export class UserDesk {
    * Makes all nodes reload the user table, so that a change is in force before its response is sent. A node that does
    * not respond in time learns of the change from its log.
    */
-  async #tellAll(): Promise<void> {
-    const { id, ids } = this.#context.host.membership;
-    const tell = (node: number): Promise<void> =>
+  async #refreshAllNodes(): Promise<void> {
+    const { id, ids } = this.#context.multiRaft.membership;
+    const requestRefresh = (node: number): Promise<void> =>
       new Promise((resolve) => {
         const frame = encodeJson({ what: 'refresh' }, FRAME.users, META_GROUP, 0);
-        if (!this.#askPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
+        if (!this.#sendToPeer(frame, { alive: true, reply: () => resolve() }, node)) resolve();
       });
-    await Promise.allSettled([this.#news?.refresh(), ...ids.filter((node) => node !== id).map(tell)]);
+    await Promise.allSettled([this.#refresher?.refresh(), ...ids.filter((node) => node !== id).map(requestRefresh)]);
   }
 }

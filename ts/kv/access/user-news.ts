@@ -1,11 +1,11 @@
 
 import type { KvContext } from '../context.js';
-import type { Access } from './access.js';
+import type { AccessControl } from './access.js';
 import type { Accounts } from './accounts.js';
-import { UserRow, type UserVersion } from './user-row.js';
+import { UserStore, type VersionedUserTable } from './user-row.js';
 
-const LOOK_MS = 200;
-const ASK_MS = 2_000;
+const LOCAL_POLL_MS = 200;
+const LEADER_POLL_MS = 2_000;
 const ignore = (): void => undefined;
 
 /**
@@ -15,71 +15,71 @@ const ignore = (): void => undefined;
  * reports a change, so that a node with a long apply backlog does not use outdated users. The table with the higher
  * revision wins.
  */
-export class UserNews {
+export class UserRefresher {
   readonly #context: KvContext;
-  readonly #row: UserRow;
+  readonly #userStore: UserStore;
   readonly #accounts: Accounts;
-  readonly #access: Access;
+  readonly #access: AccessControl;
   #revision = -1;
   /** The applied index at the last poll of the local store. */
-  #applied = 0;
-  #askedAt = Number.NEGATIVE_INFINITY;
-  #lookedAt = Number.NEGATIVE_INFINITY;
-  #isLooking = false;
-  #isAsking = false;
+  #polledAppliedIndex = 0;
+  #leaderPolledAt = Number.NEGATIVE_INFINITY;
+  #localPolledAt = Number.NEGATIVE_INFINITY;
+  #isPollingLocal = false;
+  #isPollingLeader = false;
 
-  constructor(context: KvContext, accounts: Accounts, access: Access) {
+  constructor(context: KvContext, accounts: Accounts, access: AccessControl) {
     this.#context = context;
-    this.#row = new UserRow(context);
+    this.#userStore = new UserStore(context);
     this.#accounts = accounts;
     this.#access = access;
   }
 
   tick(now: number): void {
-    if (this.#accounts.takeExpired()) this.#access.review();
-    if (this.#revision >= 0 && now - this.#lookedAt < LOOK_MS) return;
-    this.#lookedAt = now;
+    if (this.#accounts.removeExpired()) this.#access.revalidateCallers();
+    if (this.#revision >= 0 && now - this.#localPolledAt < LOCAL_POLL_MS) return;
+    this.#localPolledAt = now;
     // A failed poll is retried on a later tick.
-    if (!this.#isLooking) this.#look().catch(ignore);
-    if (!this.#isAsking && now - this.#askedAt >= ASK_MS) this.#ask(now).catch(ignore);
+    if (!this.#isPollingLocal) this.#pollLocal().catch(ignore);
+    if (!this.#isPollingLeader && now - this.#leaderPolledAt >= LEADER_POLL_MS) this.#pollLeader(now).catch(ignore);
   }
 
   async refresh(): Promise<void> {
     const now = this.#context.clock.now();
-    if ((await this.#row.newestRevision()) > this.#revision) this.adopt(await this.#row.newest());
-    this.#accounts.confirm(now);
+    if ((await this.#userStore.latestRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLatest());
+    this.#accounts.markConfirmed(now);
   }
 
-  async #look(): Promise<void> {
-    const { applier, raft } = this.#context.host.group;
+  async #pollLocal(): Promise<void> {
+    const { applier, raft } = this.#context.multiRaft.group;
     const { applied } = applier;
     // After a crash the store lags behind the log, so the first load waits until the commit index is applied.
-    if (applied === this.#applied || (this.#revision < 0 && applied < raft.commit)) return;
-    this.#isLooking = true;
+    if (applied === this.#polledAppliedIndex || (this.#revision < 0 && applied < raft.commit)) return;
+    this.#isPollingLocal = true;
     try {
-      if ((await this.#row.revisionHere()) > this.#revision) this.adopt(await this.#row.here());
-      this.#applied = applied;
+      if ((await this.#userStore.localRevision()) > this.#revision) this.loadIfNewer(await this.#userStore.readLocal());
+      this.#polledAppliedIndex = applied;
     } finally {
-      this.#isLooking = false;
+      this.#isPollingLocal = false;
     }
   }
 
   /** If there is no leader, the read waits until one is elected. */
-  async #ask(now: number): Promise<void> {
-    this.#isAsking = true;
+  async #pollLeader(now: number): Promise<void> {
+    this.#isPollingLeader = true;
     try {
       await this.refresh();
-      this.#askedAt = now;
+      this.#leaderPolledAt = now;
     } finally {
-      this.#isAsking = false;
+      this.#isPollingLeader = false;
     }
   }
 
-  adopt({ revision, table }: UserVersion): void {
+  loadIfNewer({ revision, table }: VersionedUserTable): void {
     if (revision <= this.#revision) return;
     this.#revision = revision;
-    this.#accounts.adopt(table.users);
-    this.#access.review();
+    this.#accounts.setUsers(table.users);
+    this.#access.revalidateCallers();
     if (!this.#accounts.hasAdministrator)
       this.#context.logger.warn('access control is enabled, but this node has no root token and no admin user: see docs/security.md');
   }

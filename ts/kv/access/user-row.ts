@@ -5,17 +5,17 @@ import { ResultReader } from '../../proto/result-batch.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
 import { copySlice } from '../../proto/table.js';
-import { answerTo } from '../admin/system-rows.js';
+import { requestBody } from '../admin/system-rows.js';
 import type { KvContext } from '../context.js';
 import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
 
-export interface UserVersion {
+export interface VersionedUserTable {
   /** Zero if the table has never been written. */
   readonly revision: number;
   readonly table: UserTable;
 }
 
-export class UserRow {
+export class UserStore {
   readonly #context: KvContext;
 
   constructor(context: KvContext) {
@@ -23,50 +23,50 @@ export class UserRow {
   }
 
   /** Reads the table linearizably, which requires a quorum of the meta group. */
-  async newest(): Promise<UserVersion> {
-    return this.#versionOf(await answerTo(this.#context.ask, encodeUsersScan(false), FRAME.scanPage));
+  async readLatest(): Promise<VersionedUserTable> {
+    return this.#decodeTable(await requestBody(this.#context.submit, encodeUsersScan(false), FRAME.scanPage));
   }
 
   /** Reads the table as this node has applied it. */
-  async here(): Promise<UserVersion> {
-    return this.#versionOf(await this.#scanHere(false));
+  async readLocal(): Promise<VersionedUserTable> {
+    return this.#decodeTable(await this.#scanLocal(false));
   }
 
-  async revisionHere(): Promise<number> {
-    return revisionOf(await this.#scanHere(true));
+  async localRevision(): Promise<number> {
+    return revisionOf(await this.#scanLocal(true));
   }
 
-  async newestRevision(): Promise<number> {
-    return revisionOf(await answerTo(this.#context.ask, encodeUsersScan(true), FRAME.scanPage));
+  async latestRevision(): Promise<number> {
+    return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(true), FRAME.scanPage));
   }
 
   /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
-  async replace(revision: number, table: UserTable): Promise<boolean> {
+  async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
     const frame = encodeUsersWrite(revision, JSON.stringify(table));
-    const results = new ResultReader(await answerTo(this.#context.ask, frame, FRAME.writeReply));
+    const results = new ResultReader(await requestBody(this.#context.submit, frame, FRAME.writeReply));
     return results.next() && results.number === 1;
   }
 
   /** Bypasses the client read queues, so that a user cannot delay its own revocation by filling them. */
-  #scanHere(keysOnly: boolean): Promise<Uint8Array> {
-    const { host, machine } = this.#context;
+  #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
+    const { multiRaft, stateMachine } = this.#context;
     return new Promise((resolve, reject) => {
-      const tag = host.tags.register((status, bytes, start, end) => {
+      const tag = multiRaft.tags.register((status, bytes, start, end) => {
         if (status === 0) resolve(copySlice(bytes, start, end - start));
         else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
       });
       const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
       try {
-        machine.scan(host.group.id, tag, body, 0, body.length);
-        host.requestTurn();
+        stateMachine.scan(multiRaft.group.id, tag, body, 0, body.length);
+        multiRaft.requestTurn();
       } catch (error) {
-        host.tags.release(tag);
+        multiRaft.tags.release(tag);
         throw error;
       }
     });
   }
 
-  #versionOf(page: Uint8Array): UserVersion {
+  #decodeTable(page: Uint8Array): VersionedUserTable {
     const { entries } = decodeScanPage(page);
     if (!entries.next()) return { revision: 0, table: NO_USERS };
     const table = decodeUserTable(entries.copyValue());

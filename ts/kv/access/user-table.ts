@@ -33,35 +33,35 @@ export const NO_USERS: UserTable = { users: [], changes: [] };
 export const ROOT = 'root';
 
 /** `default` is the user name that Redis clients send when none is configured. */
-const RESERVED = [ROOT, 'anybody', 'default'];
+const RESERVED_NAMES = [ROOT, 'anybody', 'default'];
 const TOKENS_MAX = 16;
-const CHANGES_KEPT = 1_024;
+const CHANGE_IDS_KEPT = 1_024;
 /** The remainder of the value is reserved for change ids, so a change that removes a user or token always fits. */
 const USERS_BYTES_MAX = LIMITS.valueBytesMax - 32 * KiB;
 
-export function infoOf({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
+export function toTokenInfo({ hash, createdAt, expiresAt }: StoredToken): TokenInfo {
   return { id: tokenIdFromHash(hash), createdAt, expiresAt };
 }
 
-export function userOf({ name, rights, tokens }: StoredUser): User {
-  return { name, ...rights, tokens: tokens.map(infoOf) };
+export function toUser({ name, rights, tokens }: StoredUser): User {
+  return { name, ...rights, tokens: tokens.map(toTokenInfo) };
 }
 
 /** Returns undefined if `row` is not a valid user table. */
 export function decodeUserTable(row: Uint8Array): UserTable | undefined {
   try {
     const { users, changes }: UserTable = JSON.parse(Buffer.from(row).toString());
-    const tokenOf = ({ hash, createdAt, expiresAt }: StoredToken): StoredToken => ({
+    const normalizeToken = ({ hash, createdAt, expiresAt }: StoredToken): StoredToken => ({
       hash: String(hash),
       createdAt: Number(createdAt),
       expiresAt: expiresAt === null ? null : Number(expiresAt) || 0,
     });
-    const checked = users.map(({ name, rights, tokens }) => ({
+    const validatedUsers = users.map(({ name, rights, tokens }) => ({
       name: validateUserName(name),
       rights: { ...NO_RIGHTS, ...validateRights(rights) },
-      tokens: tokens.map(tokenOf),
+      tokens: tokens.map(normalizeToken),
     }));
-    return { users: checked, changes: changes.map(String) };
+    return { users: validatedUsers, changes: changes.map(String) };
   } catch {
     return undefined;
   }
@@ -73,51 +73,51 @@ export function decodeUserTable(row: Uint8Array): UserTable | undefined {
  * @param now - Unix time in milliseconds.
  * @throws EraftError ERAFT_BAD_REQUEST
  */
-export function changed(table: UserTable, request: UserChange & { readonly change: string }, now: number): UserTable {
+export function applyUserChange(table: UserTable, request: UserChange & { readonly change: string }, now: number): UserTable {
   const others = table.users.filter(({ name }) => name !== request.name);
-  const users = others.concat(changedUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
+  const users = others.concat(applyChangeToUser(table, request, now) ?? []).sort((a, b) => (a.name < b.name ? -1 : 1));
   if (Buffer.byteLength(JSON.stringify(users)) > USERS_BYTES_MAX)
-    refuse(`the user table would exceed its limit of ${USERS_BYTES_MAX} bytes. Remove users or tokens first`);
-  return { users, changes: [...table.changes, request.change].slice(-CHANGES_KEPT) };
+    throwBadRequest(`the user table would exceed its limit of ${USERS_BYTES_MAX} bytes. Remove users or tokens first`);
+  return { users, changes: [...table.changes, request.change].slice(-CHANGE_IDS_KEPT) };
 }
 
-function changedUser({ users }: UserTable, request: UserChange, now: number): StoredUser | undefined {
+function applyChangeToUser({ users }: UserTable, request: UserChange, now: number): StoredUser | undefined {
   const { name } = request;
-  const user = users.find((each) => each.name === name);
-  if (RESERVED.includes(name)) refuse(`the name ${name} is reserved: choose another`);
+  const user = users.find((candidate) => candidate.name === name);
+  if (RESERVED_NAMES.includes(name)) throwBadRequest(`the name ${name} is reserved: choose another`);
   if (user === undefined) {
-    if (request.type !== 'add') refuse(`user ${name} does not exist`);
+    if (request.type !== 'add') throwBadRequest(`user ${name} does not exist`);
     return { name, rights: { ...NO_RIGHTS, ...request.rights }, tokens: [] };
   }
   switch (request.type) {
     case 'add':
-      return refuse(`user ${name} already exists`);
+      return throwBadRequest(`user ${name} already exists`);
     case 'update':
       return { ...user, rights: { ...user.rights, ...request.rights } };
     case 'remove':
       return undefined;
     case 'issue':
-      if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash))) refuse('the token is already in use');
-      return { ...user, tokens: issued(user, request, now) };
+      if (users.some(({ tokens }) => tokens.some(({ hash }) => hash === request.hash))) throwBadRequest('the token is already in use');
+      return { ...user, tokens: tokensAfterIssue(user, request, now) };
     case 'revoke': {
       const tokens = user.tokens.filter(({ hash }) => tokenIdFromHash(hash) !== request.id);
-      return tokens.length < user.tokens.length ? { ...user, tokens } : refuse(`${name} has no token ${request.id}`);
+      return tokens.length < user.tokens.length ? { ...user, tokens } : throwBadRequest(`${name} has no token ${request.id}`);
     }
   }
 }
 
 /** Returns the user's tokens with the new token added and expired tokens removed. */
-function issued(user: StoredUser, request: UserChange & { readonly type: 'issue' }, now: number): StoredToken[] {
+function tokensAfterIssue(user: StoredUser, request: UserChange & { readonly type: 'issue' }, now: number): StoredToken[] {
   const { hash, ttlMs, retireMs } = request;
-  const retired = (token: StoredToken): StoredToken =>
+  const withRetirement = (token: StoredToken): StoredToken =>
     retireMs === undefined
       ? token
       : { ...token, expiresAt: Math.min(now + retireMs, token.expiresAt ?? Number.POSITIVE_INFINITY) };
-  const kept = user.tokens.map(retired).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
-  if (kept.length >= TOKENS_MAX) refuse(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
+  const kept = user.tokens.map(withRetirement).filter(({ expiresAt }) => expiresAt === null || expiresAt > now);
+  if (kept.length >= TOKENS_MAX) throwBadRequest(`${user.name} already has the maximum of ${TOKENS_MAX} tokens. Revoke one first`);
   return [...kept, { hash, createdAt: now, expiresAt: ttlMs === undefined ? null : now + ttlMs }];
 }
 
-function refuse(why: string): never {
-  throw new EraftError('ERAFT_BAD_REQUEST', why);
+function throwBadRequest(message: string): never {
+  throw new EraftError('ERAFT_BAD_REQUEST', message);
 }

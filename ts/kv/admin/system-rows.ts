@@ -7,32 +7,32 @@ import { decodeScanPage } from '../../proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, type SystemCommand } from '../../proto/system-frames.js';
 import type { Requester } from '../requester.js';
 
-const PAGE_ROWS = 1_000;
+const PAGE_KEYS_MAX = 1_000;
 
 /** Reads and writes system keys through the ordinary request path. Keys and values are strings. */
-export class SystemRows implements Rows {
-  readonly #ask: (frame: Uint8Array, from: Requester) => void;
+export class SystemKeyClient implements Rows {
+  readonly #submit: (frame: Uint8Array, requester: Requester) => void;
 
   /** @param submit - Submits a request frame to this node, as a client would. */
-  constructor(ask: (frame: Uint8Array, from: Requester) => void) {
-    this.#ask = ask;
+  constructor(submit: (frame: Uint8Array, requester: Requester) => void) {
+    this.#submit = submit;
   }
 
   async scan(prefix: string, limit = Number.POSITIVE_INFINITY, reverse = false): Promise<ReadonlyMap<string, string>> {
-    const rows = new Map<string, string>();
+    const entriesByKey = new Map<string, string>();
     let [first, end] = [prefix, `${prefix}\x7f`];
     for (;;) {
-      const count = Math.min(PAGE_ROWS, limit - rows.size);
-      const answer = await answerTo(this.#ask, encodeSystemScan(first, end, count, reverse), FRAME.scanPage);
-      const { entries, more } = decodeScanPage(answer);
-      let last = '';
+      const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
+      const response = await requestBody(this.#submit, encodeSystemScan(first, end, count, reverse), FRAME.scanPage);
+      const { entries, more } = decodeScanPage(response);
+      let lastKey = '';
       while (entries.next()) {
-        last = Buffer.from(entries.copyKey()).toString();
-        rows.set(last, Buffer.from(entries.copyValue()).toString());
+        lastKey = Buffer.from(entries.copyKey()).toString();
+        entriesByKey.set(lastKey, Buffer.from(entries.copyValue()).toString());
       }
-      if (!more || rows.size >= limit) return rows;
-      if (reverse) end = last;
-      else first = `${last}\0`;
+      if (!more || entriesByKey.size >= limit) return entriesByKey;
+      if (reverse) end = lastKey;
+      else first = `${lastKey}\0`;
     }
   }
 
@@ -47,7 +47,7 @@ export class SystemRows implements Rows {
   }
 
   async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
-    const results = new ResultReader(await answerTo(this.#ask, encodeSystemWrite(commands, absent), FRAME.writeReply));
+    const results = new ResultReader(await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply));
     if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
     return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
   }
@@ -58,16 +58,16 @@ export class SystemRows implements Rows {
  *
  * @throws EraftError (rejects) The error in an error response.
  */
-export function answerTo(
-  ask: (frame: Uint8Array, from: Requester) => void,
+export function requestBody(
+  submit: (frame: Uint8Array, requester: Requester) => void,
   frame: Uint8Array,
-  kind: number,
+  responseKind: number,
 ): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
-    const reply = (answer: Uint8Array): void => {
-      if (answer[0] === kind) resolve(frameBody(new Uint8Array(answer)));
-      else if (answer[0] === FRAME.error) reject(decodeError(frameBody(answer)));
+    const reply = (response: Uint8Array): void => {
+      if (response[0] === responseKind) resolve(frameBody(new Uint8Array(response)));
+      else if (response[0] === FRAME.error) reject(decodeError(frameBody(response)));
     };
-    ask(frame, { alive: true, reply });
+    submit(frame, { alive: true, reply });
   });
 }

@@ -1,9 +1,9 @@
 import { EraftError } from '../../base/errors.js';
 import { type BackupRequest, encodeBackupReply, END_OF_BACKUP } from '../../proto/backup-frames.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 import type { Requester } from '../requester.js';
-import type { BackupBytes, Bytes } from './bytes.js';
+import type { BackupSource, ByteStream } from './bytes.js';
 
 /** The maximum number of concurrent backups. Each one pins a read snapshot of the store. */
 const BACKUPS_MAX = 8;
@@ -12,31 +12,31 @@ const BACKUPS_MAX = 8;
  * A backup is closed after this long without a request. It is closed sooner if its slot is needed and its client has
  * disconnected.
  */
-const IDLE_MS = 60_000;
+const IDLE_TIMEOUT_MS = 60_000;
 /** When slots are needed, a client may keep only one backup that has been idle for this long. */
-const SILENT_MS = 2_000;
+const EVICTION_IDLE_MS = 2_000;
 
 /** A part is sent once it has at least this many bytes. */
 const PART_BYTES = 512 * 1024;
 
 /** The state of one backup, from its first request to its last. */
-class Backup {
-  readonly isOfShard: boolean;
-  askedAt = 0;
+class BackupSession {
+  readonly isSingleShard: boolean;
+  lastRequestAt = 0;
   /** The sender of the most recent request. */
-  reader: Requester | null = null;
+  requester: Requester | null = null;
   /** The most recent request. It reports `#timeoutReason` if it times out. */
-  #asked: Pending | null = null;
-  #waitsFor: string | null = null;
+  #lastRequest: PendingRequest | null = null;
+  #timeoutReason: string | null = null;
   /** True once all data has been read. The session is kept in case the last response was lost. */
-  over = false;
-  readonly #bytes: Bytes;
-  #next = 0;
-  #last: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
+  isFinished = false;
+  readonly #source: ByteStream;
+  #nextPart = 0;
+  #lastPart: Promise<Uint8Array> = Promise.resolve(new Uint8Array(0));
 
-  constructor(bytes: Bytes, isOfShard: boolean) {
-    this.isOfShard = isOfShard;
-    this.#bytes = bytes;
+  constructor(bytes: ByteStream, isSingleShard: boolean) {
+    this.isSingleShard = isSingleShard;
+    this.#source = bytes;
   }
 
   /**
@@ -44,102 +44,102 @@ class Backup {
    *
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST for any other part number.
    */
-  part(number: number): Promise<Uint8Array> {
-    if (number === this.#next) {
-      this.#next++;
-      this.#last = this.#read();
-    } else if (number !== this.#next - 1) return Promise.reject(lost());
-    return this.#last;
+  getPart(partNumber: number): Promise<Uint8Array> {
+    if (partNumber === this.#nextPart) {
+      this.#nextPart++;
+      this.#lastPart = this.#readPart();
+    } else if (partNumber !== this.#nextPart - 1) return Promise.reject(backupLostError());
+    return this.#lastPart;
   }
 
-  askedBy(pending: Pending, now: number): void {
-    this.askedAt = now;
-    this.reader = pending.from;
-    this.#asked = pending;
-    pending.waitsFor = this.#waitsFor;
+  onRequest(pending: PendingRequest, now: number): void {
+    this.lastRequestAt = now;
+    this.requester = pending.requester;
+    this.#lastRequest = pending;
+    pending.timeoutReason = this.#timeoutReason;
   }
 
-  waitFor(what: string | null): void {
-    this.#waitsFor = what;
-    if (this.#asked !== null) this.#asked.waitsFor = what;
+  setTimeoutReason(reason: string | null): void {
+    this.#timeoutReason = reason;
+    if (this.#lastRequest !== null) this.#lastRequest.timeoutReason = reason;
   }
 
-  end(): void {
-    this.#bytes.return().catch(() => undefined); // ignore a failure of the read that is still in progress
+  close(): void {
+    this.#source.return().catch(() => undefined); // ignore a failure of the read that is still in progress
   }
 
-  async #read(): Promise<Uint8Array> {
+  async #readPart(): Promise<Uint8Array> {
     const chunks: Uint8Array[] = [];
     for (let bytes = 0; bytes < PART_BYTES; ) {
-      const { value } = await this.#bytes.next();
+      const { value } = await this.#source.next();
       if (value === undefined) break;
       chunks.push(value);
       bytes += value.length;
     }
-    this.over = chunks.length === 0;
+    this.isFinished = chunks.length === 0;
     return Buffer.concat(chunks);
   }
 }
 
 /** Serves backups in parts: whole backups to clients, and single shards to peers that are assembling a backup. */
-export class Backups {
+export class BackupHandler {
   readonly #context: KvContext;
-  readonly #bytes: BackupBytes;
-  readonly #backups = new Map<number, Backup>();
+  readonly #source: BackupSource;
+  readonly #sessions = new Map<number, BackupSession>();
 
-  constructor(context: KvContext, bytes: BackupBytes) {
+  constructor(context: KvContext, bytes: BackupSource) {
     this.#context = context;
-    this.#bytes = bytes;
+    this.#source = bytes;
   }
 
   /** Handles a backup request that is addressed to this node, or to no particular node. */
-  take({ backup: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: Pending): void {
-    const { clock, host } = this.#context;
-    const answer = (data: Uint8Array): void =>
-      pending.reply(encodeBackupReply({ node: host.membership.id, data }, pending.group, pending.request));
+  handle({ backup: id, chunkIndex, crossShardSnapshotId = 0 }: BackupRequest, pending: PendingRequest): void {
+    const { clock, multiRaft } = this.#context;
+    const respond = (data: Uint8Array): void =>
+      pending.reply(encodeBackupReply({ node: multiRaft.membership.id, data }, pending.group, pending.requestId));
     if (chunkIndex === END_OF_BACKUP) {
-      this.#end(id);
-      answer(new Uint8Array(0));
+      this.#closeSession(id);
+      respond(new Uint8Array(0));
       return;
     }
-    const backup = this.#backups.get(id) ?? this.#begin(id, chunkIndex, crossShardSnapshotId, pending.group);
-    backup.askedBy(pending, clock.now());
-    backup.part(chunkIndex).then(answer, (error: EraftError) => {
-      this.#end(id);
+    const backup = this.#sessions.get(id) ?? this.#openSession(id, chunkIndex, crossShardSnapshotId, pending.group);
+    backup.onRequest(pending, clock.now());
+    backup.getPart(chunkIndex).then(respond, (error: EraftError) => {
+      this.#closeSession(id);
       this.#context.reject(pending, error);
     });
   }
 
   /** Closes idle backups. Called on every tick. */
   sweep(now: number): void {
-    for (const [id, { askedAt }] of this.#backups) if (now - askedAt > IDLE_MS) this.#end(id);
+    for (const [id, { lastRequestAt }] of this.#sessions) if (now - lastRequestAt > IDLE_TIMEOUT_MS) this.#closeSession(id);
   }
 
-  #begin(id: number, part: number, cut: number, group: number): Backup {
-    if (part !== 0) throw lost();
-    if (this.#open(cut !== 0) >= BACKUPS_MAX) this.#makeRoom();
-    if (this.#open(cut !== 0) >= BACKUPS_MAX) {
+  #openSession(id: number, part: number, snapshotId: number, group: number): BackupSession {
+    if (part !== 0) throw backupLostError();
+    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) this.#evictIdle();
+    if (this.#activeCount(snapshotId !== 0) >= BACKUPS_MAX) {
       throw new EraftError('ERAFT_OVERLOADED', `this node is already serving the maximum of ${BACKUPS_MAX} backups. Retry later`);
     }
-    const isWanted = (): boolean => this.#backups.get(id) === backup;
-    const first = this.#context.host.group.id;
-    const onShard = (shard: number): void => backup.waitFor(shard === 0 || shard === first ? null : lateShard(shard));
-    const backup: Backup = new Backup(
-      cut === 0 ? this.#bytes.all(isWanted, onShard) : this.#bytes.kept(cut, group),
-      cut !== 0,
+    const isWanted = (): boolean => this.#sessions.get(id) === backup;
+    const metaGroup = this.#context.multiRaft.group.id;
+    const onShard = (shard: number): void => backup.setTimeoutReason(shard === 0 || shard === metaGroup ? null : shardTimeoutReason(shard));
+    const backup: BackupSession = new BackupSession(
+      snapshotId === 0 ? this.#source.streamAll(isWanted, onShard) : this.#source.streamLocalShard(snapshotId, group),
+      snapshotId !== 0,
     );
-    this.#backups.set(id, backup);
+    this.#sessions.set(id, backup);
     return backup;
   }
 
   /** Closes the backups of disconnected clients, and all but one of each client's idle backups. */
-  #makeRoom(): void {
+  #evictIdle(): void {
     const now = this.#context.clock.now();
-    const silent = new Set<Requester | null>();
-    for (const [id, { reader, askedAt, isOfShard, over }] of this.#backups) {
-      const isSilent = !isOfShard && !over && now - askedAt > SILENT_MS;
-      if (reader?.alive === false || (isSilent && silent.has(reader))) this.#end(id);
-      else if (isSilent) silent.add(reader);
+    const idleRequesters = new Set<Requester | null>();
+    for (const [id, { requester, lastRequestAt, isSingleShard, isFinished }] of this.#sessions) {
+      const isIdle = !isSingleShard && !isFinished && now - lastRequestAt > EVICTION_IDLE_MS;
+      if (requester?.alive === false || (isIdle && idleRequesters.has(requester))) this.#closeSession(id);
+      else if (isIdle) idleRequesters.add(requester);
     }
   }
 
@@ -147,20 +147,20 @@ export class Backups {
    * Counts the unfinished backups of one kind. Whole backups wait for single shards from other nodes, so the two kinds
    * have separate limits to avoid a deadlock.
    */
-  #open(isOfShard: boolean): number {
-    return [...this.#backups.values()].filter((backup) => !backup.over && backup.isOfShard === isOfShard).length;
+  #activeCount(isSingleShard: boolean): number {
+    return [...this.#sessions.values()].filter((backup) => !backup.isFinished && backup.isSingleShard === isSingleShard).length;
   }
 
-  #end(id: number): void {
-    this.#backups.get(id)?.end();
-    this.#backups.delete(id);
+  #closeSession(id: number): void {
+    this.#sessions.get(id)?.close();
+    this.#sessions.delete(id);
   }
 }
 
-function lateShard(shard: number): string {
+function shardTimeoutReason(shard: number): string {
   return `the backup needs shard ${shard}, which is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
 }
 
-function lost(): EraftError {
+function backupLostError(): EraftError {
   return new EraftError('ERAFT_SNAPSHOT_LOST', 'this node no longer has the backup in progress. Start a new backup');
 }

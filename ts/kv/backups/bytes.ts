@@ -3,26 +3,26 @@ import { type BackupReply, decodeBackupReply, encodeBackupRequest, END_OF_BACKUP
 import { FRAME } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import { holdsSystemKeys } from '../../proto/snapshot-header.js';
-import { UserRow } from '../access/user-row.js';
-import { answerTo } from '../answer.js';
+import { UserStore } from '../access/user-row.js';
+import { awaitResponse } from '../answer.js';
 import type { KvContext } from '../context.js';
-import type { Cutter } from '../cuts/cutter.js';
-import { lookFrame, NEWEST } from '../looks.js';
-import type { SnapshotDesk } from './snapshot-desk.js';
+import type { SnapshotCoordinator } from '../cuts/cutter.js';
+import { revisionProbeFrame, LINEARIZABLE_PROBE } from '../looks.js';
+import type { SnapshotHandler } from './snapshot-desk.js';
 
 /** The delay before a failed request is retried. */
 const RETRY_MS = 200;
 
 /** How long a revision probe may wait for a leader, or for the local replica to catch up. */
-const LOOK_MS = 60_000;
+const PROBE_TIMEOUT_MS = 60_000;
 
 /** How long to retry a peer that is sending a shard. Long enough to re-establish a broken connection. */
-const SILENCE_MS = 4_000;
+const PEER_RETRY_TIMEOUT_MS = 4_000;
 
-const NOTHING = new Uint8Array(0);
-const ALL_KEYS = { start: NOTHING, end: NOTHING };
+const EMPTY_BYTES = new Uint8Array(0);
+const ALL_KEYS = { start: EMPTY_BYTES, end: EMPTY_BYTES };
 
-export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
+export type ByteStream = AsyncGenerator<Uint8Array, void, undefined>;
 
 /**
  * Produces the bytes of a backup: the concatenated snapshots of all shards. In a split store that has users, the meta
@@ -36,13 +36,13 @@ export type Bytes = AsyncGenerator<Uint8Array, void, undefined>;
  *          all keys.
  * Tested:  test/kv/backups.test.ts, test/kv/shard-backups.test.ts, test/scenarios/shards/cuts.test.ts
  */
-export class BackupBytes {
+export class BackupSource {
   readonly #context: KvContext;
-  readonly #snapshots: SnapshotDesk;
-  readonly #cutter: Cutter;
+  readonly #snapshots: SnapshotHandler;
+  readonly #snapshotCoordinator: SnapshotCoordinator;
 
-  constructor(context: KvContext, snapshots: SnapshotDesk, cutter: Cutter) {
-    this.#cutter = cutter;
+  constructor(context: KvContext, snapshots: SnapshotHandler, snapshotCoordinator: SnapshotCoordinator) {
+    this.#snapshotCoordinator = snapshotCoordinator;
     this.#context = context;
     this.#snapshots = snapshots;
   }
@@ -54,58 +54,58 @@ export class BackupBytes {
    * @param onShard - Called with the shard that the backup is currently waiting for or reading.
    * @throws EraftError (rejects) ERAFT_SNAPSHOT_LOST if a node becomes unreachable before its shards have been read.
    */
-  async *all(goOn: () => boolean, onShard: (group: number) => void = () => undefined): Bytes {
+  async *streamAll(shouldRetry: () => boolean, onShard: (group: number) => void = () => undefined): ByteStream {
     // No data has been sent yet, so an overload is reported to the client instead of being retried.
-    const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && goOn();
-    const begin = yield* this.#patiently(() => this.#ofFirstGroup(), mayRetry);
-    if (begin !== undefined && !holdsSystemKeys(begin)) return;
-    const { id, shards } = await this.#cutter.take([{ first: '', end: '' }], goOn, onShard);
+    const mayRetry = (error: EraftError): boolean => error.code !== 'ERAFT_OVERLOADED' && shouldRetry();
+    const firstChunk = yield* this.#streamWithRetry(() => this.#streamMetaGroup(), mayRetry);
+    if (firstChunk !== undefined && !holdsSystemKeys(firstChunk)) return;
+    const { id, shards } = await this.#snapshotCoordinator.acquire([{ first: '', end: '' }], shouldRetry, onShard);
     try {
       for (const { group, node } of shards) {
         onShard(group);
-        const isHere = node === this.#context.host.membership.id;
-        const open = (): Bytes => (isHere ? this.kept(id, group) : this.#elsewhere(id, group, node));
-        yield* this.#patiently(open, (error) => error.code === 'ERAFT_OVERLOADED' && goOn());
+        const isLocal = node === this.#context.multiRaft.membership.id;
+        const open = (): ByteStream => (isLocal ? this.streamLocalShard(id, group) : this.#streamRemoteShard(id, group, node));
+        yield* this.#streamWithRetry(open, (error) => error.code === 'ERAFT_OVERLOADED' && shouldRetry());
       }
     } finally {
-      this.#cutter.release(id);
+      this.#snapshotCoordinator.release(id);
     }
   }
 
   /** Streams one shard from its local read snapshot, which belongs to the cross-shard snapshot `snapshotId`. */
-  kept(cut: number, group: number): Bytes {
-    return this.#snapshots.backup(group, cut);
+  streamLocalShard(snapshotId: number, group: number): ByteStream {
+    return this.#snapshots.streamSnapshot(group, snapshotId);
   }
 
   /**
    * Streams the meta group's snapshot. It holds all keys if the store is unsplit. In a split store it is sent only if
    * there are users.
    */
-  async *#ofFirstGroup(): Bytes {
-    const { host, machine } = this.#context;
-    const group = host.group.id;
-    const isSplit = machine.keyRange(group)?.system === true || host.shardMap.shards.some((shard) => shard.group !== group);
+  async *#streamMetaGroup(): ByteStream {
+    const { multiRaft, stateMachine } = this.#context;
+    const group = multiRaft.group.id;
+    const isSplit = stateMachine.keyRange(group)?.system === true || multiRaft.shardMap.shards.some((shard) => shard.group !== group);
     if (!isSplit) {
-      const minRevision = await this.#look(lookFrame(group, ALL_KEYS, NEWEST, LOOK_MS));
-      await this.#look(lookFrame(group, ALL_KEYS, { linearizable: false, minRevision }, LOOK_MS));
+      const minRevision = await this.#probeRevision(revisionProbeFrame(group, ALL_KEYS, LINEARIZABLE_PROBE, PROBE_TIMEOUT_MS));
+      await this.#probeRevision(revisionProbeFrame(group, ALL_KEYS, { linearizable: false, minRevision }, PROBE_TIMEOUT_MS));
     } else if (!(await this.#hasUsers())) return;
-    yield* this.#snapshots.backup(group);
+    yield* this.#snapshots.streamSnapshot(group);
   }
 
   /** Streams a snapshot, and retries failures that occur before its first chunk. Returns the first chunk. */
-  async *#patiently(
-    open: () => Bytes,
+  async *#streamWithRetry(
+    open: () => ByteStream,
     mayRetry: (error: EraftError) => boolean,
   ): AsyncGenerator<Uint8Array, Uint8Array | undefined, undefined> {
-    for (let begin: Uint8Array | undefined; ; ) {
+    for (let firstChunk: Uint8Array | undefined; ; ) {
       try {
         for await (const bytes of open()) {
-          begin ??= bytes;
+          firstChunk ??= bytes;
           yield bytes;
         }
-        return begin;
+        return firstChunk;
       } catch (error) {
-        if (begin !== undefined || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
+        if (firstChunk !== undefined || !EraftError.is(error) || !error.retryable || !mayRetry(error)) throw error;
       }
       await new Promise<void>((resolve) => this.#context.clock.after(RETRY_MS, resolve));
     }
@@ -117,45 +117,45 @@ export class BackupBytes {
    * @throws EraftError ERAFT_UNAVAILABLE if this node has not applied the latest user change.
    */
   async #hasUsers(): Promise<boolean> {
-    const { host, machine } = this.#context;
-    const row = new UserRow(this.#context);
-    const revision = host.group.raft.leader === 0 ? await row.revisionHere() : (await row.newest()).revision;
+    const { multiRaft, stateMachine } = this.#context;
+    const userStore = new UserStore(this.#context);
+    const revision = multiRaft.group.raft.leader === 0 ? await userStore.localRevision() : (await userStore.readLatest()).revision;
     if (revision === 0) return false;
-    if (machine.keyRange(host.group.id)?.system === true && (await row.revisionHere()) >= revision) return true;
+    if (stateMachine.keyRange(multiRaft.group.id)?.system === true && (await userStore.localRevision()) >= revision) return true;
     throw new EraftError('ERAFT_UNAVAILABLE', 'this node has not applied the latest user change yet');
   }
 
   /** Streams one shard, part by part, from the node that holds its read snapshot. */
-  async *#elsewhere(cut: number, group: number, replica: number): Bytes {
+  async *#streamRemoteShard(snapshotId: number, group: number, node: number): ByteStream {
     const backup = 1 + Math.floor(this.#context.random() * (Number.MAX_SAFE_INTEGER - 1));
-    let isWhole = false;
+    let isComplete = false;
     try {
       for (let chunkIndex = 0; ; chunkIndex++) {
-        const reply = await this.#part(encodeBackupRequest({ backup, node: replica, chunkIndex, crossShardSnapshotId: cut }, group), chunkIndex);
-        isWhole = reply.data.length === 0;
-        if (isWhole) return;
+        const reply = await this.#fetchPart(encodeBackupRequest({ backup, node, chunkIndex, crossShardSnapshotId: snapshotId }, group), chunkIndex);
+        isComplete = reply.data.length === 0;
+        if (isComplete) return;
         yield reply.data;
       }
     } finally {
-      const end = encodeBackupRequest({ backup, node: replica, chunkIndex: END_OF_BACKUP }, group);
-      if (!isWhole) this.#context.ask(end, { alive: true, reply: () => undefined });
+      const closeRequest = encodeBackupRequest({ backup, node, chunkIndex: END_OF_BACKUP }, group);
+      if (!isComplete) this.#context.submit(closeRequest, { alive: true, reply: () => undefined });
     }
   }
 
   /** Fetches one part. Retries for a while, because no other node has the read snapshot. */
-  async #part(frame: Uint8Array, part: number): Promise<BackupReply> {
+  async #fetchPart(frame: Uint8Array, part: number): Promise<BackupReply> {
     const { clock } = this.#context;
-    const until = clock.now() + SILENCE_MS;
+    const deadline = clock.now() + PEER_RETRY_TIMEOUT_MS;
     for (;;) {
       try {
-        return await this.#answer(frame, FRAME.backupChunk, (body) => {
+        return await this.#request(frame, FRAME.backupChunk, (body) => {
           const reply = decodeBackupReply(body);
           return { ...reply, data: reply.data.slice() };
         });
       } catch (error) {
         if (!EraftError.is(error) || !error.retryable) throw error;
         if (error.code === 'ERAFT_SNAPSHOT_LOST' || (part === 0 && error.code === 'ERAFT_OVERLOADED')) throw error;
-        if (clock.now() > until) {
+        if (clock.now() > deadline) {
           throw new EraftError('ERAFT_SNAPSHOT_LOST', `the backup lost contact with a node that was sending a shard: ${error.message}`, {
             cause: error,
           });
@@ -166,11 +166,11 @@ export class BackupBytes {
   }
 
   /** Sends a revision probe, and returns the revision in its response. */
-  #look(frame: Uint8Array): Promise<number> {
-    return this.#answer(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
+  #probeRevision(frame: Uint8Array): Promise<number> {
+    return this.#request(frame, FRAME.scanPage, (body) => decodeScanPage(body).revision);
   }
 
-  #answer<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
-    return answerTo((from) => this.#context.ask(frame, from), kind, decode);
+  #request<T>(frame: Uint8Array, kind: number, decode: (body: Uint8Array) => T): Promise<T> {
+    return awaitResponse((requester) => this.#context.submit(frame, requester), kind, decode);
   }
 }

@@ -2,71 +2,71 @@ import { type Compaction, decodeCompactReply, encodeCompactRequest } from '../..
 import { FRAME, frameBody } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
-import type { Ask } from '../status/board.js';
-import type { SnapshotDesk } from './snapshot-desk.js';
+import type { SendToPeer } from '../status/board.js';
+import type { SnapshotHandler } from './snapshot-desk.js';
 
 /** How long a job's result is kept after it was last polled. */
-const IDLE_MS = 60_000;
+const JOB_RETENTION_MS = 60_000;
 
 interface Job {
-  askedAt: number;
-  found: Compaction;
+  lastPolledAt: number;
+  status: Compaction;
 }
 
 /** Handles compaction requests, which make every node take a snapshot and compact its log. */
-export class Compactions {
+export class CompactionHandler {
   readonly #context: KvContext;
-  readonly #desk: SnapshotDesk;
-  readonly #ask: Ask;
+  readonly #snapshots: SnapshotHandler;
+  readonly #sendToPeer: SendToPeer;
   readonly #jobs = new Map<number, Job>();
 
-  constructor(context: KvContext, desk: SnapshotDesk, ask: Ask) {
+  constructor(context: KvContext, snapshots: SnapshotHandler, sendToPeer: SendToPeer) {
     this.#context = context;
-    this.#desk = desk;
-    this.#ask = ask;
+    this.#snapshots = snapshots;
+    this.#sendToPeer = sendToPeer;
   }
 
   /** Returns the state of the job on this node. Starts the job if its id is new. */
-  own(job: number): Compaction {
+  pollLocal(jobId: number): Compaction {
     const now = this.#context.clock.now();
-    const known = this.#jobs.get(job);
-    if (known !== undefined) {
-      known.askedAt = now;
-      return known.found;
+    const existing = this.#jobs.get(jobId);
+    if (existing !== undefined) {
+      existing.lastPolledAt = now;
+      return existing.status;
     }
-    const { id: node } = this.#context.host.membership;
-    const begun: Job = { askedAt: now, found: { node, state: 'making' } };
-    this.#jobs.set(job, begun);
-    this.#desk.compact().then(
+    const { id: node } = this.#context.multiRaft.membership;
+    const newJob: Job = { lastPolledAt: now, status: { node, state: 'making' } };
+    this.#jobs.set(jobId, newJob);
+    this.#snapshots.compact().then(
       ({ index, bytes }) => {
-        begun.found = { node, state: 'made', index, bytes };
+        newJob.status = { node, state: 'made', index, bytes };
       },
       (error: Error) => {
-        begun.found = { node, state: 'failed', problem: error.message };
+        newJob.status = { node, state: 'failed', problem: error.message };
       },
     );
-    return begun.found;
+    return newJob.status;
   }
 
   /** Returns the state of the job on every node. Never rejects. */
-  async everywhere(job: number, timeoutMs: number): Promise<readonly Compaction[]> {
-    const { ids } = this.#context.host.membership;
-    const here = this.#context.host.membership.id;
-    return await Promise.all(ids.map((id) => (id === here ? this.own(job) : this.#of(id, job, timeoutMs))));
+  async pollAllNodes(jobId: number, timeoutMs: number): Promise<readonly Compaction[]> {
+    const { ids } = this.#context.multiRaft.membership;
+    const localId = this.#context.multiRaft.membership.id;
+    return await Promise.all(ids.map((id) => (id === localId ? this.pollLocal(jobId) : this.#pollPeer(id, jobId, timeoutMs))));
   }
 
   sweep(now: number): void {
-    for (const [id, { askedAt }] of this.#jobs) if (now - askedAt > IDLE_MS) this.#jobs.delete(id);
+    for (const [id, { lastPolledAt }] of this.#jobs) if (now - lastPolledAt > JOB_RETENTION_MS) this.#jobs.delete(id);
   }
 
-  #of(replica: ReplicaId, job: number, timeoutMs: number): Promise<Compaction> {
-    const silent: Compaction = { node: replica, state: 'unreachable' };
+  #pollPeer(node: ReplicaId, jobId: number, timeoutMs: number): Promise<Compaction> {
+    const unreachableStatus: Compaction = { node, state: 'unreachable' };
     return new Promise((resolve) => {
       const reply = (frame: Uint8Array): void => {
-        const [found] = frame[0] === FRAME.compactReply ? decodeCompactReply(frameBody(frame)) : [];
-        resolve(found ?? silent);
+        const [status] = frame[0] === FRAME.compactReply ? decodeCompactReply(frameBody(frame)) : [];
+        resolve(status ?? unreachableStatus);
       };
-      if (!this.#ask(encodeCompactRequest(job), { alive: true, reply }, replica, timeoutMs)) resolve(silent);
+      if (!this.#sendToPeer(encodeCompactRequest(jobId), { alive: true, reply }, node, timeoutMs)) resolve(unreachableStatus);
     });
   }
 }

@@ -3,23 +3,23 @@ import type { Callback, SnapshotFiles, SnapshotInfo } from '../../host/snapshots
 import { META_GROUP } from '../../proto/frame.js';
 
 /** The part of `MultiRaft` that the handler uses. */
-export interface SnapshotMaker {
+export interface SnapshotProvider {
   /** Returns undefined if the group has no replica on this node. */
   snapshotsOf(group: number): { readonly files: SnapshotFiles } | undefined;
   compact(): Promise<SnapshotInfo>;
 }
 
 /** Creates and streams Raft snapshots for backups and compaction requests. */
-export class SnapshotDesk {
-  readonly #host: SnapshotMaker;
+export class SnapshotHandler {
+  readonly #multiRaft: SnapshotProvider;
 
-  constructor(host: SnapshotMaker) {
-    this.#host = host;
+  constructor(multiRaft: SnapshotProvider) {
+    this.#multiRaft = multiRaft;
   }
 
   /** Takes a snapshot of the locally applied state, and compacts the log except for its most recent entries. */
   compact(): Promise<SnapshotInfo> {
-    return this.#host.compact();
+    return this.#multiRaft.compact();
   }
 
   /**
@@ -32,13 +32,13 @@ export class SnapshotDesk {
    * @throws EraftError ERAFT_NOT_LEADER if the group has no local replica, ERAFT_OVERLOADED if too many snapshots are
    *   being read, ERAFT_BAD_REQUEST if no entry has been applied, ERAFT_IO, ERAFT_CLOSED
    */
-  async *backup(group: number, cut = 0): AsyncGenerator<Uint8Array, void, undefined> {
-    const files = this.#host.snapshotsOf(cut === 0 ? group : META_GROUP)?.files;
+  async *streamSnapshot(group: number, snapshotId = 0): AsyncGenerator<Uint8Array, void, undefined> {
+    const files = this.#multiRaft.snapshotsOf(snapshotId === 0 ? group : META_GROUP)?.files;
     if (files === undefined) throw new EraftError('ERAFT_NOT_LEADER', `group ${group} has no replica on this node`);
-    const stream = await settled<number>((done) => files.openStream(done, { cut, group }));
+    const stream = await fromCallback<number>((done) => files.openStream(done, { cut: snapshotId, group }));
     try {
       for (;;) {
-        const bytes = await settled<Uint8Array>((done) => files.readStream(stream, done));
+        const bytes = await fromCallback<Uint8Array>((done) => files.readStream(stream, done));
         if (bytes.length === 0) return;
         yield bytes;
       }
@@ -48,8 +48,8 @@ export class SnapshotDesk {
   }
 }
 
-function settled<T>(ask: (done: Callback<T>) => void): Promise<T> {
+function fromCallback<T>(start: (done: Callback<T>) => void): Promise<T> {
   return new Promise((resolve, reject) => {
-    ask((error, value) => (value === null ? reject(error) : resolve(value)));
+    start((error, value) => (value === null ? reject(error) : resolve(value)));
   });
 }

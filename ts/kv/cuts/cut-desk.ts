@@ -9,89 +9,89 @@ import { malformed } from '../../proto/table.js';
 import { asEraftError } from '../answer.js';
 import type { KvContext } from '../context.js';
 import type { LocalShards } from '../local-shards.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 import type { Requester } from '../requester.js';
-import type { Forwards } from '../routing/forwards.js';
+import type { Forwarder } from '../routing/forwards.js';
 import { PeerRequester } from '../routing/peer-requesters.js';
-import { type AskPeer, Cutter } from './cutter.js';
-import { Holds } from './holds.js';
+import { type SendToPeer, SnapshotCoordinator } from './cutter.js';
+import { SnapshotParticipant } from './holds.js';
 
 /**
  * The idle timeout of a short-lived snapshot. It also applies to any snapshot before its first read, because the client
  * may have given up.
  */
-const BRIEF_MS = 10_000;
-const TICKETS_MAX = 4_096;
+const SHORT_IDLE_TIMEOUT_MS = 10_000;
+const CLIENT_REFS_MAX = 4_096;
 
-export interface CutDeskParts {
+export interface CrossShardSnapshotDeps {
   readonly shards: LocalShards;
-  readonly forwards: Forwards;
-  readonly askPeer: AskPeer;
-  readonly viewsMax: number;
-  readonly viewIdleMs: number;
+  readonly forwarder: Forwarder;
+  readonly sendToPeer: SendToPeer;
+  readonly readSnapshotsMax: number;
+  readonly readSnapshotIdleMs: number;
 }
 
 /** One client's reference to a cross-shard snapshot. */
-interface Ticket {
-  readonly from: Requester;
-  readonly brief: boolean;
+interface ClientRef {
+  readonly requester: Requester;
+  readonly isShortLived: boolean;
   /** The snapshot id. Zero while the snapshot is being created. */
   id: number;
-  until: number;
+  expiresAt: number;
 }
 
-export class CutDesk {
-  readonly cutter: Cutter;
-  readonly #holds: Holds;
+export class CrossShardSnapshotHandler {
+  readonly coordinator: SnapshotCoordinator;
+  readonly #participant: SnapshotParticipant;
   readonly #context: KvContext;
-  readonly #parts: CutDeskParts;
-  readonly #tickets = new Set<Ticket>();
+  readonly #deps: CrossShardSnapshotDeps;
+  readonly #clientRefs = new Set<ClientRef>();
 
-  constructor(context: KvContext, parts: CutDeskParts) {
+  constructor(context: KvContext, deps: CrossShardSnapshotDeps) {
     this.#context = context;
-    this.#parts = parts;
-    this.#holds = new Holds(context, parts.shards.all);
-    this.cutter = new Cutter(context, this.#holds, parts.askPeer);
+    this.#deps = deps;
+    this.#participant = new SnapshotParticipant(context, deps.shards.byGroup);
+    this.coordinator = new SnapshotCoordinator(context, this.#participant, deps.sendToPeer);
   }
 
   /** @throws ERAFT_BAD_REQUEST */
-  take(request: CrossShardSnapshotRequest, pending: Pending): void {
-    const node = pending.from instanceof PeerRequester ? pending.from.reader.node : 0;
+  handle(request: CrossShardSnapshotRequest, pending: PendingRequest): void {
+    const node = pending.requester instanceof PeerRequester ? pending.requester.sink.node : 0;
     if (node === 0 && !['open', 'look', 'close'].includes(request.type))
       throw malformed('a cross-shard snapshot step, which only nodes may send');
-    this.#answer(request, pending, node)
-      .then((cut) => pending.reply(encodeCrossShardSnapshot(cut, pending.group, pending.request)))
+    this.#execute(request, pending, node)
+      .then((snapshot) => pending.reply(encodeCrossShardSnapshot(snapshot, pending.group, pending.requestId)))
       .catch((error) => this.#context.reject(pending, asEraftError(error)));
   }
 
   /** @param node - The requesting node. Zero if the request comes from a client. */
-  async #answer(request: CrossShardSnapshotRequest, pending: Pending, node: number): Promise<CrossShardSnapshot> {
+  async #execute(request: CrossShardSnapshotRequest, pending: PendingRequest, node: number): Promise<CrossShardSnapshot> {
     if (request.type === 'open') return await this.#open(request.ranges, request.isShortLived, pending);
-    if (request.type === 'look') return { id: 0, shards: [await this.#holds.look(pending.group)] };
+    if (request.type === 'look') return { id: 0, shards: [await this.#participant.probe(pending.group)] };
     if (request.type === 'close') {
-      this.#end(this.#ticketsOf(pending.from, request.id).find(({ brief }) => brief === request.isShortLived));
+      this.#release(this.#refsOf(pending.requester, request.id).find(({ isShortLived }) => isShortLived === request.isShortLived));
       return EMPTY_SNAPSHOT;
     }
-    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#holds.step(request, node) };
+    return { ...EMPTY_SNAPSHOT, activeCoordinators: await this.#participant.runStep(request, node) };
   }
 
-  async #open(ranges: readonly HexKeyRange[], brief: boolean, pending: Pending): Promise<CrossShardSnapshot> {
+  async #open(ranges: readonly HexKeyRange[], isShortLived: boolean, pending: PendingRequest): Promise<CrossShardSnapshot> {
     if (ranges.length === 0) throw malformed('a cross-shard snapshot without key ranges');
-    const ticket = { from: pending.from, brief, id: 0, until: 0 };
-    this.#admit(ticket);
+    const ref = { requester: pending.requester, isShortLived, id: 0, expiresAt: 0 };
+    this.#admit(ref);
     const onShard = (group: number): void => {
-      pending.waitsFor =
+      pending.timeoutReason =
         group === 0
           ? 'timed out while pausing the shards for a cross-shard snapshot'
           : `shard ${group} is unavailable or is waiting for an unavailable shard. Run eraft status to find unreachable nodes`;
     };
     try {
-      const cut = await this.cutter.take(ranges, () => !pending.abandoned(), onShard);
-      ticket.id = cut.id;
-      ticket.until = this.#context.clock.now() + BRIEF_MS;
-      return cut;
+      const snapshot = await this.coordinator.acquire(ranges, () => !pending.releaseIfAbandoned(), onShard);
+      ref.id = snapshot.id;
+      ref.expiresAt = this.#context.clock.now() + SHORT_IDLE_TIMEOUT_MS;
+      return snapshot;
     } finally {
-      if (ticket.id === 0 || pending.abandoned()) this.#end(ticket);
+      if (ref.id === 0 || pending.releaseIfAbandoned()) this.#release(ref);
     }
   }
 
@@ -99,16 +99,16 @@ export class CutDesk {
    * A client may open a snapshot only while it holds fewer than remain free. Short-lived snapshots are counted
    * separately, so that scans cannot starve `getMany`.
    */
-  #admit(ticket: Ticket): void {
-    const { viewsMax } = this.#parts;
-    const alike = [...this.#tickets].filter(({ brief }) => brief === ticket.brief);
-    const taken = new Set(alike.map(({ id }) => id)).size;
-    const mine = alike.filter(({ from }) => from === ticket.from).length;
-    if (mine >= viewsMax - taken || this.#tickets.size >= TICKETS_MAX) {
-      const why = `too many cross-shard snapshots: ${taken} are open, this client holds ${mine}, and the limit is ${viewsMax} (readSnapshotsMax)`;
-      throw new EraftError('ERAFT_OVERLOADED', `${why}. Finish a snapshot scan first`);
+  #admit(ref: ClientRef): void {
+    const { readSnapshotsMax } = this.#deps;
+    const sameKind = [...this.#clientRefs].filter(({ isShortLived }) => isShortLived === ref.isShortLived);
+    const openCount = new Set(sameKind.map(({ id }) => id)).size;
+    const clientCount = sameKind.filter(({ requester }) => requester === ref.requester).length;
+    if (clientCount >= readSnapshotsMax - openCount || this.#clientRefs.size >= CLIENT_REFS_MAX) {
+      const reason = `too many cross-shard snapshots: ${openCount} are open, this client holds ${clientCount}, and the limit is ${readSnapshotsMax} (readSnapshotsMax)`;
+      throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
     }
-    this.#tickets.add(ticket);
+    this.#clientRefs.add(ref);
   }
 
   /**
@@ -117,20 +117,20 @@ export class CutDesk {
    *
    * @throws EraftError
    */
-  read(frame: Uint8Array, pending: Pending): boolean {
-    if (this.#tickets.size === 0 && this.#holds.isEmpty) return false;
-    const { host, clock } = this.#context;
-    const { forwards, shards, viewIdleMs } = this.#parts;
+  tryHandleRead(frame: Uint8Array, pending: PendingRequest): boolean {
+    if (this.#clientRefs.size === 0 && this.#participant.isEmpty) return false;
+    const { multiRaft, clock } = this.#context;
+    const { forwarder, shards, readSnapshotIdleMs } = this.#deps;
     const body = frameBody(frame);
     const head = pending.kind === FRAME.read ? decodeReadSummary(body) : null;
     if (head === null ? pending.kind !== FRAME.scan : !head.isFromCrossShardSnapshot) return false;
     const id = head?.minRevision ?? decodeScanRequest(body).snapshot;
-    const node = this.cutter.nodeOf(id, pending.group) ?? (this.#holds.has(id) ? host.membership.id : 0);
+    const node = this.coordinator.nodeOf(id, pending.group) ?? (this.#participant.has(id) ? multiRaft.membership.id : 0);
     if (node === 0) return false;
-    for (const ticket of this.#ticketsOf(pending.from, id))
-      ticket.until = clock.now() + (ticket.brief ? BRIEF_MS : viewIdleMs);
-    if (node !== host.membership.id) {
-      if (!pending.isForeign && forwards.take(frame, pending, node)) return true;
+    for (const ref of this.#refsOf(pending.requester, id))
+      ref.expiresAt = clock.now() + (ref.isShortLived ? SHORT_IDLE_TIMEOUT_MS : readSnapshotIdleMs);
+    if (node !== multiRaft.membership.id) {
+      if (!pending.isLeaderOnly && forwarder.forward(frame, pending, node)) return true;
       throw new EraftError(
         'ERAFT_SNAPSHOT_LOST',
         `node ${node}, which holds part of this cross-shard snapshot, is unreachable. Start the read again`,
@@ -138,33 +138,33 @@ export class CutDesk {
     }
     // The storage engine finds the read snapshot by key, so any group can serve the read. Use the meta group, which
     // every node has.
-    if (head === null) shards.first.reads.takeScan(body, false, -1, pending, null);
-    else shards.first.reads.takeRead(body, { ...head, minRevision: -1 }, pending);
+    if (head === null) shards.metaShard.reads.addScan(body, false, -1, pending, null);
+    else shards.metaShard.reads.addRead(body, { ...head, minRevision: -1 }, pending);
     return true;
   }
 
   /** Called in each turn. Returns whether it requested an apply. */
   afterApply(): boolean {
-    return this.#holds.afterApply();
+    return this.#participant.afterApply();
   }
 
   tick(now: number): void {
-    for (const ticket of this.#tickets)
-      if (ticket.id !== 0 && (!ticket.from.alive || now > ticket.until)) this.#end(ticket);
-    this.cutter.tick(now);
-    this.#holds.tick(now);
+    for (const ref of this.#clientRefs)
+      if (ref.id !== 0 && (!ref.requester.alive || now > ref.expiresAt)) this.#release(ref);
+    this.coordinator.tick(now);
+    this.#participant.tick(now);
   }
 
   close(error: EraftError): void {
-    this.cutter.close(error);
-    this.#holds.close(error);
+    this.coordinator.close(error);
+    this.#participant.close(error);
   }
 
-  #ticketsOf(from: Requester, id: number): Ticket[] {
-    return id === 0 ? [] : [...this.#tickets].filter((ticket) => ticket.id === id && ticket.from === from);
+  #refsOf(requester: Requester, id: number): ClientRef[] {
+    return id === 0 ? [] : [...this.#clientRefs].filter((ref) => ref.id === id && ref.requester === requester);
   }
 
-  #end(ticket: Ticket | undefined): void {
-    if (ticket !== undefined && this.#tickets.delete(ticket)) this.cutter.release(ticket.id);
+  #release(ref: ClientRef | undefined): void {
+    if (ref !== undefined && this.#clientRefs.delete(ref)) this.coordinator.release(ref.id);
   }
 }

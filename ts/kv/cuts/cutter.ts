@@ -14,11 +14,11 @@ import {
   encodeCrossShardSnapshotRequest,
 } from '../../proto/cut-frames.js';
 import { FRAME } from '../../proto/frame.js';
-import { answerTo } from '../answer.js';
+import { awaitResponse } from '../answer.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
-import { HOLD_MS, type Holds, KEPT_MS } from './holds.js';
-import { survey } from './survey.js';
+import { BARRIER_TIMEOUT_MS, type SnapshotParticipant, PIN_TIMEOUT_MS } from './holds.js';
+import { discoverShards } from './survey.js';
 
 /** The bounds of the exponential backoff between attempts. */
 const RETRY_MS_MIN = 10;
@@ -27,47 +27,47 @@ const RETRY_MS_MAX = 500;
  * Writes need time to run between snapshots. After each snapshot, a coordinator waits for this factor times the
  * snapshot's duration times the number of active coordinators.
  */
-const REST_PER_MAKER = 2;
-const REST_MS_MAX = HOLD_MS;
+const COOLDOWN_FACTOR = 2;
+const COOLDOWN_MS_MAX = BARRIER_TIMEOUT_MS;
 /** Smaller ids are reserved for the `SNAPSHOT` constants of scan requests. */
 const ID_MIN = 2;
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
-export type AskPeer = (frame: Uint8Array, from: Requester, to: number, deadlineMs: number) => boolean;
+export type SendToPeer = (frame: Uint8Array, requester: Requester, to: number, deadlineMs: number) => boolean;
 
 /** A caller that is waiting for the next snapshot. */
-interface Wish {
+interface SnapshotRequest {
   readonly shards: readonly PinnedShard[];
-  readonly goOn: () => boolean;
+  readonly isWanted: () => boolean;
   readonly resolve: (id: number) => void;
   readonly reject: (error: unknown) => void;
 }
 
-interface Made {
+interface OpenSnapshot {
   /** The node that holds each group's read snapshot. */
-  readonly nodes: ReadonlyMap<number, number>;
-  users: number;
-  keptAt: number;
+  readonly nodeByGroup: ReadonlyMap<number, number>;
+  refCount: number;
+  renewedAt: number;
 }
 
-export class Cutter {
+export class SnapshotCoordinator {
   readonly #context: KvContext;
-  readonly #holds: Holds;
-  readonly #askPeer: AskPeer;
-  readonly #made = new Map<number, Made>();
-  #wishes: Wish[] = [];
+  readonly #participant: SnapshotParticipant;
+  readonly #sendToPeer: SendToPeer;
+  readonly #openSnapshots = new Map<number, OpenSnapshot>();
+  #queue: SnapshotRequest[] = [];
   /**
    * The number of active coordinators, including this node: the highest count that a leader reported for the last
    * snapshot.
    */
-  #makers = 1;
-  #isBusy = false;
-  #closed: EraftError | null = null;
+  #coordinatorCount = 1;
+  #isRunning = false;
+  #closeError: EraftError | null = null;
 
-  constructor(context: KvContext, holds: Holds, askPeer: AskPeer) {
+  constructor(context: KvContext, participant: SnapshotParticipant, sendToPeer: SendToPeer) {
     this.#context = context;
-    this.#holds = holds;
-    this.#askPeer = askPeer;
+    this.#participant = participant;
+    this.#sendToPeer = sendToPeer;
   }
 
   /**
@@ -77,34 +77,34 @@ export class Cutter {
    * @param isWanted - Called before each retry. Returns false to give up.
    * @param onShard - Called with the shard that is being waited for, or with zero if there is none.
    */
-  async take(ranges: readonly HexKeyRange[], goOn: () => boolean, onShard: (group: number) => void): Promise<CrossShardSnapshot> {
+  async acquire(ranges: readonly HexKeyRange[], isWanted: () => boolean, onShard: (group: number) => void): Promise<CrossShardSnapshot> {
     for (let waitMs = RETRY_MS_MIN; ; waitMs = Math.min(2 * waitMs, RETRY_MS_MAX)) {
       try {
-        const shards = await survey(this.#context, ranges, onShard);
+        const shards = await discoverShards(this.#context, ranges, onShard);
         onShard(0);
         const id = await new Promise<number>((resolve, reject) => {
-          this.#wishes.push({ shards, goOn, resolve, reject });
-          if (!this.#isBusy) void this.#work();
+          this.#queue.push({ shards, isWanted, resolve, reject });
+          if (!this.#isRunning) void this.#processQueue();
         });
         return { id, shards };
       } catch (error) {
-        if (this.#closed !== null) throw this.#closed;
-        if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !goOn()) throw error;
+        if (this.#closeError !== null) throw this.#closeError;
+        if (!EraftError.is(error) || error.code === 'ERAFT_FRAME_TOO_LARGE' || !isWanted()) throw error;
       }
-      await this.#rest(waitMs);
+      await this.#sleep(waitMs);
     }
   }
 
   release(id: number): void {
-    const made = this.#made.get(id);
-    if (made === undefined || --made.users > 0) return;
-    this.#made.delete(id);
-    this.#tell(made.nodes.values(), { type: 'drop', id });
+    const snapshot = this.#openSnapshots.get(id);
+    if (snapshot === undefined || --snapshot.refCount > 0) return;
+    this.#openSnapshots.delete(id);
+    this.#broadcast(snapshot.nodeByGroup.values(), { type: 'drop', id });
   }
 
   /** Returns the node that holds the read snapshot of `group`. */
   nodeOf(id: number, group: number): number | undefined {
-    return this.#made.get(id)?.nodes.get(group);
+    return this.#openSnapshots.get(id)?.nodeByGroup.get(group);
   }
 
   /**
@@ -112,40 +112,40 @@ export class Cutter {
    * taken.
    */
   tick(now: number): void {
-    for (const [id, made] of this.#made) {
-      if (now - made.keptAt < KEPT_MS / 10) continue;
-      made.keptAt = now;
-      this.#tell(made.nodes.values(), { type: 'keep', id });
+    for (const [id, snapshot] of this.#openSnapshots) {
+      if (now - snapshot.renewedAt < PIN_TIMEOUT_MS / 10) continue;
+      snapshot.renewedAt = now;
+      this.#broadcast(snapshot.nodeByGroup.values(), { type: 'keep', id });
     }
   }
 
   close(error: EraftError): void {
-    this.#closed = error;
-    for (const { reject } of this.#wishes.splice(0)) reject(error);
+    this.#closeError = error;
+    for (const { reject } of this.#queue.splice(0)) reject(error);
   }
 
   /** Creates one snapshot at a time. All requests that were queued before it starts share it. */
-  async #work(): Promise<void> {
+  async #processQueue(): Promise<void> {
     const { clock } = this.#context;
-    this.#isBusy = true;
-    while (this.#wishes.length > 0) {
-      const wishes: Wish[] = [];
-      for (const wish of this.#wishes.splice(0)) {
-        if (wish.goOn()) wishes.push(wish);
-        else wish.reject(new EraftError('ERAFT_READ_TIMEOUT', 'timed out while waiting for a cross-shard snapshot'));
+    this.#isRunning = true;
+    while (this.#queue.length > 0) {
+      const requests: SnapshotRequest[] = [];
+      for (const request of this.#queue.splice(0)) {
+        if (request.isWanted()) requests.push(request);
+        else request.reject(new EraftError('ERAFT_READ_TIMEOUT', 'timed out while waiting for a cross-shard snapshot'));
       }
-      const began = clock.now();
+      const startedAt = clock.now();
       try {
-        const id = await this.#make(unionOf(wishes), wishes.length);
-        for (const { resolve } of wishes) resolve(id);
+        const id = await this.#createSnapshot(mergeShards(requests), requests.length);
+        for (const { resolve } of requests) resolve(id);
       } catch (error) {
         // Also fail the newly queued requests, so that they repeat discovery: a shard may have failed since their
         // probes.
-        for (const { reject } of [...wishes, ...this.#wishes.splice(0)]) reject(error);
+        for (const { reject } of [...requests, ...this.#queue.splice(0)]) reject(error);
       }
-      await this.#rest(Math.min((clock.now() - began) * REST_PER_MAKER * this.#makers, REST_MS_MAX));
+      await this.#sleep(Math.min((clock.now() - startedAt) * COOLDOWN_FACTOR * this.#coordinatorCount, COOLDOWN_MS_MAX));
     }
-    this.#isBusy = false;
+    this.#isRunning = false;
   }
 
   // SAFETY: the read snapshots show the store at a single instant, between the last pin and the first validation.
@@ -158,41 +158,41 @@ export class Cutter {
   // Assumes: each step starts only after all leaders have completed the previous one. Clocks do not matter: a write
   //          barrier that times out early invalidates the snapshot.
   // Tested:  test/scenarios/shards/cuts.test.ts
-  async #make(shards: readonly PinnedShard[], users: number): Promise<number> {
+  async #createSnapshot(shards: readonly PinnedShard[], refCount: number): Promise<number> {
     const { clock, random } = this.#context;
     const id = ID_MIN + Math.floor(random() * (Number.MAX_SAFE_INTEGER - ID_MIN));
     const leaders = [...new Set(shards.map(({ node }) => node))];
-    const all = (step: (node: number) => SnapshotStep) => Promise.all(leaders.map((node) => this.#ask(node, step(node))));
+    const runOnLeaders = (step: (node: number) => SnapshotStep) => Promise.all(leaders.map((node) => this.#runStep(node, step(node))));
     try {
-      await all((leader) => ({ type: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
-      await all(() => ({ type: 'pin', id }));
-      this.#makers = Math.max(1, ...(await all(() => ({ type: 'confirm', id }))));
+      await runOnLeaders((leader) => ({ type: 'drain', id, shards: shards.filter(({ node }) => node === leader) }));
+      await runOnLeaders(() => ({ type: 'pin', id }));
+      this.#coordinatorCount = Math.max(1, ...(await runOnLeaders(() => ({ type: 'confirm', id }))));
     } catch (error) {
-      this.#tell(leaders, { type: 'drop', id });
+      this.#broadcast(leaders, { type: 'drop', id });
       throw error;
     }
-    const nodes = new Map(shards.map(({ group, node }) => [group, node]));
-    if (users > 0) this.#made.set(id, { nodes, users, keptAt: clock.now() });
+    const nodeByGroup = new Map(shards.map(({ group, node }) => [group, node]));
+    if (refCount > 0) this.#openSnapshots.set(id, { nodeByGroup, refCount, renewedAt: clock.now() });
     return id;
   }
 
   /** Runs one step on `node`. Returns the number of active coordinators that the node has seen. */
-  async #ask(node: number, step: SnapshotStep): Promise<number> {
-    if (this.#closed !== null) throw this.#closed;
-    if (node === this.#context.host.membership.id) return await this.#holds.step(step, node);
-    const ask = (from: Requester): void => {
-      if (!this.#askPeer(encodeCrossShardSnapshotRequest(step), from, node, HOLD_MS))
+  async #runStep(node: number, step: SnapshotStep): Promise<number> {
+    if (this.#closeError !== null) throw this.#closeError;
+    if (node === this.#context.multiRaft.membership.id) return await this.#participant.runStep(step, node);
+    const send = (requester: Requester): void => {
+      if (!this.#sendToPeer(encodeCrossShardSnapshotRequest(step), requester, node, BARRIER_TIMEOUT_MS))
         throw new EraftError('ERAFT_UNAVAILABLE', `cannot take a cross-shard snapshot: node ${node}, which leads one of the shards, is unreachable`);
     };
-    return await answerTo(ask, FRAME.crossShardSnapshotReply, (body) => decodeCrossShardSnapshot(body).activeCoordinators ?? 1);
+    return await awaitResponse(send, FRAME.crossShardSnapshotReply, (body) => decodeCrossShardSnapshot(body).activeCoordinators ?? 1);
   }
 
   /** Sends a step without waiting for responses. A node that misses it drops the snapshot after a timeout. */
-  #tell(nodes: Iterable<number>, step: SnapshotStep): void {
-    for (const node of new Set(nodes)) this.#ask(node, step).catch(() => undefined);
+  #broadcast(nodeByGroup: Iterable<number>, step: SnapshotStep): void {
+    for (const node of new Set(nodeByGroup)) this.#runStep(node, step).catch(() => undefined);
   }
 
-  #rest(ms: number): Promise<void> {
+  #sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.#context.clock.after(Math.ceil(ms), resolve));
   }
 }
@@ -202,13 +202,13 @@ export class Cutter {
  *
  * @throws EraftError if two requests disagree on a shard's leader or range.
  */
-function unionOf(wishes: readonly Wish[]): PinnedShard[] {
-  const all = new Map<number, PinnedShard>();
-  for (const shard of wishes.flatMap(({ shards }) => shards)) {
-    const { node, end } = all.get(shard.group) ?? shard;
+function mergeShards(requests: readonly SnapshotRequest[]): PinnedShard[] {
+  const shardsByGroup = new Map<number, PinnedShard>();
+  for (const shard of requests.flatMap(({ shards }) => shards)) {
+    const { node, end } = shardsByGroup.get(shard.group) ?? shard;
     if (node !== shard.node || end !== shard.end)
       throw new EraftError('ERAFT_UNAVAILABLE', `shard ${shard.group} has split or changed its leader`);
-    all.set(shard.group, shard);
+    shardsByGroup.set(shard.group, shard);
   }
-  return [...all.values()].sort(compareByFirstKey);
+  return [...shardsByGroup.values()].sort(compareByFirstKey);
 }

@@ -13,9 +13,9 @@ import {
 } from '../../proto/cut-frames.js';
 import { FRAME, writeFrameHeader } from '../../proto/frame.js';
 import { shardIndexOf, type ShardMap } from '../../proto/shard-map.js';
-import { answerTo } from '../answer.js';
+import { awaitResponse } from '../answer.js';
 import type { KvContext } from '../context.js';
-import { HOLD_MS } from './holds.js';
+import { BARRIER_TIMEOUT_MS } from './holds.js';
 
 /**
  * Probes the leader of each shard that overlaps `ranges`.
@@ -24,36 +24,36 @@ import { HOLD_MS } from './holds.js';
  * @returns The shards in key order, as their leaders describe them.
  * @throws EraftError (rejects)
  */
-export async function survey(
+export async function discoverShards(
   context: KvContext,
   ranges: readonly HexKeyRange[],
   onShard: (group: number) => void,
 ): Promise<PinnedShard[]> {
-  const groups = groupsOf(context.host.shardMap.map, ranges);
+  const pendingGroups = groupsCovering(context.multiRaft.shardMap.map, ranges);
   const shards: PinnedShard[] = [];
-  let isOver = false;
-  const tell = (): void => {
-    const [group] = groups;
-    if (group !== undefined && !isOver) onShard(group);
+  let isFinished = false;
+  const reportProgress = (): void => {
+    const [group] = pendingGroups;
+    if (group !== undefined && !isFinished) onShard(group);
   };
-  const look = async (group: number): Promise<void> => {
+  const probe = async (group: number): Promise<void> => {
     const frame = encodeCrossShardSnapshotRequest({ type: 'look' });
-    writeFrameHeader(frame, 0, FRAME.crossShardSnapshot, group, 0, HOLD_MS);
-    const found = await answerTo((from) => context.ask(frame, from), FRAME.crossShardSnapshotReply, decodeCrossShardSnapshot);
-    shards.push(...found.shards);
-    groups.delete(group);
-    tell();
+    writeFrameHeader(frame, 0, FRAME.crossShardSnapshot, group, 0, BARRIER_TIMEOUT_MS);
+    const response = await awaitResponse((requester) => context.submit(frame, requester), FRAME.crossShardSnapshotReply, decodeCrossShardSnapshot);
+    shards.push(...response.shards);
+    pendingGroups.delete(group);
+    reportProgress();
   };
-  tell();
-  await Promise.all([...groups].map(look)).finally(() => {
-    isOver = true;
+  reportProgress();
+  await Promise.all([...pendingGroups].map(probe)).finally(() => {
+    isFinished = true;
   });
   shards.sort(compareByFirstKey);
-  if (ranges.every((range) => covers(shards, range))) return shards;
+  if (ranges.every((range) => coversRange(shards, range))) return shards;
   throw new EraftError('ERAFT_UNAVAILABLE', 'a shard has split, and the shard map of this node does not include the new shard yet');
 }
 
-function groupsOf(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
+function groupsCovering(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
   const groups = new Set<number>();
   for (const { first, end } of ranges.map(decodeRange)) {
     for (let i = shardIndexOf(map, first); ; i++) {
@@ -65,7 +65,7 @@ function groupsOf(map: ShardMap, ranges: readonly HexKeyRange[]): Set<number> {
   return groups;
 }
 
-function covers(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
+function coversRange(shards: readonly PinnedShard[], { first, end }: HexKeyRange): boolean {
   for (let shard = findShardForKey(shards, first); shard !== undefined; shard = findShardForKey(shards, shard.end)) {
     if (shard.end === '' || (end !== '' && end <= shard.end)) return true;
   }

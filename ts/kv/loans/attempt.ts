@@ -14,167 +14,167 @@ import type { Timer } from '../../base/clock.js';
 import { MiB } from '../../base/limits.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { encodeLockRequests, PREPARE_MODE } from '../../proto/loans.js';
-import { Claim } from './claims.js';
-import { type LoanParts, proposesIn } from './parts.js';
-import { giveBack, type Loan } from './settle.js';
-import { type Done, parcelIn, patienceMs, send } from './steps.js';
+import { LockRequest } from './claims.js';
+import { type TxnDeps, canPropose } from './parts.js';
+import { abortLock, type TxnLock } from './settle.js';
+import { type StepOutput, decodeKeySetChunk, stepTimeoutMs, sendStep } from './steps.js';
 
 /**
  * Above this size, further keys are locked without returning their values. Commands that need those values are not
  * executed.
  */
-const ENTRIES_BYTES_MAX = 32 * MiB;
+const READ_SET_BYTES_MAX = 32 * MiB;
 
-export type Held = Loan & Done;
+export type PreparedLock = TxnLock & StepOutput;
 
 /** The transaction's keys in one shard. */
-interface Share {
+interface ShardKeys {
   readonly group: number;
   readonly keys: string[];
-  readonly held: Held[];
+  readonly locks: PreparedLock[];
   /** Set only for the coordinator's own keys. It stops other transactions from locking them during the attempt. */
-  claim?: Claim;
-  isComplete: boolean;
+  lockRequest?: LockRequest;
+  isLocked: boolean;
 }
 
-export interface AttemptListener {
+export interface LockAttemptListener {
   /** Called when all keys are locked. The listener must propose the imports before it returns. */
-  onHeld(loans: readonly Held[]): void;
+  onLocked(locks: readonly PreparedLock[]): void;
   /** Called after a failed attempt has released its locks. `group` is the shard whose keys could not be locked. */
   onFailed(group: number): void;
 }
 
-export class Attempt {
-  readonly #parts: LoanParts;
+export class LockAttempt {
+  readonly #deps: TxnDeps;
   readonly #keys: ReadonlyMap<string, boolean>;
-  readonly #listener: AttemptListener;
+  readonly #listener: LockAttemptListener;
   readonly #term: number;
-  readonly #shares: Share[] = [];
-  readonly #recalled = new Set<string>();
-  #bytes = 0;
+  readonly #shards: ShardKeys[] = [];
+  readonly #abortedLocks = new Set<string>();
+  #readSetBytes = 0;
   #timer: Timer | undefined;
-  #isOver = false;
+  #isFinished = false;
 
   /** @param keys - Maps each key to whether the transaction needs its current value. */
-  constructor(parts: LoanParts, keys: ReadonlyMap<string, boolean>, listener: AttemptListener) {
-    this.#parts = parts;
+  constructor(deps: TxnDeps, keys: ReadonlyMap<string, boolean>, listener: LockAttemptListener) {
+    this.#deps = deps;
     this.#keys = keys;
     this.#listener = listener;
-    this.#term = parts.group.raft.term;
+    this.#term = deps.replica.raft.term;
     for (const key of [...keys.keys()].sort()) {
-      const group = parts.context.host.shardMap.shardOf(key)?.group ?? 0;
-      const last = this.#shares.at(-1);
+      const group = deps.context.multiRaft.shardMap.shardOf(key)?.group ?? 0;
+      const last = this.#shards.at(-1);
       if (last?.group === group) last.keys.push(key);
-      else this.#shares.push({ group, keys: [key], held: [], isComplete: false });
+      else this.#shards.push({ group, keys: [key], locks: [], isLocked: false });
     }
   }
 
-  begin(): void {
-    const { context, group: home } = this.#parts;
-    const others = this.#shares.filter(({ group }) => group !== home.id);
-    const leaderless = others.find(({ group }) => !context.isLed(group));
+  start(): void {
+    const { context, replica: coordinator } = this.#deps;
+    const others = this.#shards.filter(({ group }) => group !== coordinator.id);
+    const leaderless = others.find(({ group }) => !context.hasLeader(group));
     if (leaderless !== undefined) this.fail(leaderless.group);
-    else this.#goOn();
+    else this.#lockRemaining();
   }
 
-  #goOn(): void {
-    const rest = this.#shares.filter(({ isComplete }) => !isComplete);
-    if (rest.filter(({ group }) => group !== this.#parts.group.id).length > 1) this.#atOnce(rest);
-    else this.#inTurn();
+  #lockRemaining(): void {
+    const remaining = this.#shards.filter(({ isLocked }) => !isLocked);
+    if (remaining.filter(({ group }) => group !== this.#deps.replica.id).length > 1) this.#tryLockInParallel(remaining);
+    else this.#lockNextBlocking();
   }
 
   /**
    * Handles a participant's request to abort the lock `name`. Returns false if this attempt holds the lock and is about
    * to use it.
    */
-  recall(name: string): boolean {
-    this.#recalled.add(name);
-    return !this.#shares.some(({ held }) => held.some((loan) => loan.name === name));
+  requestAbort(name: string): boolean {
+    this.#abortedLocks.add(name);
+    return !this.#shards.some(({ locks }) => locks.some((lock) => lock.name === name));
   }
 
   fail(group: number): void {
-    if (this.#isOver) return;
-    this.#isOver = true;
-    this.#letGo(this.#shares);
+    if (this.#isFinished) return;
+    this.#isFinished = true;
+    this.#releaseLocks(this.#shards);
     this.#listener.onFailed(group);
   }
 
-  #atOnce(rest: readonly Share[]): void {
-    const { context } = this.#parts;
-    const until = context.clock.now() + patienceMs(context);
-    let left = rest.length;
-    const answered = (share: Share): void => {
-      if (!share.isComplete && context.clock.now() >= until) this.fail(share.group);
-      else if (--left === 0) {
-        const lacking = this.#shares.findIndex(({ isComplete }) => !isComplete);
-        if (lacking >= 0) this.#letGo(this.#shares.slice(lacking));
-        this.#inTurn();
+  #tryLockInParallel(remaining: readonly ShardKeys[]): void {
+    const { context } = this.#deps;
+    const deadline = context.clock.now() + stepTimeoutMs(context);
+    let pendingCount = remaining.length;
+    const onResponse = (shardKeys: ShardKeys): void => {
+      if (!shardKeys.isLocked && context.clock.now() >= deadline) this.fail(shardKeys.group);
+      else if (--pendingCount === 0) {
+        const firstUnlocked = this.#shards.findIndex(({ isLocked }) => !isLocked);
+        if (firstUnlocked >= 0) this.#releaseLocks(this.#shards.slice(firstUnlocked));
+        this.#lockNextBlocking();
       }
     };
-    for (const share of rest) this.#get(share, PREPARE_MODE.tryLock, () => answered(share));
+    for (const shardKeys of remaining) this.#lockShard(shardKeys, PREPARE_MODE.tryLock, () => onResponse(shardKeys));
   }
 
-  #inTurn(): void {
-    const { group } = this.#parts;
-    const next = this.#shares.find(({ isComplete }) => !isComplete);
-    if (!proposesIn(group, this.#term)) this.fail(group.id);
+  #lockNextBlocking(): void {
+    const { replica } = this.#deps;
+    const next = this.#shards.find(({ isLocked }) => !isLocked);
+    if (!canPropose(replica, this.#term)) this.fail(replica.id);
     else if (next !== undefined)
-      this.#get(next, PREPARE_MODE.wait, () => (next.isComplete ? this.#goOn() : this.fail(next.group)));
+      this.#lockShard(next, PREPARE_MODE.wait, () => (next.isLocked ? this.#lockRemaining() : this.fail(next.group)));
     else {
-      this.#isOver = true;
-      this.#listener.onHeld(this.#shares.flatMap(({ held }) => held.splice(0)));
-      this.#letGo(this.#shares);
+      this.#isFinished = true;
+      this.#listener.onLocked(this.#shards.flatMap(({ locks }) => locks.splice(0)));
+      this.#releaseLocks(this.#shards);
     }
   }
 
-  #get(share: Share, how: number, then: () => void): void {
-    if (share.group === this.#parts.group.id) this.#reserve(share, how, then);
-    else this.#ask(share, share.keys, how, then);
+  #lockShard(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
+    if (shardKeys.group === this.#deps.replica.id) this.#lockLocalKeys(shardKeys, lockMode, onDone);
+    else this.#prepareRemote(shardKeys, shardKeys.keys, lockMode, onDone);
   }
 
-  #reserve(share: Share, how: number, then: () => void): void {
-    const { claims, context } = this.#parts;
-    share.claim = new Claim(true, share.keys);
-    share.isComplete = claims.enter(share.claim);
-    if (share.isComplete || how === PREPARE_MODE.tryLock) {
-      then();
+  #lockLocalKeys(shardKeys: ShardKeys, lockMode: number, onDone: () => void): void {
+    const { lockQueue, context } = this.#deps;
+    shardKeys.lockRequest = new LockRequest(true, shardKeys.keys);
+    shardKeys.isLocked = lockQueue.enqueue(shardKeys.lockRequest);
+    if (shardKeys.isLocked || lockMode === PREPARE_MODE.tryLock) {
+      onDone();
       return;
     }
-    this.#timer = context.clock.after(patienceMs(context), then);
-    share.claim.onTurn = () => {
+    this.#timer = context.clock.after(stepTimeoutMs(context), onDone);
+    shardKeys.lockRequest.onGranted = () => {
       this.#timer?.cancel();
-      share.isComplete = true;
-      then();
+      shardKeys.isLocked = true;
+      onDone();
     };
   }
 
-  #ask(share: Share, keys: readonly string[], flags: number, then: () => void): void {
-    const { context, group: home } = this.#parts;
-    const [first = ''] = keys;
-    const value = encodeLockRequests(keys, (key) => this.#bytes < ENTRIES_BYTES_MAX && this.#keys.get(key) === true);
-    send(context, share.group, { kind: COMMAND.prepare, flags, key: first, value, number: home.id }, (answer) => {
-      const parcel = parcelIn(answer);
-      if (parcel === undefined || this.#recalled.has(parcel.name)) return this.#isOver ? undefined : then();
-      const loan = { ...parcel, home: home.id, first, last: keys[parcel.count - 1] ?? first };
-      if (this.#isOver) return giveBack(context, loan);
-      share.held.push(loan);
-      this.#bytes += parcel.bytes.length;
-      share.isComplete = parcel.count >= keys.length;
-      if (share.isComplete) then();
-      else this.#ask(share, keys.slice(parcel.count), PREPARE_MODE.continuation, then);
+  #prepareRemote(shardKeys: ShardKeys, keys: readonly string[], flags: number, onDone: () => void): void {
+    const { context, replica: coordinator } = this.#deps;
+    const [firstKey = ''] = keys;
+    const value = encodeLockRequests(keys, (key) => this.#readSetBytes < READ_SET_BYTES_MAX && this.#keys.get(key) === true);
+    sendStep(context, shardKeys.group, { kind: COMMAND.prepare, flags, key: firstKey, value, number: coordinator.id }, (result) => {
+      const readSet = decodeKeySetChunk(result);
+      if (readSet === undefined || this.#abortedLocks.has(readSet.name)) return this.#isFinished ? undefined : onDone();
+      const lock = { ...readSet, coordinator: coordinator.id, firstKey, lastKey: keys[readSet.count - 1] ?? firstKey };
+      if (this.#isFinished) return abortLock(context, lock);
+      shardKeys.locks.push(lock);
+      this.#readSetBytes += readSet.bytes.length;
+      shardKeys.isLocked = readSet.count >= keys.length;
+      if (shardKeys.isLocked) onDone();
+      else this.#prepareRemote(shardKeys, keys.slice(readSet.count), PREPARE_MODE.continuation, onDone);
     });
   }
 
-  #letGo(shares: readonly Share[]): void {
-    const { context, claims } = this.#parts;
+  #releaseLocks(shards: readonly ShardKeys[]): void {
+    const { context, lockQueue } = this.#deps;
     this.#timer?.cancel();
-    for (const share of shares) {
-      share.isComplete = false;
-      for (const loan of share.held.splice(0)) {
-        this.#bytes -= loan.bytes.length;
-        giveBack(context, loan);
+    for (const shardKeys of shards) {
+      shardKeys.isLocked = false;
+      for (const lock of shardKeys.locks.splice(0)) {
+        this.#readSetBytes -= lock.bytes.length;
+        abortLock(context, lock);
       }
-      if (share.claim !== undefined) claims.leave(share.claim);
+      if (shardKeys.lockRequest !== undefined) lockQueue.remove(shardKeys.lockRequest);
     }
   }
 }

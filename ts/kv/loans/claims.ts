@@ -4,7 +4,7 @@
 /** A half-open range. An empty `end` means that it has no upper bound. */
 export type KeyRange = readonly [first: string, end: string];
 
-export class Claim {
+export class LockRequest {
   /** Sorted in ascending order. */
   readonly keys: readonly string[];
   /** Always empty for a transaction lock. */
@@ -13,51 +13,51 @@ export class Claim {
    * True for a transaction lock, which conflicts with every overlapping request. Blocked reads and writes conflict only
    * with transaction locks.
    */
-  readonly isOfLoan: boolean;
+  readonly isExclusive: boolean;
   /** The requests that wait for this one. */
-  readonly behind = new Set<Claim>();
+  readonly dependents = new Set<LockRequest>();
   /** The requests that this one waits for. */
-  readonly before = new Set<Claim>();
-  onTurn: () => void = () => undefined;
+  readonly blockers = new Set<LockRequest>();
+  onGranted: () => void = () => undefined;
 
-  constructor(isOfLoan: boolean, keys: readonly string[], ranges: readonly KeyRange[] = []) {
-    this.isOfLoan = isOfLoan;
+  constructor(isExclusive: boolean, keys: readonly string[], ranges: readonly KeyRange[] = []) {
+    this.isExclusive = isExclusive;
     this.keys = keys;
     this.ranges = ranges;
   }
 
-  meets(other: Claim): boolean {
-    const [few, many] = this.keys.length < other.keys.length ? [this, other] : [other, this];
-    return few.keys.some((key) => many.#keyFrom(key) === key) || this.#hasKeyIn(other) || other.#hasKeyIn(this);
+  overlaps(other: LockRequest): boolean {
+    const [smaller, larger] = this.keys.length < other.keys.length ? [this, other] : [other, this];
+    return smaller.keys.some((key) => larger.#firstKeyAtOrAfter(key) === key) || this.#hasKeyInRangesOf(other) || other.#hasKeyInRangesOf(this);
   }
 
-  #hasKeyIn({ ranges }: Claim): boolean {
+  #hasKeyInRangesOf({ ranges }: LockRequest): boolean {
     return ranges.some(([first, end]) => {
-      const key = this.#keyFrom(first);
+      const key = this.#firstKeyAtOrAfter(first);
       return key !== undefined && (end === '' || key < end);
     });
   }
 
-  #keyFrom(first: string): string | undefined {
-    let [from, to] = [0, this.keys.length];
-    while (from < to) {
-      const middle = (from + to) >>> 1;
-      if ((this.keys[middle] ?? '') < first) from = middle + 1;
-      else to = middle;
+  #firstKeyAtOrAfter(first: string): string | undefined {
+    let [low, high] = [0, this.keys.length];
+    while (low < high) {
+      const middle = (low + high) >>> 1;
+      if ((this.keys[middle] ?? '') < first) low = middle + 1;
+      else high = middle;
     }
-    return this.keys[from];
+    return this.keys[low];
   }
 }
 
-export class Claims {
-  readonly #loans = new Set<Claim>();
-  readonly #requests = new Set<Claim>();
+export class LockQueue {
+  readonly #exclusive = new Set<LockRequest>();
+  readonly #shared = new Set<LockRequest>();
   /**
    * Granted requests whose callbacks have not run yet. They are called in a loop instead of recursively, because a
    * callback may remove its request and so grant more.
    */
-  readonly #due = new Set<Claim>();
-  #isCalling = false;
+  readonly #granted = new Set<LockRequest>();
+  #isNotifying = false;
 
   /**
    * Adds a request, and returns true if it is granted immediately. Otherwise `onGranted` is called once all conflicting
@@ -65,36 +65,36 @@ export class Claims {
    *
    * @param predecessor - The new request also waits for all blockers of this request.
    */
-  enter(claim: Claim, notBefore?: Claim): boolean {
-    const rivals = claim.isOfLoan ? [...this.#loans, ...this.#requests] : [...this.#loans];
-    for (const other of [...rivals.filter((rival) => rival.meets(claim)), ...(notBefore?.before ?? [])]) {
-      claim.before.add(other);
-      other.behind.add(claim);
+  enqueue(request: LockRequest, predecessor?: LockRequest): boolean {
+    const candidates = request.isExclusive ? [...this.#exclusive, ...this.#shared] : [...this.#exclusive];
+    for (const other of [...candidates.filter((candidate) => candidate.overlaps(request)), ...(predecessor?.blockers ?? [])]) {
+      request.blockers.add(other);
+      other.dependents.add(request);
     }
-    this.#setOf(claim).add(claim);
-    return claim.before.size === 0;
+    this.#setOf(request).add(request);
+    return request.blockers.size === 0;
   }
 
   /** Removes a request, whether it was granted or not. Idempotent. */
-  leave(claim: Claim): void {
-    if (!this.#setOf(claim).delete(claim)) return;
-    this.#due.delete(claim);
-    for (const other of claim.before) other.behind.delete(claim);
-    claim.before.clear();
-    for (const other of claim.behind) {
-      other.before.delete(claim);
-      if (other.before.size === 0) this.#due.add(other);
+  remove(request: LockRequest): void {
+    if (!this.#setOf(request).delete(request)) return;
+    this.#granted.delete(request);
+    for (const other of request.blockers) other.dependents.delete(request);
+    request.blockers.clear();
+    for (const other of request.dependents) {
+      other.blockers.delete(request);
+      if (other.blockers.size === 0) this.#granted.add(other);
     }
-    if (this.#isCalling) return;
-    this.#isCalling = true;
-    for (const next of this.#due) {
-      this.#due.delete(next);
-      next.onTurn();
+    if (this.#isNotifying) return;
+    this.#isNotifying = true;
+    for (const next of this.#granted) {
+      this.#granted.delete(next);
+      next.onGranted();
     }
-    this.#isCalling = false;
+    this.#isNotifying = false;
   }
 
-  #setOf({ isOfLoan }: Claim): Set<Claim> {
-    return isOfLoan ? this.#loans : this.#requests;
+  #setOf({ isExclusive }: LockRequest): Set<LockRequest> {
+    return isExclusive ? this.#exclusive : this.#shared;
   }
 }

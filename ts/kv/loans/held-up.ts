@@ -9,10 +9,10 @@ import { decodeReadKeys } from '../../proto/read-batch.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { decodeScanRequest } from '../../proto/scan-frames.js';
 import { copySlice } from '../../proto/table.js';
-import type { Pending } from '../pending.js';
-import { Claim, type KeyRange } from './claims.js';
-import type { LoanParts } from './parts.js';
-import { statusIn } from './steps.js';
+import type { PendingRequest } from '../pending.js';
+import { LockRequest, type KeyRange } from './claims.js';
+import type { TxnDeps } from './parts.js';
+import { batchStatusOf } from './steps.js';
 
 /**
  * After this long the rejection is sent to the client, which retries. Otherwise a request that is blocked by a stuck
@@ -20,82 +20,82 @@ import { statusIn } from './steps.js';
  */
 const WAIT_MS_MAX = 400;
 
-interface Waiting {
-  readonly claim: Claim;
+interface BlockedRequest {
+  readonly lockRequest: LockRequest;
   readonly session: number;
-  readonly since: number;
-  readonly refusal: Uint8Array;
+  readonly blockedAt: number;
+  readonly rejection: Uint8Array;
 }
 
-export class HeldUp {
-  readonly #parts: LoanParts;
-  readonly #waiting = new Map<Pending, Waiting>();
+export class BlockedRequests {
+  readonly #deps: TxnDeps;
+  readonly #blocked = new Map<PendingRequest, BlockedRequest>();
   /**
    * The last blocked request of each session. The session's later batches are rejected with a sequence gap, and must
    * wait for the same locks.
    */
-  readonly #sessions = new Map<number, Claim>();
+  readonly #lastBySession = new Map<number, LockRequest>();
 
-  constructor(parts: LoanParts) {
-    this.#parts = parts;
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
   }
 
   get isIdle(): boolean {
-    return this.#waiting.size === 0;
+    return this.#blocked.size === 0;
   }
 
   /** Called before a request is served. Keeps a copy of the frame, so that it can be retried if it hits a lock. */
-  watch(frame: Uint8Array, pending: Pending): void {
-    if (pending.divert !== null) return; // this is already the retry
+  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (pending.interceptReply !== null) return; // this is already the retry
     const copy = copySlice(frame, 0, frame.length);
-    pending.divert = (answer) => this.#isHeldUp(copy, answer) && this.#wait(copy, pending, answer);
+    pending.interceptReply = (response) => this.#isBlocked(copy, response) && this.#enqueue(copy, pending, response);
   }
 
-  #isHeldUp(frame: Uint8Array, answer: Uint8Array): boolean {
-    if (answer[0] === FRAME.error) return decodeError(frameBody(answer)).code === 'ERAFT_KEY_LENT';
-    const status = statusIn(answer);
-    return status === BATCH_STATUS.blocked || (status === BATCH_STATUS.sequenceGap && this.#sessions.has(sessionOf(frame)));
+  #isBlocked(frame: Uint8Array, response: Uint8Array): boolean {
+    if (response[0] === FRAME.error) return decodeError(frameBody(response)).code === 'ERAFT_KEY_LENT';
+    const status = batchStatusOf(response);
+    return status === BATCH_STATUS.blocked || (status === BATCH_STATUS.sequenceGap && this.#lastBySession.has(sessionOf(frame)));
   }
 
-  #wait(frame: Uint8Array, pending: Pending, refusal: Uint8Array): boolean {
-    const { context, claims, gauge, group } = this.#parts;
-    if (!group.isEstablishedLeader || !pending.moveTo(gauge)) return false;
-    const [claim, session] = [claimOf(frame), sessionOf(frame)];
-    this.#waiting.set(pending, {
-      claim,
+  #enqueue(frame: Uint8Array, pending: PendingRequest, rejection: Uint8Array): boolean {
+    const { context, lockQueue, lockWaitBudget, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || !pending.moveToBudget(lockWaitBudget)) return false;
+    const [lockRequest, session] = [lockRequestOf(frame), sessionOf(frame)];
+    this.#blocked.set(pending, {
+      lockRequest,
       session,
-      since: context.clock.now(),
-      refusal: copySlice(refusal, 0, refusal.length),
+      blockedAt: context.clock.now(),
+      rejection: copySlice(rejection, 0, rejection.length),
     });
-    pending.fate = 'held';
-    pending.waitsFor = 'some of the keys are locked by a cross-shard transaction';
-    pending.divert = () => {
-      this.#end(pending);
+    pending.dispatchState = 'held';
+    pending.timeoutReason = 'some of the keys are locked by a cross-shard transaction';
+    pending.interceptReply = () => {
+      this.#remove(pending);
       return false;
     };
-    claim.onTurn = () => {
-      context.again(frame, pending);
-      if (pending.isWrite) claims.leave(claim); // the write has been proposed, so the log now preserves its order
+    lockRequest.onGranted = () => {
+      context.reroute(frame, pending);
+      if (pending.isWrite) lockQueue.remove(lockRequest); // the write has been proposed, so the log now preserves its order
     };
-    const isFree = claims.enter(claim, this.#sessions.get(session));
-    if (session !== 0) this.#sessions.set(session, claim);
-    if (isFree) claim.onTurn();
+    const isGranted = lockQueue.enqueue(lockRequest, this.#lastBySession.get(session));
+    if (session !== 0) this.#lastBySession.set(session, lockRequest);
+    if (isGranted) lockRequest.onGranted();
     return true;
   }
 
-  #end(pending: Pending): void {
-    const waiting = this.#waiting.get(pending);
-    if (waiting === undefined) return;
-    this.#waiting.delete(pending);
-    if (this.#sessions.get(waiting.session) === waiting.claim) this.#sessions.delete(waiting.session);
-    this.#parts.claims.leave(waiting.claim);
+  #remove(pending: PendingRequest): void {
+    const blocked = this.#blocked.get(pending);
+    if (blocked === undefined) return;
+    this.#blocked.delete(pending);
+    if (this.#lastBySession.get(blocked.session) === blocked.lockRequest) this.#lastBySession.delete(blocked.session);
+    this.#deps.lockQueue.remove(blocked.lockRequest);
   }
 
   sweep(now: number): void {
-    for (const [pending, { since, claim, refusal }] of this.#waiting) {
-      if (now - since < WAIT_MS_MAX) return;
-      if (claim.before.size > 0) pending.reply(refusal);
-      this.#end(pending);
+    for (const [pending, { blockedAt, lockRequest, rejection }] of this.#blocked) {
+      if (now - blockedAt < WAIT_MS_MAX) return;
+      if (lockRequest.blockers.size > 0) pending.reply(rejection);
+      this.#remove(pending);
     }
   }
 }
@@ -104,17 +104,17 @@ function sessionOf(frame: Uint8Array): number {
   return frame[0] === FRAME.write ? decodeBatchSummary(frameBody(frame)).session : 0;
 }
 
-function claimOf(frame: Uint8Array): Claim {
+function lockRequestOf(frame: Uint8Array): LockRequest {
   const body = frameBody(frame);
   const rangeOf = (first: Uint8Array, end: Uint8Array): KeyRange => [toLatin1(first), toLatin1(end)];
-  if (frame[0] === FRAME.read) return new Claim(false, decodeReadKeys(body).map(toLatin1).sort());
+  if (frame[0] === FRAME.read) return new LockRequest(false, decodeReadKeys(body).map(toLatin1).sort());
   if (frame[0] === FRAME.scan) {
     const { first, end } = decodeScanRequest(body);
-    return new Claim(false, [], [rangeOf(first, end)]);
+    return new LockRequest(false, [], [rangeOf(first, end)]);
   }
   const commands = decodeCommands(body);
   const ranges = commands.filter(({ kind }) => kind === COMMAND.deleteRange);
-  return new Claim(
+  return new LockRequest(
     false,
     commands.map(({ key }) => toLatin1(key)).sort(),
     ranges.map(({ key, value }) => rangeOf(key, value)),

@@ -10,185 +10,185 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeBatchKeys } from '../../proto/loans.js';
 import { BATCH_STATUS } from '../../proto/result-batch.js';
 import { copySlice } from '../../proto/table.js';
-import { Pending } from '../pending.js';
-import { Attempt, type Held } from './attempt.js';
-import { type LoanParts, proposesIn } from './parts.js';
-import { giveBack, type Loan, releaseOf, settleReleased } from './settle.js';
-import { type Answer, frameOfStep, listener, patienceMs, type Step, statusIn } from './steps.js';
+import { PendingRequest } from '../pending.js';
+import { LockAttempt, type PreparedLock } from './attempt.js';
+import { type TxnDeps, canPropose } from './parts.js';
+import { abortLock, type TxnLock, decideStep, resolveAfterDecide } from './settle.js';
+import { type StepResult, encodeStep, stepRequester, stepTimeoutMs, type TxnStep, batchStatusOf } from './steps.js';
 
 /**
  * How long new batches wait for the current attempt. After that, a slow attempt delays only the sessions that are part
  * of it.
  */
-const GATHER_MS_MAX = 50;
+const BATCHING_MS_MAX = 50;
 const RETRY_MS_MAX = 50;
 
-interface Wide {
+interface CrossShardBatch {
   readonly frame: Uint8Array;
-  readonly pending: Pending;
+  readonly pending: PendingRequest;
   readonly session: number;
   /** Maps each key to whether its current value is needed. Decoded on the first attempt. */
   keys?: ReadonlyMap<string, boolean>;
   /** Infinity until the first attempt. */
-  triedAt: number;
-  dueAt: number;
+  firstAttemptAt: number;
+  nextAttemptAt: number;
   /**
    * The shard whose keys could not be locked. Once set, the batch shares attempts only with batches that the same shard
    * blocks.
    */
-  obstacle?: number;
+  blockingShard?: number;
 }
 
-export class Home {
-  readonly #parts: LoanParts;
-  #line: Wide[] = [];
-  readonly #attempts = new Map<Attempt, readonly Wide[]>();
+export class Coordinator {
+  readonly #deps: TxnDeps;
+  #queue: CrossShardBatch[] = [];
+  readonly #attempts = new Map<LockAttempt, readonly CrossShardBatch[]>();
   /** The most recent attempt. New batches wait until it finishes or its batching deadline passes. */
-  #newest: { readonly attempt: Attempt; readonly until: number } | undefined;
+  #latestAttempt: { readonly attempt: LockAttempt; readonly batchingDeadline: number } | undefined;
   #timer: Timer | undefined;
   /** The names of resolved locks. Their forget steps are proposed together with the next transaction. */
-  readonly #back = new Set<string>();
+  readonly #resolvedLocks = new Set<string>();
   /**
    * The number of locks that are being decided and resolved. It is counted here because, with a slow disk, the store
    * may not show them for a long time.
    */
-  #underWay = 0;
+  #resolvingCount = 0;
 
-  constructor(parts: LoanParts) {
-    this.#parts = parts;
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
   }
 
   get isIdle(): boolean {
-    return this.#line.length + this.#attempts.size + this.#underWay + this.#back.size === 0;
+    return this.#queue.length + this.#attempts.size + this.#resolvingCount + this.#resolvedLocks.size === 0;
   }
 
   /** Queues a cross-shard batch. `frame` is valid only during the call. */
-  take(frame: Uint8Array, pending: Pending): void {
-    if (this.#parts.writes.admit(frame, pending, this.#parts.gauge) === 0) return;
+  enqueue(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#deps.writes.admit(frame, pending, this.#deps.lockWaitBudget) === 0) return;
     const { session } = decodeBatchSummary(frameBody(frame));
-    pending.waitsFor = 'the transaction timed out while locking keys in other shards';
-    this.#line.push({
+    pending.timeoutReason = 'the transaction timed out while locking keys in other shards';
+    this.#queue.push({
       frame: copySlice(frame, 0, frame.length),
       pending,
       session,
-      triedAt: Number.POSITIVE_INFINITY,
-      dueAt: 0,
+      firstAttemptAt: Number.POSITIVE_INFINITY,
+      nextAttemptAt: 0,
     });
-    this.#next();
+    this.#processQueue();
   }
 
   /** Handles a participant's request to abort the lock `name`. Returns false if the lock is about to be used. */
-  recall(name: string): boolean {
-    return [...this.#attempts.keys()].every((attempt) => attempt.recall(name));
+  requestAbort(name: string): boolean {
+    return [...this.#attempts.keys()].every((attempt) => attempt.requestAbort(name));
   }
 
-  isBack(name: string): boolean {
-    return this.#back.has(name);
+  isResolved(name: string): boolean {
+    return this.#resolvedLocks.has(name);
   }
 
-  onBack({ name }: Loan): void {
-    this.#back.add(name);
+  onResolved({ name }: TxnLock): void {
+    this.#resolvedLocks.add(name);
   }
 
-  forget(): void {
-    if (proposesIn(this.#parts.group))
-      for (const name of this.#back) this.#propose({ kind: COMMAND.forget, value: fromLatin1(name) });
-    this.#back.clear();
+  forgetResolved(): void {
+    if (canPropose(this.#deps.replica))
+      for (const name of this.#resolvedLocks) this.#proposeStep({ kind: COMMAND.forget, value: fromLatin1(name) });
+    this.#resolvedLocks.clear();
   }
 
   /** Called on loss of leadership. Batches that have not been proposed are routed to the new leader. */
   stop(): void {
-    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#parts.group.id);
-    this.#next();
+    for (const attempt of [...this.#attempts.keys()]) attempt.fail(this.#deps.replica.id);
+    this.#processQueue();
   }
 
-  #next(): void {
-    const { context, group } = this.#parts;
+  #processQueue(): void {
+    const { context, replica } = this.#deps;
     const now = context.clock.now();
-    if (!proposesIn(group)) {
-      for (const { frame, pending } of this.#line.splice(0)) context.again(frame, pending);
-    } else if (now >= (this.#newest?.until ?? now)) {
-      const company = this.#company(now);
-      if (company.length > 0) this.#begin(company, now);
+    if (!canPropose(replica)) {
+      for (const { frame, pending } of this.#queue.splice(0)) context.reroute(frame, pending);
+    } else if (now >= (this.#latestAttempt?.batchingDeadline ?? now)) {
+      const batches = this.#dequeueReady(now);
+      if (batches.length > 0) this.#startAttempt(batches, now);
     }
-    this.#lookSoon();
+    this.#scheduleProcessing();
   }
 
-  #lookSoon(): void {
-    if (this.#line.length === 0 || this.#timer !== undefined) return;
-    this.#timer = this.#parts.context.clock.after(2, () => {
+  #scheduleProcessing(): void {
+    if (this.#queue.length === 0 || this.#timer !== undefined) return;
+    this.#timer = this.#deps.context.clock.after(2, () => {
       this.#timer = undefined;
-      this.#next();
+      this.#processQueue();
     });
   }
 
   /** Removes and returns the batches for the next attempt. The batches of a session stay in order. */
-  #company(now: number): Wide[] {
-    const behind = new Set([...this.#attempts.values()].flat().map(({ session }) => session));
-    const company: Wide[] = [];
+  #dequeueReady(now: number): CrossShardBatch[] {
+    const busySessions = new Set([...this.#attempts.values()].flat().map(({ session }) => session));
+    const batches: CrossShardBatch[] = [];
     let bytes = 0;
-    this.#line = this.#line.filter((wide) => {
-      if (wide.pending.abandoned()) return false;
-      const fits = bytes < LIMITS.batchBytesMax / 8 && wide.obstacle === (company[0] ?? wide).obstacle;
-      if (!fits || wide.dueAt > now || (wide.session !== 0 && behind.has(wide.session))) {
-        behind.add(wide.session);
+    this.#queue = this.#queue.filter((batch) => {
+      if (batch.pending.releaseIfAbandoned()) return false;
+      const fits = bytes < LIMITS.batchBytesMax / 8 && batch.blockingShard === (batches[0] ?? batch).blockingShard;
+      if (!fits || batch.nextAttemptAt > now || (batch.session !== 0 && busySessions.has(batch.session))) {
+        busySessions.add(batch.session);
         return true;
       }
-      company.push(wide);
-      bytes += wide.frame.length;
+      batches.push(batch);
+      bytes += batch.frame.length;
       return false;
     });
-    return company;
+    return batches;
   }
 
-  #begin(company: readonly Wide[], now: number): void {
+  #startAttempt(batches: readonly CrossShardBatch[], now: number): void {
     const keys = new Map<string, boolean>();
-    for (const wide of company) {
-      wide.triedAt = Math.min(wide.triedAt, now);
-      wide.keys ??= decodeBatchKeys(frameBody(wide.frame));
-      for (const [key, withEntry] of wide.keys) if (withEntry || !keys.has(key)) keys.set(key, withEntry);
+    for (const batch of batches) {
+      batch.firstAttemptAt = Math.min(batch.firstAttemptAt, now);
+      batch.keys ??= decodeBatchKeys(frameBody(batch.frame));
+      for (const [key, needsValue] of batch.keys) if (needsValue || !keys.has(key)) keys.set(key, needsValue);
     }
-    const end = (): void => {
+    const finishAttempt = (): void => {
       this.#attempts.delete(attempt);
-      if (this.#newest?.attempt === attempt) this.#newest = undefined;
-      if (this.#line.length > 0) this.#parts.context.clock.endOfTurn(() => this.#next());
+      if (this.#latestAttempt?.attempt === attempt) this.#latestAttempt = undefined;
+      if (this.#queue.length > 0) this.#deps.context.clock.endOfTurn(() => this.#processQueue());
     };
-    const attempt = new Attempt(this.#parts, keys, {
-      onHeld: (loans) => {
-        this.#commit(company, loans);
-        end();
+    const attempt = new LockAttempt(this.#deps, keys, {
+      onLocked: (locks) => {
+        this.#commit(batches, locks);
+        finishAttempt();
       },
       onFailed: (group) => {
-        this.#putBack(company, group);
-        end();
+        this.#requeue(batches, group);
+        finishAttempt();
       },
     });
-    this.#attempts.set(attempt, company);
-    this.#newest = { attempt, until: now + GATHER_MS_MAX };
-    attempt.begin();
+    this.#attempts.set(attempt, batches);
+    this.#latestAttempt = { attempt, batchingDeadline: now + BATCHING_MS_MAX };
+    attempt.start();
   }
 
   /**
    * Proposes the imports, the batches and the decide steps, usually in a single log entry. It is also safe if only a
    * prefix commits, because the next leader resolves every imported lock.
    */
-  #commit(company: readonly Wide[], loans: readonly Held[]): void {
-    const { context, group } = this.#parts;
-    this.forget();
-    for (const loan of loans) {
-      group.raiseRevision(loan.revision);
-      this.#propose({ kind: COMMAND.import, value: loan.bytes, number: group.raft.term }, (answer) => {
+  #commit(batches: readonly CrossShardBatch[], locks: readonly PreparedLock[]): void {
+    const { context, replica } = this.#deps;
+    this.forgetResolved();
+    for (const lock of locks) {
+      replica.raiseRevision(lock.revision);
+      this.#proposeStep({ kind: COMMAND.import, value: lock.bytes, number: replica.raft.term }, (result) => {
         // for example on a full disk, where the decide step would fail too
-        if (answer === 'refused') giveBack(context, loan);
+        if (result === 'refused') abortLock(context, lock);
       });
     }
-    for (const wide of company) this.#proposeWide(wide, () => this.#putBack([wide], group.id, true));
-    for (const loan of loans) {
-      this.#underWay++;
-      this.#propose(releaseOf(loan), (answer) =>
-        settleReleased(context, loan, answer, (isBack) => {
-          this.#underWay--;
-          if (isBack) this.onBack(loan);
+    for (const batch of batches) this.#proposeBatch(batch, () => this.#requeue([batch], replica.id, true));
+    for (const lock of locks) {
+      this.#resolvingCount++;
+      this.#proposeStep(decideStep(lock), (result) =>
+        resolveAfterDecide(context, lock, result, (isResolved) => {
+          this.#resolvingCount--;
+          if (isResolved) this.onResolved(lock);
         }),
       );
     }
@@ -198,62 +198,62 @@ export class Home {
    * Puts batches back at the front of the queue. Those that need keys of `blockingShard` are retried after a delay, and
    * the others immediately.
    */
-  #putBack(company: readonly Wide[], obstacle: number, needAll = false): void {
-    const { context, group } = this.#parts;
+  #requeue(batches: readonly CrossShardBatch[], blockingShard: number, delayAll = false): void {
+    const { context, replica } = this.#deps;
     const now = context.clock.now();
-    const isOfObstacle = (key: string): boolean => (context.host.shardMap.shardOf(key)?.group ?? 0) === obstacle;
-    const chance = context.random();
-    const back = company.filter((wide) => {
-      if (!needAll && ![...(wide.keys?.keys() ?? [])].some(isOfObstacle)) return true;
-      const triedMs = now - wide.triedAt;
-      wide.obstacle = obstacle;
-      wide.dueAt = now + 1 + chance * Math.min(triedMs, RETRY_MS_MAX);
-      wide.pending.waitsFor = withoutKeysOf(obstacle);
-      if (triedMs < patienceMs(context) || !proposesIn(group)) return true;
-      this.#giveUp(wide, obstacle);
+    const isInBlockingShard = (key: string): boolean => (context.multiRaft.shardMap.shardOf(key)?.group ?? 0) === blockingShard;
+    const jitter = context.random();
+    const requeued = batches.filter((batch) => {
+      if (!delayAll && ![...(batch.keys?.keys() ?? [])].some(isInBlockingShard)) return true;
+      const elapsedMs = now - batch.firstAttemptAt;
+      batch.blockingShard = blockingShard;
+      batch.nextAttemptAt = now + 1 + jitter * Math.min(elapsedMs, RETRY_MS_MAX);
+      batch.pending.timeoutReason = lockFailureMessage(blockingShard);
+      if (elapsedMs < stepTimeoutMs(context) || !canPropose(replica)) return true;
+      this.#giveUp(batch, blockingShard);
       return false;
     });
-    this.#line = back.concat(this.#line);
-    this.#lookSoon();
+    this.#queue = requeued.concat(this.#queue);
+    this.#scheduleProcessing();
   }
 
   /**
    * Fails a batch that could not lock its keys. The batch is still proposed, because the session may hold the result of
    * an earlier copy of it.
    */
-  #giveUp(wide: Wide, shard: number): void {
-    const { context, group, writes } = this.#parts;
-    const { frame, pending } = wide;
-    if (pending.abandoned()) return;
-    if (shard === group.id)
-      writes.take(frame, pending); // the result reports which keys are locked
+  #giveUp(batch: CrossShardBatch, shard: number): void {
+    const { context, replica, writes } = this.#deps;
+    const { frame, pending } = batch;
+    if (pending.releaseIfAbandoned()) return;
+    if (shard === replica.id)
+      writes.propose(frame, pending); // the result reports which keys are locked
     else
-      this.#proposeWide(wide, () =>
-        context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', withoutKeysOf(shard), { shard })),
+      this.#proposeBatch(batch, () =>
+        context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', lockFailureMessage(shard), { shard })),
       );
   }
 
-  #proposeWide({ frame, pending }: Wide, onHeldUp: () => void): void {
-    if (pending.abandoned()) return;
-    pending.waitsFor = null;
-    pending.divert = (answer) => {
-      if (statusIn(answer) !== BATCH_STATUS.blocked) return false;
-      pending.fate = 'held';
-      onHeldUp();
+  #proposeBatch({ frame, pending }: CrossShardBatch, onBlocked: () => void): void {
+    if (pending.releaseIfAbandoned()) return;
+    pending.timeoutReason = null;
+    pending.interceptReply = (result) => {
+      if (batchStatusOf(result) !== BATCH_STATUS.blocked) return false;
+      pending.dispatchState = 'held';
+      onBlocked();
       return true;
     };
-    this.#parts.writes.take(frame, pending);
+    this.#deps.writes.propose(frame, pending);
   }
 
   /** Appends a step to this replica's log, after all earlier proposals. It is never forwarded to another leader. */
-  #propose(step: Step, then: (answer: Answer) => void = () => undefined): void {
-    const { group, writes } = this.#parts;
-    const pending = new Pending(listener(then), FRAME.write, group.id, 0, Number.POSITIVE_INFINITY);
-    pending.isOfLoan = true;
-    writes.take(frameOfStep(group.id, step), pending);
+  #proposeStep(step: TxnStep, onResult: (result: StepResult) => void = () => undefined): void {
+    const { replica, writes } = this.#deps;
+    const pending = new PendingRequest(stepRequester(onResult), FRAME.write, replica.id, 0, Number.POSITIVE_INFINITY);
+    pending.isTxnStep = true;
+    writes.propose(encodeStep(replica.id, step), pending);
   }
 }
 
-function withoutKeysOf(shard: number): string {
+function lockFailureMessage(shard: number): string {
   return `cannot lock keys in shard ${shard}: the shard is unavailable, or the keys are locked by a transaction whose coordinator is unavailable. Run eraft status to find unreachable nodes`;
 }

@@ -20,48 +20,48 @@ import { COMMAND, decodeCommands } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
 import { decodeBatchKind } from '../../proto/loans.js';
 import { malformed } from '../../proto/table.js';
-import type { Pending } from '../pending.js';
-import { Claims } from './claims.js';
-import { HeldUp } from './held-up.js';
-import { Home } from './home.js';
-import { Owner, type Pause, refuse } from './owner.js';
-import type { LoanParts } from './parts.js';
-import { type Loan, settle } from './settle.js';
+import type { PendingRequest } from '../pending.js';
+import { LockQueue } from './claims.js';
+import { BlockedRequests } from './held-up.js';
+import { Coordinator } from './home.js';
+import { Participant, type LockingPause, rejectLockConflict } from './owner.js';
+import type { TxnDeps } from './parts.js';
+import { type TxnLock, resolveLock } from './settle.js';
 
 const SWEEP_MS = 100;
 /** A lock older than this may be orphaned, so both its coordinator and its participant try to resolve it. */
-const OLD_MS = 400;
+const ORPHAN_AGE_MS = 400;
 /** A lock older than this is reported in the node's status. */
-const STUCK_MS = 2_000;
+const STUCK_AGE_MS = 2_000;
 
-export class Loans {
-  readonly #parts: LoanParts;
-  readonly #home: Home;
-  readonly #owner: Owner;
-  readonly #heldUp: HeldUp;
+export class Transactions {
+  readonly #deps: TxnDeps;
+  readonly #coordinator: Coordinator;
+  readonly #participant: Participant;
+  readonly #blockedRequests: BlockedRequests;
   /** The last term in which this replica checked for locks left by earlier leaders. */
-  #term = 0;
+  #recoveredTerm = 0;
   /** Set while locks exist, and for a short time afterwards. */
-  #timer: Timer | null = null;
-  #usedAt = Number.NEGATIVE_INFINITY;
+  #sweepTimer: Timer | null = null;
+  #lastActiveAt = Number.NEGATIVE_INFINITY;
   /**
    * The open locks by name. `resolveAt` is when this replica starts to resolve a lock, and is infinite while it is
    * doing so.
    */
-  #open = new Map<string, { readonly loan: Loan; readonly since: number; dueAt: number }>();
+  #openLocks = new Map<string, { readonly lock: TxnLock; readonly firstSeenAt: number; resolveAt: number }>();
 
-  constructor(parts: Omit<LoanParts, 'claims'>) {
-    this.#parts = { ...parts, claims: new Claims() };
-    this.#home = new Home(this.#parts);
-    this.#owner = new Owner(this.#parts);
-    this.#heldUp = new HeldUp(this.#parts);
+  constructor(deps: Omit<TxnDeps, 'lockQueue'>) {
+    this.#deps = { ...deps, lockQueue: new LockQueue() };
+    this.#coordinator = new Coordinator(this.#deps);
+    this.#participant = new Participant(this.#deps);
+    this.#blockedRequests = new BlockedRequests(this.#deps);
   }
 
   /** The coordinator shards of the locks that are stuck in this shard. */
-  get awaitedHomes(): number[] {
-    const { context, group } = this.#parts;
-    const stuck = [...this.#open.values()].filter(({ since }) => context.clock.now() - since > STUCK_MS);
-    return [...new Set(stuck.map(({ loan }) => loan.home))].filter((home) => home !== group.id);
+  get blockingCoordinators(): number[] {
+    const { context, replica } = this.#deps;
+    const stuck = [...this.#openLocks.values()].filter(({ firstSeenAt }) => context.clock.now() - firstSeenAt > STUCK_AGE_MS);
+    return [...new Set(stuck.map(({ lock }) => lock.coordinator))].filter((coordinator) => coordinator !== replica.id);
   }
 
   /**
@@ -69,35 +69,35 @@ export class Loans {
    *
    * @throws EraftError ERAFT_BAD_REQUEST
    */
-  write(frame: Uint8Array, pending: Pending): void {
+  handleWrite(frame: Uint8Array, pending: PendingRequest): void {
     const kind = decodeBatchKind(frameBody(frame));
     if (kind === 'plain') {
-      this.watch(frame, pending);
-      this.#parts.writes.take(frame, pending);
+      this.retryIfBlocked(frame, pending);
+      this.#deps.writes.propose(frame, pending);
       return;
     }
-    this.#usedAt = this.#parts.context.clock.now();
-    this.#sweepSoon();
-    if (kind === 'wide') this.#home.take(frame, pending);
-    else this.#step(frame, pending);
+    this.#lastActiveAt = this.#deps.context.clock.now();
+    this.#scheduleSweep();
+    if (kind === 'wide') this.#coordinator.enqueue(frame, pending);
+    else this.#handleStep(frame, pending);
   }
 
-  #step(frame: Uint8Array, pending: Pending): void {
+  #handleStep(frame: Uint8Array, pending: PendingRequest): void {
     const [step] = decodeCommands(frameBody(frame));
-    pending.isOfLoan = true;
-    if (step?.kind === COMMAND.prepare) this.#owner.lend(frame, pending, step);
-    else if (step?.kind === COMMAND.resolve) this.#owner.takeBack(frame, pending, step);
+    pending.isTxnStep = true;
+    if (step?.kind === COMMAND.prepare) this.#participant.prepare(frame, pending, step);
+    else if (step?.kind === COMMAND.resolve) this.#participant.resolve(frame, pending, step);
     else if (step?.kind !== COMMAND.decide) throw malformed('a transaction step that only the coordinator itself may propose');
-    else if (this.#home.recall(toLatin1(step.value))) this.#parts.writes.take(frame, pending);
-    else refuse(pending);
+    else if (this.#coordinator.requestAbort(toLatin1(step.value))) this.#deps.writes.propose(frame, pending);
+    else rejectLockConflict(pending);
   }
 
   /**
    * Called before a request is served, so that it waits and retries if it hits a lock. Does nothing in a shard without
    * recent transactions.
    */
-  watch(frame: Uint8Array, pending: Pending): void {
-    if (this.#timer !== null) this.#heldUp.watch(frame, pending);
+  retryIfBlocked(frame: Uint8Array, pending: PendingRequest): void {
+    if (this.#sweepTimer !== null) this.#blockedRequests.retryIfBlocked(frame, pending);
   }
 
   /**
@@ -105,38 +105,38 @@ export class Loans {
    *
    * @param onDrained - Called once, possibly synchronously, when this replica leads and none of its keys is locked.
    */
-  pause(onDrained: () => void): Pause {
-    return this.#owner.pause(onDrained);
+  pauseLocking(onDrained: () => void): LockingPause {
+    return this.#participant.pauseLocking(onDrained);
   }
 
-  onProposed(index: number, waiters: readonly Pending[]): void {
-    this.#owner.onProposed(index, waiters);
+  onProposed(index: number, waiters: readonly PendingRequest[]): void {
+    this.#participant.onProposed(index, waiters);
   }
 
   /** Called in each turn of the replica. */
   onApplied(): void {
-    const { isEstablishedLeader, raft } = this.#parts.group;
+    const { isEstablishedLeader, raft } = this.#deps.replica;
     if (!isEstablishedLeader) return;
-    this.#owner.onApplied();
-    if (this.#term === raft.term) return;
-    this.#term = raft.term;
+    this.#participant.onApplied();
+    if (this.#recoveredTerm === raft.term) return;
+    this.#recoveredTerm = raft.term;
     this.#sweep(0);
   }
 
   /** Called on loss of leadership. */
   stop(): void {
-    this.#timer?.cancel();
-    this.#timer = null;
-    this.#open.clear();
-    this.#home.stop();
-    this.#owner.stop();
-    this.#heldUp.sweep(Number.POSITIVE_INFINITY);
+    this.#sweepTimer?.cancel();
+    this.#sweepTimer = null;
+    this.#openLocks.clear();
+    this.#coordinator.stop();
+    this.#participant.stop();
+    this.#blockedRequests.sweep(Number.POSITIVE_INFINITY);
   }
 
-  #sweepSoon(): void {
-    this.#timer ??= this.#parts.context.clock.after(SWEEP_MS, () => {
-      this.#timer = null;
-      this.#sweep(OLD_MS);
+  #scheduleSweep(): void {
+    this.#sweepTimer ??= this.#deps.context.clock.after(SWEEP_MS, () => {
+      this.#sweepTimer = null;
+      this.#sweep(ORPHAN_AGE_MS);
     });
   }
 
@@ -146,37 +146,37 @@ export class Loans {
    * @param graceMs - How long to wait before resolving a lock that is seen for the first time.
    */
   #sweep(graceMs: number): void {
-    const { context, group } = this.#parts;
-    if (!group.isEstablishedLeader || group.isStopped) return;
+    const { context, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || replica.isStopped) return;
     const now = context.clock.now();
-    const open = context.machine.transactionLocks(group.id).map(({ name, home, first, last }) => ({
+    const locks = context.stateMachine.transactionLocks(replica.id).map(({ name, home: coordinator, first, last }) => ({
       name: toLatin1(name),
-      home,
-      first: toLatin1(first),
-      last: toLatin1(last),
+      coordinator,
+      firstKey: toLatin1(first),
+      lastKey: toLatin1(last),
     }));
     // Always store the current lock, because a split changes which of its keys are in this shard.
-    const seenOf = (loan: Loan) =>
-      Object.assign(this.#open.get(loan.name) ?? { since: now, dueAt: now + graceMs }, { loan });
-    this.#open = new Map(open.map((loan) => [loan.name, seenOf(loan)]));
-    for (const [name, seen] of this.#open) if (seen.dueAt <= now && !this.#home.isBack(name)) this.#settle(seen);
-    this.#home.forget();
-    this.#owner.sweep(this.#open);
-    this.#heldUp.sweep(now);
-    if (open.length > 0 || !this.#home.isIdle || !this.#owner.isIdle || !this.#heldUp.isIdle) this.#usedAt = now;
-    if (now - this.#usedAt < OLD_MS) this.#sweepSoon();
+    const track = (lock: TxnLock) =>
+      Object.assign(this.#openLocks.get(lock.name) ?? { firstSeenAt: now, resolveAt: now + graceMs }, { lock });
+    this.#openLocks = new Map(locks.map((lock) => [lock.name, track(lock)]));
+    for (const [name, tracked] of this.#openLocks) if (tracked.resolveAt <= now && !this.#coordinator.isResolved(name)) this.#resolve(tracked);
+    this.#coordinator.forgetResolved();
+    this.#participant.sweep(this.#openLocks);
+    this.#blockedRequests.sweep(now);
+    if (locks.length > 0 || !this.#coordinator.isIdle || !this.#participant.isIdle || !this.#blockedRequests.isIdle) this.#lastActiveAt = now;
+    if (now - this.#lastActiveAt < ORPHAN_AGE_MS) this.#scheduleSweep();
   }
 
-  #settle(seen: { readonly loan: Loan; dueAt: number }): void {
-    const { loan } = seen;
-    const { context, group } = this.#parts;
-    const isHome = loan.home === group.id;
+  #resolve(tracked: { readonly lock: TxnLock; resolveAt: number }): void {
+    const { lock } = tracked;
+    const { context, replica } = this.#deps;
+    const isCoordinator = lock.coordinator === replica.id;
     // A coordinator waits while the participant has no leader, instead of filling its log with decide steps.
-    if (isHome && !context.isLed(context.host.shardMap.shardOf(loan.first)?.group ?? 0)) return;
-    seen.dueAt = Number.POSITIVE_INFINITY;
-    settle(context, loan, (isBack) => {
-      seen.dueAt = context.clock.now() + (isBack ? OLD_MS : 0);
-      if (isBack && isHome) this.#home.onBack(loan); // a participant knows only that its own keys are resolved
+    if (isCoordinator && !context.hasLeader(context.multiRaft.shardMap.shardOf(lock.firstKey)?.group ?? 0)) return;
+    tracked.resolveAt = Number.POSITIVE_INFINITY;
+    resolveLock(context, lock, (isResolved) => {
+      tracked.resolveAt = context.clock.now() + (isResolved ? ORPHAN_AGE_MS : 0);
+      if (isResolved && isCoordinator) this.#coordinator.onResolved(lock); // a participant knows only that its own keys are resolved
     });
   }
 }

@@ -3,134 +3,134 @@ import { EraftError } from '../../base/errors.js';
 import type { DecodedCommand } from '../../proto/command-batch.js';
 import { decodeTxnPayloadHeader, decodeLockRequests, PREPARE_MODE } from '../../proto/loans.js';
 import { copySlice } from '../../proto/table.js';
-import type { Pending } from '../pending.js';
-import { Claim } from './claims.js';
-import { type LoanParts, proposesIn } from './parts.js';
-import { answerIn, parcelIn } from './steps.js';
+import type { PendingRequest } from '../pending.js';
+import { LockRequest } from './claims.js';
+import { type TxnDeps, canPropose } from './parts.js';
+import { decodeStepResult, decodeKeySetChunk } from './steps.js';
 
-export interface Pause {
+export interface LockingPause {
   end(): void;
 }
 
-export class Owner {
-  readonly #parts: LoanParts;
-  readonly #asked = new Map<Pending, Claim>();
+export class Participant {
+  readonly #deps: TxnDeps;
+  readonly #pendingPrepares = new Map<PendingRequest, LockRequest>();
   /** The granted locks by name. `index` is a log index at which the state machine is known to have the lock. */
-  readonly #lent = new Map<string, { readonly claim: Claim; readonly index: number }>();
+  readonly #grantedLocks = new Map<string, { readonly lockRequest: LockRequest; readonly index: number }>();
   /** Maps each active pause to its `onDrained` callback, or to null once that has been called. */
-  readonly #pauses = new Map<Pause, (() => void) | null>();
+  readonly #pauses = new Map<LockingPause, (() => void) | null>();
   /** The most recent prepare step, until it is in a log entry. `#lastPrepareIndex` is then the index of that entry. */
-  #gathered: Pending | null = null;
-  #index = 0;
+  #unproposedPrepare: PendingRequest | null = null;
+  #lastPrepareIndex = 0;
 
-  constructor(parts: LoanParts) {
-    this.#parts = parts;
+  constructor(deps: TxnDeps) {
+    this.#deps = deps;
   }
 
   get isIdle(): boolean {
-    return this.#asked.size + this.#lent.size === 0 && this.#isApplied;
+    return this.#pendingPrepares.size + this.#grantedLocks.size === 0 && this.#arePreparesApplied;
   }
 
-  get #isApplied(): boolean {
-    return this.#gathered === null && this.#parts.group.applier.applied >= this.#index;
+  get #arePreparesApplied(): boolean {
+    return this.#unproposedPrepare === null && this.#deps.replica.applier.applied >= this.#lastPrepareIndex;
   }
 
-  lend(frame: Uint8Array, pending: Pending, { flags, value }: DecodedCommand): void {
-    const { claims, group } = this.#parts;
-    const claim = new Claim(true, decodeLockRequests(value));
-    this.#asked.set(pending, claim);
-    pending.divert = (answer) => {
-      const parcel = parcelIn(answerIn(answer));
-      if (this.#asked.delete(pending) && parcel !== undefined)
-        this.#lent.set(parcel.name, { claim, index: group.applier.target });
-      else claims.leave(claim);
+  prepare(frame: Uint8Array, pending: PendingRequest, { flags, value }: DecodedCommand): void {
+    const { lockQueue, replica } = this.#deps;
+    const lockRequest = new LockRequest(true, decodeLockRequests(value));
+    this.#pendingPrepares.set(pending, lockRequest);
+    pending.interceptReply = (response) => {
+      const readSet = decodeKeySetChunk(decodeStepResult(response));
+      if (this.#pendingPrepares.delete(pending) && readSet !== undefined)
+        this.#grantedLocks.set(readSet.name, { lockRequest, index: replica.applier.target });
+      else lockQueue.remove(lockRequest);
       return false;
     };
-    if (claims.enter(claim) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
-    else if (flags === PREPARE_MODE.tryLock) refuse(pending);
+    if (lockQueue.enqueue(lockRequest) || flags === PREPARE_MODE.continuation) this.#propose(frame, pending);
+    else if (flags === PREPARE_MODE.tryLock) rejectLockConflict(pending);
     else {
       const copy = copySlice(frame, 0, frame.length);
-      claim.onTurn = () => this.#propose(copy, pending);
+      lockRequest.onGranted = () => this.#propose(copy, pending);
     }
   }
 
-  #propose(frame: Uint8Array, pending: Pending): void {
-    const { group, writes } = this.#parts;
-    if (this.#pauses.size > 0 || !proposesIn(group) || pending.abandoned()) refuse(pending);
-    else if (writes.take(frame, pending)) this.#gathered = pending;
+  #propose(frame: Uint8Array, pending: PendingRequest): void {
+    const { replica, writes } = this.#deps;
+    if (this.#pauses.size > 0 || !canPropose(replica) || pending.releaseIfAbandoned()) rejectLockConflict(pending);
+    else if (writes.propose(frame, pending)) this.#unproposedPrepare = pending;
   }
 
-  takeBack(frame: Uint8Array, pending: Pending, { value, number }: DecodedCommand): void {
+  resolve(frame: Uint8Array, pending: PendingRequest, { value, number }: DecodedCommand): void {
     const { name, count } = decodeTxnPayloadHeader(value);
-    pending.divert = (answer) => {
-      if (count === 0 && typeof answerIn(answer) !== 'string') this.#end(name);
+    pending.interceptReply = (response) => {
+      if (count === 0 && typeof decodeStepResult(response) !== 'string') this.#releaseLock(name);
       return false;
     };
-    this.#parts.group.raiseRevision(number);
-    this.#parts.writes.take(frame, pending);
+    this.#deps.replica.raiseRevision(number);
+    this.#deps.writes.propose(frame, pending);
   }
 
-  #end(name: string): void {
-    const loan = this.#lent.get(name);
-    this.#lent.delete(name);
-    if (loan !== undefined) this.#parts.claims.leave(loan.claim);
+  #releaseLock(name: string): void {
+    const lock = this.#grantedLocks.get(name);
+    this.#grantedLocks.delete(name);
+    if (lock !== undefined) this.#deps.lockQueue.remove(lock.lockRequest);
   }
 
   /** Called when `waiters` are in the log at or before `index`, or will never be proposed. */
-  onProposed(index: number, waiters: readonly Pending[]): void {
-    if (this.#gathered === null || !waiters.includes(this.#gathered)) return;
-    this.#gathered = null;
-    this.#index = index;
+  onProposed(index: number, waiters: readonly PendingRequest[]): void {
+    if (this.#unproposedPrepare === null || !waiters.includes(this.#unproposedPrepare)) return;
+    this.#unproposedPrepare = null;
+    this.#lastPrepareIndex = index;
   }
 
   /**
    * Drops the locks that the state machine no longer has, for example after a split, and rejects abandoned prepare
    * steps.
    */
-  sweep(open: ReadonlyMap<string, unknown>): void {
-    const { applied } = this.#parts.group.applier;
-    for (const [name, { index }] of this.#lent) if (index <= applied && !open.has(name)) this.#end(name);
-    for (const pending of this.#asked.keys()) if (pending.abandoned()) refuse(pending);
+  sweep(openLocks: ReadonlyMap<string, unknown>): void {
+    const { applied } = this.#deps.replica.applier;
+    for (const [name, { index }] of this.#grantedLocks) if (index <= applied && !openLocks.has(name)) this.#releaseLock(name);
+    for (const pending of this.#pendingPrepares.keys()) if (pending.releaseIfAbandoned()) rejectLockConflict(pending);
   }
 
   /** Called on loss of leadership. Rejects the prepare steps that were still queued. */
   stop(): void {
-    const asked = [...this.#asked];
-    this.#asked.clear();
-    for (const [pending] of asked) if (pending.fate === 'held') refuse(pending);
-    for (const [, claim] of asked) this.#parts.claims.leave(claim);
-    for (const name of this.#lent.keys()) this.#end(name);
-    this.#index = 0;
+    const prepares = [...this.#pendingPrepares];
+    this.#pendingPrepares.clear();
+    for (const [pending] of prepares) if (pending.dispatchState === 'held') rejectLockConflict(pending);
+    for (const [, lockRequest] of prepares) this.#deps.lockQueue.remove(lockRequest);
+    for (const name of this.#grantedLocks.keys()) this.#releaseLock(name);
+    this.#lastPrepareIndex = 0;
   }
 
-  pause(onDrained: () => void): Pause {
-    const pause = { end: () => void this.#pauses.delete(pause) };
-    this.#pauses.set(pause, onDrained);
+  pauseLocking(onDrained: () => void): LockingPause {
+    const pauseLocking = { end: () => void this.#pauses.delete(pauseLocking) };
+    this.#pauses.set(pauseLocking, onDrained);
     this.onApplied();
-    return pause;
+    return pauseLocking;
   }
 
   onApplied(): void {
     if (this.#pauses.size === 0 || ![...this.#pauses.values()].some(Boolean)) return;
-    const { context, group } = this.#parts;
-    if (!group.isEstablishedLeader || group.isStopped) return;
-    if (this.#isApplied && context.machine.transactionLocks(group.id).every(({ home }) => home === group.id)) {
-      for (const [pause, onDrained] of this.#pauses) {
-        this.#pauses.set(pause, null);
+    const { context, replica } = this.#deps;
+    if (!replica.isEstablishedLeader || replica.isStopped) return;
+    if (this.#arePreparesApplied && context.stateMachine.transactionLocks(replica.id).every(({ home }) => home === replica.id)) {
+      for (const [pauseLocking, onDrained] of this.#pauses) {
+        this.#pauses.set(pauseLocking, null);
         onDrained?.();
       }
-    } else if (!group.applier.isIdle) {
-      group.applyNow();
-      group.schedule();
+    } else if (!replica.applier.isIdle) {
+      replica.applyNow();
+      replica.schedule();
     }
   }
 }
 
-const TAKEN = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be locked at the moment');
+const LOCK_CONFLICT = new EraftError('ERAFT_KEY_LENT', 'the keys cannot be locked at the moment');
 
 /**
  * Rejects a transaction step. Lock conflicts between nodes are routine, so the rejection metric does not count them.
  */
-export function refuse(pending: Pending): void {
-  pending.fail(TAKEN);
+export function rejectLockConflict(pending: PendingRequest): void {
+  pending.fail(LOCK_CONFLICT);
 }

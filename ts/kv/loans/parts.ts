@@ -1,20 +1,20 @@
 import type { RaftDriver } from '../../host/group.js';
 import type { KvContext } from '../context.js';
-import type { Gauge, Pending } from '../pending.js';
-import type { Writes } from '../writes.js';
-import type { Claims } from './claims.js';
+import type { RequestBudget, PendingRequest } from '../pending.js';
+import type { WritePipeline } from '../writes.js';
+import type { LockQueue } from './claims.js';
 
 /** The dependencies that a shard's coordinator and participant share. */
-export interface LoanParts {
+export interface TxnDeps {
   readonly context: KvContext;
-  readonly group: RaftDriver<Pending>;
-  readonly writes: Writes;
-  readonly claims: Claims;
+  readonly replica: RaftDriver<PendingRequest>;
+  readonly writes: WritePipeline;
+  readonly lockQueue: LockQueue;
   /** The node-wide budget for requests that wait for locks. */
-  readonly gauge: Gauge;
+  readonly lockWaitBudget: RequestBudget;
 }
 
 /** Returns whether the replica leads in `term` and may append to its log. */
-export function proposesIn({ raft, isStopped }: RaftDriver<Pending>, term = raft.term): boolean {
+export function canPropose({ raft, isStopped }: RaftDriver<PendingRequest>, term = raft.term): boolean {
   return raft.role === 'leader' && raft.term === term && raft.successor === 0 && !isStopped;
 }

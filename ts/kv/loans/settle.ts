@@ -12,52 +12,52 @@ import { fromLatin1, toLatin1 } from '../../base/bytes.js';
 import { COMMAND } from '../../proto/command-batch.js';
 import { emptyWriteSet } from '../../proto/loans.js';
 import type { KvContext } from '../context.js';
-import { type Answer, type Done, parcelIn, type Step, send } from './steps.js';
+import { type StepResult, type StepOutput, decodeKeySetChunk, type TxnStep, sendStep } from './steps.js';
 
-export interface Loan {
+export interface TxnLock {
   readonly name: string;
-  readonly home: number;
+  readonly coordinator: number;
   /** The smallest locked key. `lastKey` is the largest. */
-  readonly first: string;
-  readonly last: string;
+  readonly firstKey: string;
+  readonly lastKey: string;
 }
 
 /** Receives false if a step failed. A leader that still has the lock then retries later. */
-type Then = (isBack: boolean) => void;
+type ResolveCallback = (isResolved: boolean) => void;
 
-export function releaseOf({ name }: Loan, parcel = 0): Step {
-  return { kind: COMMAND.decide, value: fromLatin1(name), number: parcel };
+export function decideStep({ name }: TxnLock, chunkIndex = 0): TxnStep {
+  return { kind: COMMAND.decide, value: fromLatin1(name), number: chunkIndex };
 }
 
-export function settle(context: KvContext, loan: Loan, then: Then, parcel = 0): void {
-  send(context, loan.home, releaseOf(loan, parcel), (answer) => settleReleased(context, loan, answer, then, parcel));
+export function resolveLock(context: KvContext, lock: TxnLock, onDone: ResolveCallback, chunkIndex = 0): void {
+  sendStep(context, lock.coordinator, decideStep(lock, chunkIndex), (result) => resolveAfterDecide(context, lock, result, onDone, chunkIndex));
 }
 
 /** Continues to resolve a lock, given the result of a decide step. */
-export function settleReleased(context: KvContext, loan: Loan, answer: Answer, then: Then, number = 0): void {
-  const parcel = parcelIn(answer);
-  if (parcel === undefined) then(false);
+export function resolveAfterDecide(context: KvContext, lock: TxnLock, result: StepResult, onDone: ResolveCallback, chunkIndex = 0): void {
+  const writeSet = decodeKeySetChunk(result);
+  if (writeSet === undefined) onDone(false);
   else
-    deliver(context, loan, parcel, (isBack) => {
-      if (isBack && parcel.count > 0) settle(context, loan, then, number + 1);
-      else then(isBack);
+    deliverWriteSet(context, lock, writeSet, (isResolved) => {
+      if (isResolved && writeSet.count > 0) resolveLock(context, lock, onDone, chunkIndex + 1);
+      else onDone(isResolved);
     });
 }
 
 /** Releases a lock without writes. Only valid for a lock that has not been imported and never will be. */
-export function giveBack(context: KvContext, loan: Loan): void {
-  deliver(context, loan, { revision: 0, bytes: emptyWriteSet(loan.name) }, () => undefined);
+export function abortLock(context: KvContext, lock: TxnLock): void {
+  deliverWriteSet(context, lock, { revision: 0, bytes: emptyWriteSet(lock.name) }, () => undefined);
 }
 
-function deliver(context: KvContext, { first, last }: Pick<Loan, 'first' | 'last'>, parcel: Done, then: Then): void {
-  const owner = context.host.shardMap.shardOf(first);
-  const step = { kind: COMMAND.resolve, key: first, value: parcel.bytes, number: parcel.revision };
-  if (owner === undefined) then(false);
+function deliverWriteSet(context: KvContext, { firstKey, lastKey }: Pick<TxnLock, 'firstKey' | 'lastKey'>, writeSet: StepOutput, onDone: ResolveCallback): void {
+  const participant = context.multiRaft.shardMap.shardOf(firstKey);
+  const step = { kind: COMMAND.resolve, key: firstKey, value: writeSet.bytes, number: writeSet.revision };
+  if (participant === undefined) onDone(false);
   else
-    send(context, owner.group, step, (answer) => {
-      if (typeof answer === 'string') return then(false);
-      const end = toLatin1(answer.bytes);
-      if (end === '' || end > last) then(true);
-      else deliver(context, { first: end, last }, parcel, then);
+    sendStep(context, participant.group, step, (result) => {
+      if (typeof result === 'string') return onDone(false);
+      const end = toLatin1(result.bytes);
+      if (end === '' || end > lastKey) onDone(true);
+      else deliverWriteSet(context, { firstKey: end, lastKey }, writeSet, onDone);
     });
 }

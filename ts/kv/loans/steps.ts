@@ -10,7 +10,7 @@ import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-b
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';
 
-export interface Step {
+export interface TxnStep {
   readonly kind: number;
   readonly flags?: number;
   readonly key?: string;
@@ -18,62 +18,62 @@ export interface Step {
   readonly number?: number;
 }
 
-export interface Done {
+export interface StepOutput {
   readonly revision: number;
   readonly bytes: Uint8Array;
 }
 
 /** `refused` means that the step was not applied and never will be. `unknown` means that it may have been applied. */
-export type Answer = Done | 'refused' | 'unknown';
+export type StepResult = StepOutput | 'refused' | 'unknown';
 
 /** Returns the timeout of a step. It is also how long a transaction tries to lock the keys of one shard. */
-export function patienceMs({ host }: KvContext): number {
-  return Math.max(1_000, host.electionTimeoutMs);
+export function stepTimeoutMs({ multiRaft }: KvContext): number {
+  return Math.max(1_000, multiRaft.electionTimeoutMs);
 }
 
-export function frameOfStep(group: number, { kind, key = '', ...rest }: Step): Buffer {
-  return encodeSingleCommand(group, kind, fromLatin1(key), rest);
+export function encodeStep(group: number, { kind, key = '', ...fields }: TxnStep): Buffer {
+  return encodeSingleCommand(group, kind, fromLatin1(key), fields);
 }
 
 /** Sends a step to the group's leader, which may be this node. `onResult` is called once, possibly synchronously. */
-export function send(context: KvContext, group: number, step: Step, then: (answer: Answer) => void): void {
-  const frame = frameOfStep(group, step);
-  stampRequest(frame, FRAME.write, 0, patienceMs(context), group);
-  context.ask(frame, listener(then));
+export function sendStep(context: KvContext, group: number, step: TxnStep, onResult: (result: StepResult) => void): void {
+  const frame = encodeStep(group, step);
+  stampRequest(frame, FRAME.write, 0, stepTimeoutMs(context), group);
+  context.submit(frame, stepRequester(onResult));
 }
 
-export function listener(then: (answer: Answer) => void): Requester {
-  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : then(answerIn(frame))) };
+export function stepRequester(onResult: (result: StepResult) => void): Requester {
+  return { alive: true, reply: (frame) => (frame[0] === FRAME.leader ? undefined : onResult(decodeStepResult(frame))) };
 }
 
-export function answerIn(frame: Uint8Array): Answer {
+export function decodeStepResult(frame: Uint8Array): StepResult {
   try {
     if (frame[0] === FRAME.error)
       return decodeError(frameBody(frame)).outcome === 'not-applied' ? 'refused' : 'unknown';
-    const result = new ResultReader(frameBody(frame));
-    if (result.status !== BATCH_STATUS.applied || !result.next() || result.commandStatus !== COMMAND_STATUS.ok)
+    const reader = new ResultReader(frameBody(frame));
+    if (reader.status !== BATCH_STATUS.applied || !reader.next() || reader.commandStatus !== COMMAND_STATUS.ok)
       return 'refused';
-    return result.isValueOmitted ? 'unknown' : { revision: result.revision, bytes: result.copyValue() };
+    return reader.isValueOmitted ? 'unknown' : { revision: reader.revision, bytes: reader.copyValue() };
   } catch {
     return 'unknown'; // a malformed response, which a correct node never sends
   }
 }
 
 /** A chunk of a read set or a write set. */
-export type Parcel = Done & ReturnType<typeof decodeTxnPayloadHeader>;
+export type KeySetChunk = StepOutput & ReturnType<typeof decodeTxnPayloadHeader>;
 
 /**
  * Decodes the read set from a prepare step, or the write set from a decide step. Returns undefined if the step failed.
  */
-export function parcelIn(answer: Answer): Parcel | undefined {
+export function decodeKeySetChunk(result: StepResult): KeySetChunk | undefined {
   try {
-    return typeof answer === 'string' ? undefined : { ...answer, ...decodeTxnPayloadHeader(answer.bytes) };
+    return typeof result === 'string' ? undefined : { ...result, ...decodeTxnPayloadHeader(result.bytes) };
   } catch {
     return undefined;
   }
 }
 
 /** Returns the status of the ResultBatch in a write response, or undefined for any other frame. */
-export function statusIn(frame: Uint8Array): number | undefined {
+export function batchStatusOf(frame: Uint8Array): number | undefined {
   return frame[0] === FRAME.writeReply ? ResultReader.statusOf(frameBody(frame)) : undefined;
 }

@@ -1,72 +1,72 @@
 import type { Room } from '../../base/room.js';
-import type { Pending } from '../pending.js';
-import type { Reader } from '../requester.js';
-import type { Round, Scan } from './round.js';
+import type { PendingRequest } from '../pending.js';
+import type { ResponseSink } from '../requester.js';
+import type { ReadRound, PendingScan } from './round.js';
 
 /** A read or scan that is paused because its connection lacks send capacity. For a scan, `tag` is zero. */
-export interface Parked {
+export interface ParkedRead {
   /** The round in which the request arrived. */
-  readonly round: Round;
-  readonly pending: Pending;
+  readonly round: ReadRound;
+  readonly pending: PendingRequest;
   readonly body: Uint8Array;
   readonly tag: number;
-  readonly scan: Scan | null;
+  readonly scan: PendingScan | null;
   /** True if the response is known or expected to be large. */
-  readonly large: boolean;
+  readonly isLarge: boolean;
 }
 
 /**
  * The parked reads of one response sink. Small responses do not wait for large ones, because all HTTP clients share one
  * sink.
  */
-interface Lot {
-  small: Parked[];
-  large: Parked[];
+interface SinkQueues {
+  smallReads: ParkedRead[];
+  largeReads: ParkedRead[];
 }
 
-export function hasRoom({ room = 'any' }: { readonly room?: Room }, large: boolean): boolean {
-  return room === 'any' || (room === 'small' && !large);
+export function canAccept({ sendCapacity = 'any' }: { readonly sendCapacity?: Room }, isLarge: boolean): boolean {
+  return sendCapacity === 'any' || (sendCapacity === 'small' && !isLarge);
 }
 
 /** Holds reads until their clients have consumed earlier responses. */
 export class ParkedReads {
-  readonly #lots = new Map<Reader, Lot>();
+  readonly #queuesBySink = new Map<ResponseSink, SinkQueues>();
 
   get isEmpty(): boolean {
-    return this.#lots.size === 0;
+    return this.#queuesBySink.size === 0;
   }
 
-  put(parked: Parked): void {
-    const { reader } = parked.pending;
-    const lot = this.#lots.get(reader) ?? { small: [], large: [] };
-    this.#lots.set(reader, lot);
-    (parked.large ? lot.large : lot.small).push(parked);
+  add(parked: ParkedRead): void {
+    const { sink } = parked.pending;
+    const queues = this.#queuesBySink.get(sink) ?? { smallReads: [], largeReads: [] };
+    this.#queuesBySink.set(sink, queues);
+    (parked.isLarge ? queues.largeReads : queues.smallReads).push(parked);
   }
 
   /**
    * Removes and returns up to one small and one large read from each sink that has capacity for it or has disconnected.
    */
-  take(): Parked[] {
-    const taken: Parked[] = [];
-    for (const [reader, { small, large }] of this.#lots) {
-      if (!reader.alive || hasRoom(reader, false)) taken.push(...small.splice(0, 1));
-      if (!reader.alive || hasRoom(reader, true)) taken.push(...large.splice(0, 1));
-      if (small.length + large.length === 0) this.#lots.delete(reader);
+  takeReady(): ParkedRead[] {
+    const ready: ParkedRead[] = [];
+    for (const [sink, { smallReads, largeReads }] of this.#queuesBySink) {
+      if (!sink.alive || canAccept(sink, false)) ready.push(...smallReads.splice(0, 1));
+      if (!sink.alive || canAccept(sink, true)) ready.push(...largeReads.splice(0, 1));
+      if (smallReads.length + largeReads.length === 0) this.#queuesBySink.delete(sink);
     }
-    return taken;
+    return ready;
   }
 
   /** Removes the reads that have timed out, whose requester has disconnected, or whose round is no longer valid. */
-  sweep(forget: (parked: Parked) => void): void {
-    const isLeft = (parked: Parked): boolean => {
-      if (!parked.pending.abandoned() && !parked.round.isLost) return true;
-      forget(parked);
+  sweep(onRemoved: (parked: ParkedRead) => void): void {
+    const shouldKeep = (parked: ParkedRead): boolean => {
+      if (!parked.pending.releaseIfAbandoned() && !parked.round.isInvalid) return true;
+      onRemoved(parked);
       return false;
     };
-    for (const [reader, lot] of this.#lots) {
-      lot.small = lot.small.filter(isLeft);
-      lot.large = lot.large.filter(isLeft);
-      if (lot.small.length + lot.large.length === 0) this.#lots.delete(reader);
+    for (const [sink, queues] of this.#queuesBySink) {
+      queues.smallReads = queues.smallReads.filter(shouldKeep);
+      queues.largeReads = queues.largeReads.filter(shouldKeep);
+      if (queues.smallReads.length + queues.largeReads.length === 0) this.#queuesBySink.delete(sink);
     }
   }
 }

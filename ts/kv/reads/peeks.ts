@@ -4,17 +4,17 @@ import { LIMITS } from '../../base/limits.js';
 import { CACHED_READ } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
-import { stateRefusal } from './serving.js';
+import { checkLocalReadsAllowed } from './serving.js';
 
 /** The value. Undefined if the key does not exist, and null on a cache miss, which requires an ordinary read. */
-export type Peeked = OwnBytes | undefined | null;
+export type CachedValue = OwnBytes | undefined | null;
 
-export class Peeks {
+export class CachedReads {
   readonly #context: KvContext;
   readonly #shards: ReadonlyMap<number, Shard>;
   /** A UTF-16 unit takes at most three bytes of UTF-8. */
-  readonly #key = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
-  #value = new Uint8Array(256);
+  readonly #keyBuffer = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
+  #valueBuffer = new Uint8Array(256);
 
   constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
     this.#context = context;
@@ -26,22 +26,22 @@ export class Peeks {
    *
    * @throws EraftError if this node must not serve reads from its local data.
    */
-  peek(key: Bytes): Peeked {
-    const refusal = stateRefusal(this.#context.host);
-    if (refusal !== null) throw refusal;
-    return this.#look(key, false);
+  getCached(key: Bytes): CachedValue {
+    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (error !== null) throw error;
+    return this.#lookUp(key, false);
   }
 
   /**
    * The fast path of an ordinary read, counted as a read in the metrics. Returns null instead of throwing, so that the
    * ordinary read reports any error.
    */
-  read(key: Bytes, isLinearizable: boolean): Peeked {
-    const { host, counters } = this.#context;
-    if (host.isStopped || stateRefusal(host) !== null) return null;
-    let value: Peeked;
+  tryRead(key: Bytes, isLinearizable: boolean): CachedValue {
+    const { multiRaft, counters } = this.#context;
+    if (multiRaft.isStopped || checkLocalReadsAllowed(multiRaft) !== null) return null;
+    let value: CachedValue;
     try {
-      value = this.#look(key, isLinearizable);
+      value = this.#lookUp(key, isLinearizable);
     } catch {
       return null;
     }
@@ -51,35 +51,35 @@ export class Peeks {
     return value;
   }
 
-  #look(given: Bytes, isLinearizable: boolean): Peeked {
-    const key = this.#bytesOf(given);
+  #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
+    const key = this.#encodeKey(inputKey);
     const shard = key === null ? undefined : this.#shardOf(key);
-    if (key === null || shard === undefined || (isLinearizable && !isPresent(shard))) return null;
-    const { machine } = this.#context;
-    let length = machine.getCached(shard.group.id, key, this.#value);
+    if (key === null || shard === undefined || (isLinearizable && !canSkipReadIndex(shard))) return null;
+    const { stateMachine } = this.#context;
+    let length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
     if (length <= CACHED_READ.bufferTooSmall) {
-      this.#value = new Uint8Array(CACHED_READ.bufferTooSmall - length);
-      length = machine.getCached(shard.group.id, key, this.#value);
+      this.#valueBuffer = new Uint8Array(CACHED_READ.bufferTooSmall - length);
+      length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
     }
     if (length === CACHED_READ.absent) return undefined;
-    return length < 0 ? null : this.#value.slice(0, length);
+    return length < 0 ? null : this.#valueBuffer.slice(0, length);
   }
 
   /** Returns the key's bytes, which are valid until the next call. Returns null if the key is empty or too long. */
-  #bytesOf(key: Bytes): Uint8Array | null {
+  #encodeKey(key: Bytes): Uint8Array | null {
     if (key.length === 0 || key.length > LIMITS.keyBytesMax) return null;
     let { length } = key;
-    if (typeof key === 'string') length = this.#key.write(key);
-    else this.#key.set(key);
-    return length > LIMITS.keyBytesMax ? null : new Uint8Array(this.#key.buffer, 0, length);
+    if (typeof key === 'string') length = this.#keyBuffer.write(key);
+    else this.#keyBuffer.set(key);
+    return length > LIMITS.keyBytesMax ? null : new Uint8Array(this.#keyBuffer.buffer, 0, length);
   }
 
   /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
   #shardOf(key: Uint8Array): Shard | undefined {
-    const { shardMap, group } = this.#context.host;
+    const { shardMap, group } = this.#context.multiRaft;
     const { shards } = shardMap;
-    const facts = shards.length > 1 ? shardMap.shardOf(this.#key.toString('latin1', 0, key.length)) : shards[0];
-    return this.#shards.get(facts?.group ?? group.id);
+    const descriptor = shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
+    return this.#shards.get(descriptor?.group ?? group.id);
   }
 }
 
@@ -90,11 +90,11 @@ export class Peeks {
 //          read from this node. The state machine's cached read either reflects all acknowledged writes or reports a
 //          miss. It also reports a miss for a locked key, and for a key that a split has moved.
 // Tested:  test/embed/direct-reads.test.ts
-function isPresent({ group, expiry }: Shard): boolean {
+function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
-    group.isEstablishedLeader &&
-    group.raft.conf.electors.length === 1 &&
-    group.raft.conf.decides(group.raft.id) &&
-    !expiry.holdsReads()
+    replica.isEstablishedLeader &&
+    replica.raft.conf.electors.length === 1 &&
+    replica.raft.conf.decides(replica.raft.id) &&
+    !expiry.shouldDelayReads()
   );
 }

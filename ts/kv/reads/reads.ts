@@ -4,13 +4,13 @@ import type { RaftDriver } from '../../host/group.js';
 import type { ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
-import type { Expiry } from '../expiry.js';
-import { keysOfRead, keysOfScan } from '../keys-asked.js';
-import type { Gauge, Pending } from '../pending.js';
-import type { Meter } from '../splitting/meter.js';
+import type { KeyExpiry } from '../expiry.js';
+import { readKeyCoverage, scanKeyCoverage } from '../keys-asked.js';
+import type { RequestBudget, PendingRequest } from '../pending.js';
+import type { LoadMeter } from '../splitting/meter.js';
 import { RevisionWaits } from './revision-waits.js';
-import { Round } from './round.js';
-import { type ReadServing, stateRefusal } from './serving.js';
+import { ReadRound } from './round.js';
+import { type ReadExecutor, checkLocalReadsAllowed } from './serving.js';
 
 /**
  * The maximum number of ReadIndex rounds in flight, each of which holds a buffer. While the quorum is slow or
@@ -27,67 +27,67 @@ const ROUNDS_MAX = 64;
 //          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
 // Tested:  test/kv/linearizable.test.ts
 /** The state that the read queues of all groups share. */
-export interface ReadsShared {
-  readonly serving: ReadServing;
-  readonly gauge: Gauge;
+export interface SharedReadState {
+  readonly executor: ReadExecutor;
+  readonly readBudget: RequestBudget;
   /**
    * The budget for reads that wait because of their client: for a requested revision, or for send capacity. It is
    * separate, so that these reads cannot crowd out others.
    */
-  readonly aside: Gauge;
+  readonly parkedBudget: RequestBudget;
   /** Registers a read queue to be processed in every turn until it is idle. */
-  readonly expect: (reads: Reads) => void;
+  readonly markActive: (reads: ReadQueue) => void;
 }
 
 /**
  * The point reads and scans of one group. They are batched per turn, confirmed by one ReadIndex round, and then
  * executed (reads/serving.ts).
  */
-export class Reads {
-  readonly #shared: ReadsShared;
+export class ReadQueue {
+  readonly #shared: SharedReadState;
   readonly #context: KvContext;
-  readonly #group: RaftDriver<Pending>;
-  readonly #asked = new NumberMap<Round>(); // keyed by read id
-  #gathering: Round | null = null; // the linearizable reads of this turn
-  #stale: Round | null = null; // the stale reads of this turn
-  #confirmed: Round[] = []; // waiting for apply, in index order
-  readonly #waits: RevisionWaits;
-  readonly #expiry: Expiry;
-  readonly #meter: Meter;
-  #nextContext = 1;
+  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
+  #openRound: ReadRound | null = null; // the linearizable reads of this turn
+  #openStaleRound: ReadRound | null = null; // the stale reads of this turn
+  #confirmed: ReadRound[] = []; // waiting for apply, in index order
+  readonly #revisionWaits: RevisionWaits;
+  readonly #expiry: KeyExpiry;
+  readonly #meter: LoadMeter;
+  #nextReadId = 1;
 
-  constructor(context: KvContext, group: RaftDriver<Pending>, shared: ReadsShared, expiry: Expiry, meter: Meter) {
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
     this.#meter = meter;
     this.#expiry = expiry;
     this.#context = context;
-    this.#group = group;
+    this.#replica = replica;
     this.#shared = shared;
-    this.#waits = new RevisionWaits(context, group, shared.aside);
+    this.#revisionWaits = new RevisionWaits(context, replica, shared.parkedBudget);
   }
 
   /** True if no read is queued or waiting. */
   get isIdle(): boolean {
-    const isOpen = this.#gathering !== null || this.#stale !== null;
-    return !isOpen && this.#asked.size + this.#confirmed.length === 0 && this.#waits.isEmpty;
+    const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
+    return !hasOpenRound && this.#awaitingReadIndex.size + this.#confirmed.length === 0 && this.#revisionWaits.isEmpty;
   }
 
   /**
    * Queues a ReadBatch. `body` is valid only during the call. Linearizable reads ignore `minRevision`, because they see
    * all committed writes.
    */
-  takeRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: Pending): void {
+  addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#meter.onRead(body, keyCount);
     this.#context.counters.reads++;
     this.#context.counters.readKeys += keyCount;
-    if (linearizable) this.#put(this.#ofTurn(), body, pending);
-    else if (this.#has(minRevision)) this.#put(this.#staleOfTurn(), body, pending);
+    if (linearizable) this.#addToRound(this.#linearizableRound(), body, pending);
+    else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
     else {
       const copy = copySlice(body, 0, body.length);
-      const go = (): void => this.#put(this.#staleOfTurn(), copy, pending);
-      this.#waits.add({ pending, minRevision, keys: keysOfRead(copy), go });
+      const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
+      this.#revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
     }
-    this.#expect();
+    this.#markActive();
   }
 
   /**
@@ -97,59 +97,59 @@ export class Reads {
    * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
    *   request.
    */
-  takeScan(
+  addScan(
     body: Uint8Array,
     linearizable: boolean,
     minRevision: number,
-    pending: Pending,
-    onViewLost: (() => boolean) | null,
+    pending: PendingRequest,
+    onSnapshotMissing: (() => boolean) | null,
   ): void {
     if (!this.#admit(pending, body.length)) return;
     if (linearizable) this.#meter.onScan(body);
     this.#context.counters.scans++;
-    const scan = { pending, body: copySlice(body, 0, body.length), onViewLost };
-    if (linearizable) this.#ofTurn().scans.push(scan);
-    else if (this.#has(minRevision)) this.#staleOfTurn().scans.push(scan);
+    const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
+    if (linearizable) this.#linearizableRound().scans.push(scan);
+    else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
     else {
-      const go = (): void => void this.#staleOfTurn().scans.push(scan);
-      this.#waits.add({ pending, minRevision, keys: keysOfScan(scan.body), go });
+      const resume = (): void => void this.#staleRound().scans.push(scan);
+      this.#revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
     }
-    this.#expect();
+    this.#markActive();
   }
 
   /** Issues one ReadIndex request for all linearizable reads of this turn. */
-  ask(): void {
-    const round = this.#gathering;
-    if (round === null || this.#asked.size >= ROUNDS_MAX || this.#expiry.holdsReads()) return;
-    this.#gathering = null;
-    const { raft } = this.#group;
-    const context = this.#nextContext++;
+  requestReadIndex(): void {
+    const round = this.#openRound;
+    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#expiry.shouldDelayReads()) return;
+    this.#openRound = null;
+    const { raft } = this.#replica;
+    const readId = this.#nextReadId++;
     round.term = raft.term;
-    if (!raft.readIndex(context)) {
-      this.#shared.serving.lose(round);
+    if (!raft.readIndex(readId)) {
+      this.#shared.executor.rejectNotLeader(round);
       return;
     }
     this.#context.counters.readRounds++;
-    this.#asked.add(context, round);
+    this.#awaitingReadIndex.add(readId, round);
   }
 
-  onRead(context: number, index: number): void {
-    const round = this.#asked.remove(context);
+  onRead(readId: number, index: number): void {
+    const round = this.#awaitingReadIndex.remove(readId);
     if (round === undefined) return;
-    if (this.#gathering !== null) this.#group.schedule(); // the open round may have been waiting for a free slot
-    round.index = index;
+    if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been waiting for a free slot
+    round.readIndex = index;
     this.#confirmed.push(round);
   }
 
-  onReadLost(context: number): void {
-    const round = this.#asked.remove(context);
-    if (round !== undefined) this.#shared.serving.lose(round);
-    if (this.#gathering !== null) this.#group.schedule();
+  onReadLost(readId: number): void {
+    const round = this.#awaitingReadIndex.remove(readId);
+    if (round !== undefined) this.#shared.executor.rejectNotLeader(round);
+    if (this.#openRound !== null) this.#replica.schedule();
   }
 
   /** Called once per tick. */
   sweep(): void {
-    this.#waits.sweep();
+    this.#revisionWaits.sweep();
   }
 
   /**
@@ -157,51 +157,51 @@ export class Reads {
    * whether it requested an apply.
    */
   serve(): boolean {
-    const group = this.#group;
-    const { applier } = group;
+    const replica = this.#replica;
+    const { applier } = replica;
     this.#serveStale();
     // Reject an invalid round without waiting: a leader that stepped down because of its disk may never apply the
     // round's index.
     for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
-      if (round.index > applier.applied && !round.isLost) break;
+      if (round.readIndex > applier.applied && !round.isInvalid) break;
       this.#confirmed.shift();
-      this.#shared.serving.add(round);
+      this.#shared.executor.add(round);
     }
     // A wait for a revision that is not in the log yet must not force frequent small apply batches.
-    if (this.#confirmed.length === 0 && this.#waits.least > group.lastRevision) return false;
+    if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
     if (applier.isIdle) return false;
-    group.applyNow();
+    replica.applyNow();
     return true;
   }
 
-  failAll(error: (inDoubt: boolean) => EraftError): void {
-    const asked = this.#asked.entries().map(([, round]) => round);
-    const rounds = [...asked, ...this.#confirmed, this.#gathering, this.#stale];
-    const fail = (pending: Pending): void => pending.fail(error(false));
-    for (const round of rounds) if (round !== null) this.#shared.serving.fail(round, fail);
-    this.#waits.failAll(() => error(false));
-    this.#asked.clear();
-    this.#gathering = null;
-    this.#stale = null;
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
+    const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
+    const fail = (pending: PendingRequest): void => pending.fail(makeError(false));
+    for (const round of rounds) if (round !== null) this.#shared.executor.failRound(round, fail);
+    this.#revisionWaits.failAll(() => makeError(false));
+    this.#awaitingReadIndex.clear();
+    this.#openRound = null;
+    this.#openStaleRound = null;
     this.#confirmed = [];
   }
 
-  #has(revision: number): boolean {
-    return revision <= this.#waits.revision;
+  #hasApplied(revision: number): boolean {
+    return revision <= this.#revisionWaits.appliedRevision;
   }
 
-  #admit(pending: Pending, bytes: number): boolean {
-    const refusal = stateRefusal(this.#context.host);
-    if (refusal !== null) {
-      this.#context.reject(pending, refusal);
+  #admit(pending: PendingRequest, bytes: number): boolean {
+    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (error !== null) {
+      this.#context.reject(pending, error);
       return false;
     }
-    const { gauge } = this.#shared;
-    if (gauge.admits(bytes)) {
-      pending.charge(gauge, bytes);
+    const { readBudget } = this.#shared;
+    if (readBudget.hasCapacityFor(bytes)) {
+      pending.charge(readBudget, bytes);
       return true;
     }
-    const { frames } = gauge;
+    const { frames } = readBudget;
     this.#context.reject(
       pending,
       new EraftError('ERAFT_OVERLOADED', `too many pending reads on this node (${frames}). Retry later`),
@@ -209,33 +209,33 @@ export class Reads {
     return false;
   }
 
-  #put(round: Round, body: Uint8Array, pending: Pending): void {
-    round.put(body, this.#shared.serving.tagFor(pending, round), pending);
+  #addToRound(round: ReadRound, body: Uint8Array, pending: PendingRequest): void {
+    round.addRead(body, this.#shared.executor.registerCompletion(pending, round), pending);
   }
 
   #serveStale(): void {
-    this.#waits.release();
-    const round = this.#stale;
-    this.#stale = null;
-    if (round !== null) this.#shared.serving.add(round);
+    this.#revisionWaits.resumeReady();
+    const round = this.#openStaleRound;
+    this.#openStaleRound = null;
+    if (round !== null) this.#shared.executor.add(round);
   }
 
-  #ofTurn(): Round {
-    this.#gathering ??= this.#newRound();
-    return this.#gathering;
+  #linearizableRound(): ReadRound {
+    this.#openRound ??= this.#newRound();
+    return this.#openRound;
   }
 
-  #staleOfTurn(): Round {
-    this.#stale ??= this.#newRound();
-    return this.#stale;
+  #staleRound(): ReadRound {
+    this.#openStaleRound ??= this.#newRound();
+    return this.#openStaleRound;
   }
 
-  #newRound(): Round {
-    return new Round(this.#group, this.#context.host.bufferPool, 0);
+  #newRound(): ReadRound {
+    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, 0);
   }
 
-  #expect(): void {
-    this.#shared.expect(this);
-    this.#group.schedule();
+  #markActive(): void {
+    this.#shared.markActive(this);
+    this.#replica.schedule();
   }
 }

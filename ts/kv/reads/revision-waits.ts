@@ -5,118 +5,118 @@ import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
-import type { KeysAsked } from '../keys-asked.js';
-import { lookFrame, NEWEST } from '../looks.js';
-import type { Gauge, Pending } from '../pending.js';
+import type { CoversKeys } from '../keys-asked.js';
+import { revisionProbeFrame, LINEARIZABLE_PROBE } from '../looks.js';
+import type { RequestBudget, PendingRequest } from '../pending.js';
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
-interface Waiting {
-  readonly pending: Pending;
+interface RevisionWait {
+  readonly pending: PendingRequest;
   minRevision: number;
   /**
    * Detects that a split has moved the keys. Revisions are per shard, so this shard might then never reach
    * `minRevision`.
    */
-  readonly keys: KeysAsked;
-  readonly go: () => void;
+  readonly coversKeys: CoversKeys;
+  readonly resume: () => void;
 }
 
 /** The stale reads of one group that wait for a revision. */
 export class RevisionWaits {
   readonly #context: KvContext;
-  readonly #group: RaftDriver<Pending>;
-  readonly #gauge: Gauge;
-  #waiting: Waiting[] = [];
+  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #budget: RequestBudget;
+  #waits: RevisionWait[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
-  #unasked: Waiting[] = [];
-  #isAsking = false;
-  #least = Number.POSITIVE_INFINITY;
-  #place: GroupRange | null = null; // as of the last `#checkWaits`
+  #unprobed: RevisionWait[] = [];
+  #isProbing = false;
+  #lowestAwaited = Number.POSITIVE_INFINITY;
+  #lastDescriptor: GroupRange | null = null; // as of the last `#checkWaits`
 
-  constructor(context: KvContext, group: RaftDriver<Pending>, gauge: Gauge) {
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, budget: RequestBudget) {
     this.#context = context;
-    this.#group = group;
-    this.#gauge = gauge;
+    this.#replica = replica;
+    this.#budget = budget;
   }
 
   get isEmpty(): boolean {
-    return this.#waiting.length === 0;
+    return this.#waits.length === 0;
   }
 
   /** The lowest revision that any read is waiting for. Infinity if no read is waiting. */
-  get least(): number {
-    return this.#least;
+  get lowestAwaited(): number {
+    return this.#lowestAwaited;
   }
 
   /**
    * The latest revision that can be read locally. It is -1 if the replica has no state yet, and so cannot serve any
    * read.
    */
-  get revision(): number {
-    const { id, applier } = this.#group;
-    return applier.applied === 0 ? -1 : this.#context.machine.revision(id);
+  get appliedRevision(): number {
+    const { id, applier } = this.#replica;
+    return applier.applied === 0 ? -1 : this.#context.stateMachine.revision(id);
   }
 
-  add(waiting: Waiting): void {
-    const { pending, minRevision, keys, go } = waiting;
-    const { machine, host } = this.#context;
-    const place = machine.keyRange(this.#group.id);
-    if (place !== null && !keys(place)) {
-      go(); // the keys have moved to another shard, so let the read fail now with the usual error
+  add(wait: RevisionWait): void {
+    const { pending, minRevision, coversKeys, resume } = wait;
+    const { stateMachine, multiRaft } = this.#context;
+    const descriptor = stateMachine.keyRange(this.#replica.id);
+    if (descriptor !== null && !coversKeys(descriptor)) {
+      resume(); // the keys have moved to another shard, so let the read fail now with the usual error
       return;
     }
-    if (!pending.moveTo(this.#gauge)) {
-      const why = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
-      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', why));
+    if (!pending.moveToBudget(this.#budget)) {
+      const message = 'too many reads are waiting for revisions that this node has not applied yet. Retry later';
+      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return;
     }
-    const lacks = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
-    pending.waitsFor = `node ${host.membership.id} has ${lacks} yet`;
-    this.#waiting.push(waiting);
-    this.#least = Math.min(this.#least, minRevision);
-    if (this.#group === host.group) return; // the store is unsplit, so the revision cannot be from another shard
-    this.#unasked.push(waiting);
-    if (minRevision > this.#group.lastRevision) this.#askLeader();
+    const missing = minRevision > 0 ? `not reached revision ${minRevision}` : 'no data';
+    pending.timeoutReason = `node ${multiRaft.membership.id} has ${missing} yet`;
+    this.#waits.push(wait);
+    this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
+    if (this.#replica === multiRaft.group) return; // the store is unsplit, so the revision cannot be from another shard
+    this.#unprobed.push(wait);
+    if (minRevision > this.#replica.lastRevision) this.#probeLeader();
   }
 
   /** Resumes the reads whose revision has been applied. Called in each turn. */
-  release(): void {
-    if (!this.isEmpty && this.#least <= this.revision) this.#look();
+  resumeReady(): void {
+    if (!this.isEmpty && this.#lowestAwaited <= this.appliedRevision) this.#checkWaits();
   }
 
   /** Drops abandoned reads, and resumes those whose keys have moved so that they fail. Called once per tick. */
   sweep(): void {
     if (this.isEmpty) return;
-    this.#look();
-    this.#askLeader();
+    this.#checkWaits();
+    this.#probeLeader();
   }
 
-  failAll(error: () => EraftError): void {
-    for (const { pending } of this.#waiting) pending.fail(error());
-    this.#waiting = [];
-    this.#unasked = [];
-    this.#least = Number.POSITIVE_INFINITY;
+  failAll(makeError: () => EraftError): void {
+    for (const { pending } of this.#waits) pending.fail(makeError());
+    this.#waits = [];
+    this.#unprobed = [];
+    this.#lowestAwaited = Number.POSITIVE_INFINITY;
   }
 
-  #look(): void {
-    const { revision } = this;
-    this.#least = Number.POSITIVE_INFINITY;
-    const place = this.#context.machine.keyRange(this.#group.id);
+  #checkWaits(): void {
+    const { appliedRevision } = this;
+    this.#lowestAwaited = Number.POSITIVE_INFINITY;
+    const descriptor = this.#context.stateMachine.keyRange(this.#replica.id);
     // There may be many waits, so their keys are checked only after a split.
-    const isAsBefore =
-      place === null || (place.system === this.#place?.system && equalBytes(place.end, this.#place.end));
-    this.#place = place;
-    this.#waiting = this.#waiting.filter(({ pending, minRevision, keys, go }) => {
-      if (pending.abandoned()) return false;
-      if (minRevision > revision && (isAsBefore || keys(place))) {
-        this.#least = Math.min(this.#least, minRevision);
+    const isRangeUnchanged =
+      descriptor === null || (descriptor.system === this.#lastDescriptor?.system && equalBytes(descriptor.end, this.#lastDescriptor.end));
+    this.#lastDescriptor = descriptor;
+    this.#waits = this.#waits.filter(({ pending, minRevision, coversKeys, resume }) => {
+      if (pending.releaseIfAbandoned()) return false;
+      if (minRevision > appliedRevision && (isRangeUnchanged || coversKeys(descriptor))) {
+        this.#lowestAwaited = Math.min(this.#lowestAwaited, minRevision);
         return true;
       }
-      pending.waitsFor = null;
-      go();
+      pending.timeoutReason = null;
+      resume();
       return false;
     });
-    this.#unasked = this.#unasked.filter(({ pending, minRevision }) => minRevision > revision && !pending.abandoned());
+    this.#unprobed = this.#unprobed.filter(({ pending, minRevision }) => minRevision > appliedRevision && !pending.releaseIfAbandoned());
   }
 
   // SAFETY: a read may be served below its `minRevision`. That revision may come from another shard, and an idle shard
@@ -125,27 +125,27 @@ export class RevisionWaits {
   // Why:     it waits for the revision returned by a linearizable probe. The probe is sent after the read arrived, and
   //          covers all keys of the local replica.
   // Tested:  test/scenarios/shards/revisions.test.ts
-  #askLeader(): void {
-    if (this.#isAsking || this.#unasked.length === 0) return;
-    const { machine, host } = this.#context;
-    const place = machine.keyRange(this.#group.id);
-    if (place === null) return;
-    const asked = this.#unasked.splice(0).filter(({ keys }) => keys(place));
-    const reply = (answer: Uint8Array): void => {
-      if (answer[0] === FRAME.leader) return;
-      this.#isAsking = false;
-      if (answer[0] === FRAME.scanPage) this.#lower(asked, decodeScanPage(frameBody(answer)).revision);
-      else this.#unasked = this.#unasked.concat(asked); // retry on the next tick
+  #probeLeader(): void {
+    if (this.#isProbing || this.#unprobed.length === 0) return;
+    const { stateMachine, multiRaft } = this.#context;
+    const descriptor = stateMachine.keyRange(this.#replica.id);
+    if (descriptor === null) return;
+    const probed = this.#unprobed.splice(0).filter(({ coversKeys }) => coversKeys(descriptor));
+    const reply = (response: Uint8Array): void => {
+      if (response[0] === FRAME.leader) return;
+      this.#isProbing = false;
+      if (response[0] === FRAME.scanPage) this.#capMinRevisions(probed, decodeScanPage(frameBody(response)).revision);
+      else this.#unprobed = this.#unprobed.concat(probed); // retry on the next tick
     };
-    this.#isAsking = true;
-    this.#context.ask(lookFrame(this.#group.id, place, NEWEST, host.electionTimeoutMs), { alive: true, reply });
+    this.#isProbing = true;
+    this.#context.submit(revisionProbeFrame(this.#replica.id, descriptor, LINEARIZABLE_PROBE, multiRaft.electionTimeoutMs), { alive: true, reply });
   }
 
-  #lower(asked: readonly Waiting[], newest: number): void {
+  #capMinRevisions(probed: readonly RevisionWait[], leaderRevision: number): void {
     if (this.isEmpty) return;
-    for (const waiting of asked) waiting.minRevision = Math.min(waiting.minRevision, newest);
-    this.#least = Math.min(this.#least, newest);
-    this.#group.schedule();
-    this.#askLeader();
+    for (const wait of probed) wait.minRevision = Math.min(wait.minRevision, leaderRevision);
+    this.#lowestAwaited = Math.min(this.#lowestAwaited, leaderRevision);
+    this.#replica.schedule();
+    this.#probeLeader();
   }
 }

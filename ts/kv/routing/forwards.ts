@@ -5,11 +5,11 @@ import { decodeForward, encodeForward, randomInitialId, PEER_FRAME } from '../..
 import { copySlice } from '../../proto/table.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 
-interface Forwarded {
-  readonly pending: Pending;
-  readonly to: ReplicaId;
+interface ForwardedRequest {
+  readonly pending: PendingRequest;
+  readonly target: ReplicaId;
 }
 
 /**
@@ -24,84 +24,84 @@ interface Forwarded {
  *          a response to a process that has exited.
  * Tested:  test/kv/former-life.test.ts
  */
-export class Forwards {
+export class Forwarder {
   readonly #context: KvContext;
-  readonly #pending = new NumberMap<Forwarded>();
-  readonly #watches = new Set<number>();
-  #next: number;
-  #sweepAt = 1024;
+  readonly #inFlight = new NumberMap<ForwardedRequest>();
+  readonly #watchIds = new Set<number>();
+  #nextId: number;
+  #sweepThreshold = 1024;
 
   constructor(context: KvContext) {
     this.#context = context;
-    this.#next = randomInitialId(context.random);
+    this.#nextId = randomInitialId(context.random);
   }
 
   /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
-  get count(): number {
-    return this.#pending.size - this.#watches.size;
+  get pendingCount(): number {
+    return this.#inFlight.size - this.#watchIds.size;
   }
 
   /**
    * Forwards a copy of `frame`, or rejects the request if too many are in flight. Returns false if `target` is
    * unreachable or its queue is full, in which case the request is untouched.
    */
-  take(frame: Uint8Array, pending: Pending, to: ReplicaId): boolean {
-    const { network, host, clock, limits, counters } = this.#context;
-    if (this.#pending.size >= this.#sweepAt) this.#sweep();
-    if (this.#pending.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
-      const message = `too many forwarded requests are waiting for a response (${this.#pending.size}). Retry later`;
+  forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
+    const { network, multiRaft, clock, limits, counters } = this.#context;
+    if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
+    if (this.#inFlight.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
+      const message = `too many forwarded requests are waiting for a response (${this.#inFlight.size}). Retry later`;
       this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
       return true;
     }
-    if (!network.connected(to)) return false;
-    const request = this.#next;
+    if (!network.connected(target)) return false;
+    const request = this.#nextId;
     const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
     const copy = copySlice(frame, 0, frame.length);
-    if (!network.send(to, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy])) return false;
-    this.#next += 1;
-    this.#pending.add(request, { pending, to });
-    if (pending.isWatch) this.#watches.add(request);
-    pending.fate = 'in-doubt';
-    pending.discharge();
+    if (!network.send(target, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy])) return false;
+    this.#nextId += 1;
+    this.#inFlight.add(request, { pending, target });
+    if (pending.isWatch) this.#watchIds.add(request);
+    pending.dispatchState = 'in-doubt';
+    pending.releaseBudget();
     if (pending.kind !== FRAME.status) counters.forwarded++;
-    host.requestNetworkFlush();
+    multiRaft.requestNetworkFlush();
     return true;
   }
 
   /** Relays a response unchanged. It is a client frame that already carries the client's request id. */
-  onAnswer(from: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
+  onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
     const { request } = decodeForward(head);
-    const forwarded = this.#pending.get(request);
-    if (forwarded?.to !== from) return; // the request has been abandoned
-    this.#forget(request);
+    const forwarded = this.#inFlight.get(request);
+    if (forwarded?.target !== peer) return; // the request has been abandoned
+    this.#remove(request);
     forwarded.pending.reply(frame);
   }
 
   /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
   onDisconnected(id: ReplicaId): void {
-    for (const [request, { pending, to }] of this.#pending.entries()) {
-      if (to !== id || !this.#pending.has(request)) continue;
-      this.#forget(request);
-      const lost = `the connection to node ${id} was lost while the request was in flight`;
+    for (const [request, { pending, target }] of this.#inFlight.entries()) {
+      if (target !== id || !this.#inFlight.has(request)) continue;
+      this.#remove(request);
+      const message = `the connection to node ${id} was lost while the request was in flight`;
       this.#context.reject(
         pending,
-        new EraftError(pending.isInDoubt ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', lost),
+        new EraftError(pending.mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', message),
       );
     }
   }
 
   tick(): void {
-    if (this.#pending.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
+    if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
   }
 
-  #forget(request: number): void {
-    this.#pending.remove(request);
-    this.#watches.delete(request);
+  #remove(request: number): void {
+    this.#inFlight.remove(request);
+    this.#watchIds.delete(request);
   }
 
   /** Removes abandoned requests, whose responses may never arrive. */
   #sweep(): void {
-    for (const request of this.#pending.keysWhere(({ pending }) => pending.abandoned())) this.#forget(request);
-    this.#sweepAt = Math.max(1024, 2 * this.#pending.size);
+    for (const request of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned())) this.#remove(request);
+    this.#sweepThreshold = Math.max(1024, 2 * this.#inFlight.size);
   }
 }

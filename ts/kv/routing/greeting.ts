@@ -4,10 +4,10 @@ import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/con
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 
-export interface GreetingOptions {
-  readonly replica: ReplicaId;
+export interface HandshakeOptions {
+  readonly nodeId: ReplicaId;
   readonly version: string;
   /**
    * The maximum number of outstanding write frames, and separately of read frames, per connection. Sent in the Welcome
@@ -17,95 +17,95 @@ export interface GreetingOptions {
 }
 
 /** How long a Hello waits for the cluster to form. It is then rejected, so that the client can try another node. */
-const PATIENCE_MS = 1_000;
+const FORMATION_WAIT_MS = 1_000;
 
-interface Early {
+interface WaitingHello {
   readonly hello: Hello;
-  readonly pending: Pending;
-  readonly until: number;
+  readonly pending: PendingRequest;
+  readonly deadline: number;
 }
 
 /**
  * Handles the client handshake. A Hello that arrives before the cluster has an id waits for it, because a client
  * without the id could not detect a different cluster at the same addresses later.
  */
-export class Greetings {
-  readonly #options: GreetingOptions;
+export class HandshakeHandler {
+  readonly #options: HandshakeOptions;
   readonly #context: KvContext;
-  readonly #onWelcome: (pending: Pending, hello: Hello) => void;
-  readonly #whyNot: () => string;
-  #early: Early[] = [];
-  #waiting: (() => void)[] = [];
+  readonly #onWelcome: (pending: PendingRequest, hello: Hello) => void;
+  readonly #notFormedReason: () => string;
+  #waitingHellos: WaitingHello[] = [];
+  #formedCallbacks: (() => void)[] = [];
 
   /** @param notFormedReason - Explains why the cluster has not formed, for timeout errors. */
   constructor(
-    options: GreetingOptions,
+    options: HandshakeOptions,
     context: KvContext,
-    onWelcome: (pending: Pending, hello: Hello) => void,
-    whyNot: () => string,
+    onWelcome: (pending: PendingRequest, hello: Hello) => void,
+    notFormedReason: () => string,
   ) {
     this.#options = options;
     this.#context = context;
     this.#onWelcome = onWelcome;
-    this.#whyNot = whyNot;
+    this.#notFormedReason = notFormedReason;
   }
 
   /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_VERSION, ERAFT_WRONG_CLUSTER */
-  take(body: Uint8Array, pending: Pending): void {
-    const { clock, host } = this.#context;
+  handle(body: Uint8Array, pending: PendingRequest): void {
+    const { clock, multiRaft } = this.#context;
     const hello = decodeHello(body);
-    if (host.membership.clusterId === '') this.#early.push({ hello, pending, until: clock.now() + PATIENCE_MS });
-    else this.#answer(hello, pending);
+    if (multiRaft.membership.clusterId === '') this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
+    else this.#sendWelcome(hello, pending);
   }
 
   /**
    * Requests an apply while the cluster id is unknown, because the entry that sets it may already be committed. Returns
    * whether it requested one.
    */
-  demandCluster(): boolean {
-    const { membership, group } = this.#context.host;
+  requestApplyUntilFormed(): boolean {
+    const { membership, group } = this.#context.multiRaft;
     if (membership.clusterId !== '' || group.applier.isIdle) return false;
     group.applyNow();
     return true;
   }
 
-  whenFormed(run: () => void): void {
-    this.#waiting.push(run);
+  whenFormed(callback: () => void): void {
+    this.#formedCallbacks.push(callback);
     this.sweep();
   }
 
   /** Responds to the waiting Hellos once the cluster has an id, and rejects those that have timed out. */
   sweep(): void {
-    if (this.#early.length + this.#waiting.length === 0) return;
-    const { clock, host } = this.#context;
-    const known = host.membership.clusterId !== '';
-    if (known) for (const run of this.#waiting.splice(0)) run();
+    if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
+    const { clock, multiRaft } = this.#context;
+    const isFormed = multiRaft.membership.clusterId !== '';
+    if (isFormed) for (const callback of this.#formedCallbacks.splice(0)) callback();
     const now = clock.now();
-    const early = this.#early;
-    this.#early = [];
-    for (const each of early) {
-      const { hello, pending, until } = each;
-      if (!pending.from.alive) continue;
-      if (known) this.#answerLate(hello, pending);
-      else if (now < until) this.#early.push(each);
+    const hellos = this.#waitingHellos;
+    this.#waitingHellos = [];
+    for (const waiting of hellos) {
+      const { hello, pending, deadline } = waiting;
+      if (!pending.requester.alive) continue;
+      if (isFormed) this.#sendWelcomeOrReject(hello, pending);
+      else if (now < deadline) this.#waitingHellos.push(waiting);
       else
         this.#context.reject(
           pending,
-          new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#whyNot()}`),
+          new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#notFormedReason()}`),
         );
     }
   }
 
-  #answer(hello: Hello, pending: Pending): void {
-    const { clusterId } = this.#context.host.membership;
-    checkHello(hello, clusterId);
+  #sendWelcome(hello: Hello, pending: PendingRequest): void {
+    const { clusterId } = this.#context.multiRaft.membership;
+    validateHello(hello, clusterId);
     pending.reply(welcomeFrame(this.#options, clusterId, hello));
     this.#onWelcome(pending, hello);
   }
 
-  #answerLate(hello: Hello, pending: Pending): void {
+  #sendWelcomeOrReject(hello: Hello, pending: PendingRequest): void {
     try {
-      this.#answer(hello, pending);
+      this.#sendWelcome(hello, pending);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.#context.reject(pending, error);
@@ -118,7 +118,7 @@ export class Greetings {
  *
  * @throws EraftError ERAFT_VERSION, ERAFT_WRONG_CLUSTER
  */
-function checkHello({ versionMin, versionMax, cluster }: Hello, clusterId: string): void {
+function validateHello({ versionMin, versionMax, cluster }: Hello, clusterId: string): void {
   if (versionMin > PROTOCOL_VERSION_MAX || versionMax < PROTOCOL_VERSION_MIN) {
     const range = `${versionMin} to ${versionMax}`;
     throw new EraftError(
@@ -131,13 +131,13 @@ function checkHello({ versionMin, versionMax, cluster }: Hello, clusterId: strin
   }
 }
 
-function welcomeFrame(options: GreetingOptions, cluster: string, hello: Hello): Uint8Array {
-  const { replica, version, inflightBatchesMax } = options;
+function welcomeFrame(options: HandshakeOptions, cluster: string, hello: Hello): Uint8Array {
+  const { nodeId, version, inflightBatchesMax } = options;
   return encodeWelcome({
     version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
     features: hello.features & FEATURE.direct,
     cluster,
-    node: replica,
+    node: nodeId,
     server: `eraft ${version}`,
     keyBytesMax: LIMITS.keyBytesMax,
     valueBytesMax: LIMITS.valueBytesMax,

@@ -18,15 +18,15 @@ export type LeaderListener = (leader: LeaderHint, endpoints: string) => void;
 
 /** Holds the current leader hint of one group, and sends it to clients and listeners. */
 export class LeaderHints {
-  readonly #replica: ReplicaId;
+  readonly #nodeId: ReplicaId;
   readonly #group: number;
   readonly #listeners = new Set<LeaderListener>();
-  #told = new WeakSet<Requester>(); // the requesters that have received the current hint
+  #notified = new WeakSet<Requester>(); // the requesters that have received the current hint
   #leader: LeaderHint = { id: 0, address: '' };
   #endpoints = '';
 
-  constructor(replica: ReplicaId, group: number) {
-    this.#replica = replica;
+  constructor(nodeId: ReplicaId, group: number) {
+    this.#nodeId = nodeId;
     this.#group = group;
   }
 
@@ -39,43 +39,43 @@ export class LeaderHints {
     return this.#endpoints;
   }
 
-  listen(listener: LeaderListener): () => void {
+  subscribe(listener: LeaderListener): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }
 
   /** Updates the hint and notifies the listeners. Returns whether there is a new leader. */
-  set(leader: LeaderHint, endpoints: string): boolean {
+  update(leader: LeaderHint, endpoints: string): boolean {
     const { id } = leader;
-    const before = this.#leader.id;
+    const previousId = this.#leader.id;
     const isSame = isDeepStrictEqual(leader, this.#leader);
     if (isSame && endpoints === this.#endpoints) return false;
     if (!isSame) this.#leader = leader;
     this.#endpoints = endpoints;
-    this.#told = new WeakSet();
+    this.#notified = new WeakSet();
     for (const listener of this.#listeners) listener(this.#leader, endpoints);
-    return id !== before && id !== 0;
+    return id !== previousId && id !== 0;
   }
 
   /**
    * Sends the current hint to a requester that has not received it yet, so that the client can connect to the leader.
    */
-  tell(from: Requester): void {
-    if (this.#leader.address === '' || this.#told.has(from) || !from.alive) return;
-    this.#told.add(from);
-    from.reply(encodeLeader(this.#leader, this.#endpoints, this.#group));
+  sendHintOnce(requester: Requester): void {
+    if (this.#leader.address === '' || this.#notified.has(requester) || !requester.alive) return;
+    this.#notified.add(requester);
+    requester.reply(encodeLeader(this.#leader, this.#endpoints, this.#group));
   }
 
-  notLeader(): EraftError {
-    return notLeader(this.#leader, this.#replica, this.#group);
+  notLeaderError(): EraftError {
+    return notLeaderError(this.#leader, this.#nodeId, this.#group);
   }
 }
 
 /** Returns an ERAFT_NOT_LEADER error. It includes the hint if the leader is known and is another node. */
-export function notLeader(leader: LeaderHint, here: ReplicaId, group: number): EraftError {
+export function notLeaderError(leader: LeaderHint, localId: ReplicaId, group: number): EraftError {
   const { id } = leader;
-  const of = group === META_GROUP ? '' : ` of shard ${group}`;
-  const message = id === 0 ? `there is no leader${of}` : `node ${id} is the leader${of}`;
-  const elsewhere = id !== 0 && id !== here;
-  return new EraftError('ERAFT_NOT_LEADER', message, elsewhere ? { leader } : {});
+  const shardSuffix = group === META_GROUP ? '' : ` of shard ${group}`;
+  const message = id === 0 ? `there is no leader${shardSuffix}` : `node ${id} is the leader${shardSuffix}`;
+  const isOtherNode = id !== 0 && id !== localId;
+  return new EraftError('ERAFT_NOT_LEADER', message, isOtherNode ? { leader } : {});
 }

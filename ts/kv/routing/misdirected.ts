@@ -1,7 +1,7 @@
 import { EraftError } from '../../base/errors.js';
 import { readNeighbor } from '../../proto/frame.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 
 // SAFETY: a request is rejected without consulting the log if its shard has split since the sender read the shard map.
 // Claim:   a request does not wait for a group that has lost its quorum when its keys have moved to a healthy group.
@@ -12,8 +12,8 @@ import type { Pending } from '../pending.js';
 // shard id that this check compares.
 // Tested:  test/scenarios/shards/old-maps.test.ts
 /** Rejects a request that was routed with an outdated shard map. Returns false if the route matches this node's map. */
-export function refuseMisdirected(context: KvContext, frame: Uint8Array, pending: Pending): boolean {
-  if (!context.host.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
+export function rejectIfStaleRoute(context: KvContext, frame: Uint8Array, pending: PendingRequest): boolean {
+  if (!context.multiRaft.shardMap.hasSplit(pending.group, readNeighbor(frame))) return false;
   context.reject(pending, new EraftError('ERAFT_NOT_HERE', `shard ${pending.group} has been split. Refresh the shard map`));
   return true;
 }

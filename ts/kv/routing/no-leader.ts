@@ -3,62 +3,62 @@ import type { MultiRaft } from '../../host/host.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 
-interface Around {
-  readonly host: MultiRaft<Pending>;
+interface NodeView {
+  readonly multiRaft: MultiRaft<PendingRequest>;
   readonly network: Network;
-  readonly replica: ReplicaId;
+  readonly nodeId: ReplicaId;
 }
 
 /**
  * Explains why this node knows no leader for a group, for use in timeout errors. Returns undefined if a leader is
  * known.
  */
-export function whyNoLeader(
-  around: Around,
-  { id: group, raft }: Pick<RaftDriver<Pending>, 'id' | 'raft'>,
+export function explainNoLeader(
+  nodeView: NodeView,
+  { id: group, raft }: Pick<RaftDriver<PendingRequest>, 'id' | 'raft'>,
 ): string | undefined {
-  const { host, network, replica } = around;
+  const { multiRaft, network, nodeId } = nodeView;
   const { leader, conf } = raft;
   if (leader !== 0) return undefined;
-  if (host.problem !== '') return `this node has no leader: ${host.problem}`;
-  const isThere = (id: ReplicaId): boolean => nodeOf(id) === replica || network.connected(nodeOf(id));
-  const away = conf.electors.filter((id) => !isThere(id)).map(nodeOf);
-  const missing = away.map((id) => named(id, around)).join(' and ');
-  if (conf.verdict(isThere) !== 'won') {
+  if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;
+  const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
+  const unreachable = conf.electors.filter((id) => !isReachable(id)).map(nodeOf);
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, nodeView)).join(' and ');
+  if (conf.verdict(isReachable) !== 'won') {
     const { length } = conf.voters;
-    const majority = Math.floor(length / 2) + 1;
-    const isFirst = group === host.group.id;
-    const what = isFirst ? 'there is no leader' : `shard ${group} has no leader`;
-    const rescue =
-      host.shardMap.find(group)?.system === true
+    const quorum = Math.floor(length / 2) + 1;
+    const isMetaGroup = group === multiRaft.group.id;
+    const problem = isMetaGroup ? 'there is no leader' : `shard ${group} has no leader`;
+    const recoveryCommand =
+      multiRaft.shardMap.find(group)?.system === true
         ? 'run eraft backup while the shards are still available, then eraft restore'
         : 'run eraft recover';
-    const advice = isFirst
-      ? `Start the unreachable nodes. Only if a majority is permanently lost, ${rescue}`
+    const advice = isMetaGroup
+      ? `Start the unreachable nodes. Only if a majority is permanently lost, ${recoveryCommand}`
       : 'Start the unreachable nodes. Shards that still have a quorum are not affected';
-    return `${what}: a quorum needs ${majority} of ${length} nodes, but this node cannot reach ${missing}. ${advice}`;
+    return `${problem}: a quorum needs ${quorum} of ${length} nodes, but this node cannot reach ${unreachableList}. ${advice}`;
   }
-  if (host.membership.state === 'blank' && away.length > 0) {
-    return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${missing}`;
+  if (multiRaft.membership.state === 'blank' && unreachable.length > 0) {
+    return `there is no leader yet: a new cluster forms only when all its nodes are running, but this node cannot reach ${unreachableList}`;
   }
-  if (away.length === 0) return 'there is no leader yet: an election is in progress';
-  return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${missing}`;
+  if (unreachable.length === 0) return 'there is no leader yet: an election is in progress';
+  return `this node has no leader: an election is in progress, or the leader is unreachable. This node cannot reach ${unreachableList}`;
 }
 
 /** Like `explainNoLeader`, for a shard that has no local replica. Uses the shard map. */
-export function whyNoneElsewhere(around: Around, group: number): string | undefined {
-  const { leader = 0, nodes = [] } = around.host.shardMap.find(group) ?? {};
+export function explainNoRemoteLeader(nodeView: NodeView, group: number): string | undefined {
+  const { leader = 0, nodes = [] } = nodeView.multiRaft.shardMap.find(group) ?? {};
   if (leader !== 0) return undefined;
-  const away = nodes.filter((id) => id !== around.replica && !around.network.connected(id));
-  if (away.length === 0) return `this node does not know the leader of shard ${group}`;
-  const missing = away.map((id) => named(id, around)).join(' and ');
-  return `shard ${group} has no leader: this node cannot reach ${missing}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
+  const unreachable = nodes.filter((id) => id !== nodeView.nodeId && !nodeView.network.connected(id));
+  if (unreachable.length === 0) return `this node does not know the leader of shard ${group}`;
+  const unreachableList = unreachable.map((id) => describeUnreachableNode(id, nodeView)).join(' and ');
+  return `shard ${group} has no leader: this node cannot reach ${unreachableList}. Start the unreachable nodes. Shards that still have a quorum are not affected`;
 }
 
-function named(id: ReplicaId, { host }: Around): string {
-  const { ms, wasConnected } = host.disconnectedFor(id);
-  const since = wasConnected ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
-  return `node ${id} (${host.peers.get(id)?.error?.reason ?? host.membership.addressOf(id)}; ${since})`;
+function describeUnreachableNode(id: ReplicaId, { multiRaft }: NodeView): string {
+  const { ms, wasConnected } = multiRaft.disconnectedFor(id);
+  const duration = wasConnected ? `unreachable for ${Math.round(ms / 1_000)} s` : 'never reached since this node started';
+  return `node ${id} (${multiRaft.peers.get(id)?.error?.reason ?? multiRaft.membership.addressOf(id)}; ${duration})`;
 }

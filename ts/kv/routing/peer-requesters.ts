@@ -4,7 +4,7 @@ import { type Room, SMALL_ANSWER_BYTES } from '../../base/room.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
-import type { Reader, Requester } from '../requester.js';
+import type { ResponseSink, Requester } from '../requester.js';
 
 /**
  * Above this many queued bytes, only small responses are sent to a peer, because Raft messages share the same queue.
@@ -13,67 +13,67 @@ const UNSENT_BYTES_MAX = 4 * MiB;
 
 export class PeerRequesters {
   readonly #context: KvContext;
-  readonly #onRoom: () => void;
-  readonly #readers = new Map<number, PeerReader>();
+  readonly #onCapacity: () => void;
+  readonly #sinks = new Map<number, PeerSink>();
 
   /** @param onCapacity - Called when a large response has been sent, which frees send capacity. */
-  constructor(context: KvContext, onRoom: () => void) {
+  constructor(context: KvContext, onCapacity: () => void) {
     this.#context = context;
-    this.#onRoom = onRoom;
+    this.#onCapacity = onCapacity;
   }
 
   /** @param forwardId - The id that `node` assigned to the forwarded request. */
-  requester(node: number, request: number): Requester {
-    const reader = this.#readers.get(node) ?? new PeerReader(this.#context, node, this.#onRoom);
-    this.#readers.set(node, reader);
-    return new PeerRequester(reader, request);
+  create(node: number, forwardId: number): Requester {
+    const sink = this.#sinks.get(node) ?? new PeerSink(this.#context, node, this.#onCapacity);
+    this.#sinks.set(node, sink);
+    return new PeerRequester(sink, forwardId);
   }
 }
 
 /** The sink for all requests that one peer has forwarded. Their responses share one connection. */
-class PeerReader implements Reader {
+class PeerSink implements ResponseSink {
   readonly node: number;
   readonly #context: KvContext;
-  readonly #onRoom: () => void;
+  readonly #onCapacity: () => void;
 
-  constructor(context: KvContext, node: number, onRoom: () => void) {
+  constructor(context: KvContext, node: number, onCapacity: () => void) {
     this.#context = context;
     this.node = node;
-    this.#onRoom = onRoom;
+    this.#onCapacity = onCapacity;
   }
 
   get alive(): boolean {
     return this.#context.network.connected(this.node);
   }
 
-  get room(): Room {
+  get sendCapacity(): Room {
     return this.#context.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
   }
 
-  answer(request: number, frame: Uint8Array): void {
-    const { network, host } = this.#context;
+  sendResponse(forwardId: number, frame: Uint8Array): void {
+    const { network, multiRaft } = this.#context;
     const copy = copySlice(frame, 0, frame.length);
-    const head = encodeForward(PEER_FRAME.forwardReply, { request, deadlineMs: 0 }, copy);
-    network.send(this.node, head, [copy], frame.length > SMALL_ANSWER_BYTES ? this.#onRoom : undefined);
-    host.requestNetworkFlush();
+    const head = encodeForward(PEER_FRAME.forwardReply, { request: forwardId, deadlineMs: 0 }, copy);
+    network.send(this.node, head, [copy], frame.length > SMALL_ANSWER_BYTES ? this.#onCapacity : undefined);
+    multiRaft.requestNetworkFlush();
   }
 }
 
 /** The requester of one forwarded request. */
 export class PeerRequester implements Requester {
-  readonly reader: PeerReader;
-  readonly #request: number;
+  readonly sink: PeerSink;
+  readonly #forwardId: number;
 
-  constructor(reader: PeerReader, request: number) {
-    this.reader = reader;
-    this.#request = request;
+  constructor(sink: PeerSink, forwardId: number) {
+    this.sink = sink;
+    this.#forwardId = forwardId;
   }
 
   get alive(): boolean {
-    return this.reader.alive;
+    return this.sink.alive;
   }
 
   reply(frame: Uint8Array): void {
-    this.reader.answer(this.#request, frame);
+    this.sink.sendResponse(this.#forwardId, frame);
   }
 }

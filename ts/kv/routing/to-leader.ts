@@ -2,9 +2,9 @@ import type { RaftDriver } from '../../host/group.js';
 import { replicaOnNode } from '../../host/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 import type { Shard } from '../shard.js';
-import type { Forwards } from './forwards.js';
+import type { Forwarder } from './forwards.js';
 import { PeerRequester } from './peer-requesters.js';
 
 // SAFETY: requests that were forwarded to a replica that is no longer the leader.
@@ -14,36 +14,36 @@ import { PeerRequester } from './peer-requesters.js';
 //          request from a node without a replica is forwarded once more, by a node that has one.
 // Tested:  test/kv/hand-over.test.ts
 /** Brings a request to the leader of a group that has a local replica. */
-export class ToLeader {
+export class LeaderDispatcher {
   readonly #context: KvContext;
-  readonly #forwards: Forwards;
+  readonly #forwarder: Forwarder;
 
-  constructor(context: KvContext, forwards: Forwards) {
+  constructor(context: KvContext, forwarder: Forwarder) {
     this.#context = context;
-    this.#forwards = forwards;
+    this.#forwarder = forwarder;
   }
 
   /**
    * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
    * during a leadership transfer, the request is queued.
    */
-  pass(frame: Uint8Array, pending: Pending, { group, waiting, hints }: Shard, here: () => void): void {
-    const { raft } = group;
-    const foreign = pending.isForeign;
-    const waits = !foreign && !waiting.isEmpty; // never overtake queued requests
-    if (waits || raft.successor !== 0) waiting.take(frame, pending);
-    else if (raft.role === 'leader') here();
-    else if (foreign && !this.#reachesHeir(group) && !isOfStranger(group, pending)) this.#context.notLeader(pending);
-    else if (raft.leader !== 0 && this.#forwards.take(frame, pending, nodeOf(raft.leader))) {
-      if (!foreign) hints.tell(pending.from);
-    } else waiting.take(frame, pending);
+  dispatch(frame: Uint8Array, pending: PendingRequest, { replica, leaderWaitQueue, leaderHints }: Shard, handleLocally: () => void): void {
+    const { raft } = replica;
+    const isLeaderOnly = pending.isLeaderOnly;
+    const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
+    if (mustQueue || raft.successor !== 0) leaderWaitQueue.enqueue(frame, pending);
+    else if (raft.role === 'leader') handleLocally();
+    else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending)) this.#context.rejectNotLeader(pending);
+    else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
+      if (!isLeaderOnly) leaderHints.sendHintOnce(pending.requester);
+    } else leaderWaitQueue.enqueue(frame, pending);
   }
 
   /**
    * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
    * node instead of waiting here.
    */
-  #reachesHeir({ raft }: RaftDriver<Pending>): boolean {
+  #canReachTransferee({ raft }: RaftDriver<PendingRequest>): boolean {
     return raft.hasHandedOver && this.#context.network.connected(nodeOf(raft.leader || raft.heir));
   }
 }
@@ -51,6 +51,6 @@ export class ToLeader {
 /**
  * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
  */
-function isOfStranger({ conf }: RaftDriver<Pending>, { from }: Pending): boolean {
-  return from instanceof PeerRequester && replicaOnNode(conf, from.reader.node) === 0;
+function isFromNonMember({ conf }: RaftDriver<PendingRequest>, { requester }: PendingRequest): boolean {
+  return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
 }

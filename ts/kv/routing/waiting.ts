@@ -1,75 +1,75 @@
 import { EraftError } from '../../base/errors.js';
 import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
-import type { Gauge, Pending } from '../pending.js';
-import { refuseMisdirected } from './misdirected.js';
+import type { RequestBudget, PendingRequest } from '../pending.js';
+import { rejectIfStaleRoute } from './misdirected.js';
 
-interface Kept {
+interface QueuedRequest {
   readonly frame: Uint8Array;
-  readonly pending: Pending;
+  readonly pending: PendingRequest;
 }
 
 /** A FIFO queue of requests that wait until their group has a known and reachable leader. */
-export class WaitingForLeader {
-  readonly #gauge: Gauge;
+export class LeaderWaitQueue {
+  readonly #budget: RequestBudget;
   readonly #context: KvContext;
-  #frames: Kept[] = [];
+  #requests: QueuedRequest[] = [];
 
-  readonly #expect: () => void;
+  readonly #onEnqueue: () => void;
 
   /**
    * @param budget - The node-wide budget for requests that wait for a leader.
    * @param onEnqueue - Called when a request is queued. The owner must then call `sweep` and `release` periodically
    *   until the queue is empty.
    */
-  constructor(context: KvContext, gauge: Gauge, expect: () => void = () => undefined) {
+  constructor(context: KvContext, budget: RequestBudget, onEnqueue: () => void = () => undefined) {
     this.#context = context;
-    this.#gauge = gauge;
-    this.#expect = expect;
+    this.#budget = budget;
+    this.#onEnqueue = onEnqueue;
   }
 
   get isEmpty(): boolean {
-    return this.#frames.length === 0;
+    return this.#requests.length === 0;
   }
 
   /** Queues a copy of `frame`, or rejects the request if the budget is exhausted. */
-  take(frame: Uint8Array, pending: Pending): void {
-    if (!this.#gauge.admits(frame.length)) {
+  enqueue(frame: Uint8Array, pending: PendingRequest): void {
+    if (!this.#budget.hasCapacityFor(frame.length)) {
       const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
       this.#context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
       return;
     }
-    pending.charge(this.#gauge, frame.length);
-    this.#frames.push({ frame: copySlice(frame, 0, frame.length), pending });
-    this.#expect();
+    pending.charge(this.#budget, frame.length);
+    this.#requests.push({ frame: copySlice(frame, 0, frame.length), pending });
+    this.#onEnqueue();
   }
 
   /**
    * Passes the pending requests to `dispatch` in order. If `dispatch` queues one again, the remaining requests stay
    * queued after it.
    */
-  release(dispatch: (frame: Uint8Array, pending: Pending) => void): void {
-    const frames = this.#frames;
-    this.#frames = [];
-    for (const [i, { frame, pending }] of frames.entries()) {
-      if (pending.abandoned()) continue;
-      pending.discharge(); // otherwise its own charge could stop it from being queued again
+  release(dispatch: (frame: Uint8Array, pending: PendingRequest) => void): void {
+    const requests = this.#requests;
+    this.#requests = [];
+    for (const [i, { frame, pending }] of requests.entries()) {
+      if (pending.releaseIfAbandoned()) continue;
+      pending.releaseBudget(); // otherwise its own charge could stop it from being queued again
       dispatch(frame, pending);
-      if (this.#frames.length === 0) continue;
-      this.#frames = this.#frames.concat(frames.slice(i + 1));
+      if (this.#requests.length === 0) continue;
+      this.#requests = this.#requests.concat(requests.slice(i + 1));
       return;
     }
   }
 
   /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
   sweep(): void {
-    const isOpen = ({ pending }: Kept): boolean => !pending.abandoned();
-    for (const { frame, pending } of this.#frames.filter(isOpen)) refuseMisdirected(this.#context, frame, pending);
-    this.#frames = this.#frames.filter(isOpen);
+    const isPending = ({ pending }: QueuedRequest): boolean => !pending.releaseIfAbandoned();
+    for (const { frame, pending } of this.#requests.filter(isPending)) rejectIfStaleRoute(this.#context, frame, pending);
+    this.#requests = this.#requests.filter(isPending);
   }
 
-  failAll(error: (inDoubt: boolean) => EraftError): void {
-    for (const { pending } of this.#frames) pending.fail(error(false));
-    this.#frames = [];
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    for (const { pending } of this.#requests) pending.fail(makeError(false));
+    this.#requests = [];
   }
 }

@@ -1,58 +1,58 @@
-import type { Meter, Span } from './meter.js';
-import { FAR, middleOf, type Verdict } from './middle.js';
+import type { LoadMeter, KeySpan } from './meter.js';
+import { MAX_DEVIATION, findSplitKey, type SplitDecision } from './middle.js';
 
 /**
  * The number of periods for which the load must exceed the limit: one to detect it, one to choose a split key, and one
  * to verify that key.
  */
-export const PERIODS = 3;
+export const LOAD_PERIODS = 3;
 const SAMPLE_MIN = 16;
 /**
  * The largest fraction of operations that may span the split key. A cross-shard transaction costs as much as several
  * single-shard ones.
  */
-const CROSSING_MAX = 0.1;
+const CROSS_SHARD_FRACTION_MAX = 0.1;
 
 /** Measures one shard's load in periods, and decides whether and where to split it. */
-export class ByLoad {
-  readonly #meter: Meter;
-  readonly #has: (key: string) => boolean;
-  #since: number;
-  #operations: number;
-  #earlier: readonly Span[] = [];
+export class LoadSplitCheck {
+  readonly #meter: LoadMeter;
+  readonly #containsKey: (key: string) => boolean;
+  #periodStart: number;
+  #operationsAtPeriodStart: number;
+  #previousSample: readonly KeySpan[] = [];
 
   /** @param containsKey - Returns whether a key belongs to the shard. */
-  constructor(meter: Meter, has: (key: string) => boolean, now: number) {
+  constructor(meter: LoadMeter, containsKey: (key: string) => boolean, now: number) {
     this.#meter = meter;
-    this.#has = has;
-    this.#since = now;
-    this.#operations = meter.operations;
-    meter.take();
+    this.#containsKey = containsKey;
+    this.#periodStart = now;
+    this.#operationsAtPeriodStart = meter.operations;
+    meter.finishSample();
   }
 
-  get since(): number {
-    return this.#since;
+  get periodStart(): number {
+    return this.#periodStart;
   }
 
   /**
    * Ends the current period. Returns null if the load is within `limit` operations per second, or has not exceeded it
    * for long enough.
    */
-  judge(now: number, limit: number): Verdict | null {
-    const count = this.#meter.operations - this.#operations;
-    const isOver = 1_000 * count > limit * (now - this.#since);
-    const earlier = this.#earlier;
-    const later = this.#meter.take().flatMap((span) => {
+  endPeriod(now: number, limit: number): SplitDecision | null {
+    const count = this.#meter.operations - this.#operationsAtPeriodStart;
+    const isOverLimit = 1_000 * count > limit * (now - this.#periodStart);
+    const previousSample = this.#previousSample;
+    const currentSample = this.#meter.finishSample().flatMap((span) => {
       // a transaction may include keys of other shards
-      const [least, greatest = least] = [span.least, span.greatest].filter(this.#has);
-      return least === undefined || greatest === undefined ? [] : { least, greatest };
+      const [minKey, maxKey = minKey] = [span.minKey, span.maxKey].filter(this.#containsKey);
+      return minKey === undefined || maxKey === undefined ? [] : { minKey, maxKey };
     });
-    this.#since = now;
-    this.#operations += count;
-    this.#earlier = isOver ? later : [];
-    if (!isOver) return null;
-    this.#meter.sample(count);
-    return Math.min(earlier.length, later.length) < SAMPLE_MIN ? null : verdictOf(earlier, later);
+    this.#periodStart = now;
+    this.#operationsAtPeriodStart += count;
+    this.#previousSample = isOverLimit ? currentSample : [];
+    if (!isOverLimit) return null;
+    this.#meter.startSample(count);
+    return Math.min(previousSample.length, currentSample.length) < SAMPLE_MIN ? null : chooseSplitKey(previousSample, currentSample);
   }
 }
 
@@ -60,20 +60,20 @@ export class ByLoad {
  * Chooses a split key from one sample, and verifies that it also divides the next sample evenly. A single sample always
  * has a median, even if the hot range moves.
  */
-function verdictOf(earlier: readonly Span[], later: readonly Span[]): Verdict {
-  const keys = earlier.flatMap(({ least, greatest }) => [least, greatest]).sort();
-  const key = middleOf(keys.map((each) => ({ key: each, weight: 1 })));
+function chooseSplitKey(previousSample: readonly KeySpan[], currentSample: readonly KeySpan[]): SplitDecision {
+  const keys = previousSample.flatMap(({ minKey, maxKey }) => [minKey, maxKey]).sort();
+  const key = findSplitKey(keys.map((sampledKey) => ({ key: sampledKey, weight: 1 })));
   if (key === undefined)
     return {
-      why: 'most of the load is on one key or one scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
+      reason: 'most of the load is on one key or one scanned range. Spread it over several keys, or use stale reads if it is mostly reads',
     };
-  const below = later.filter(({ greatest }) => greatest < key).length / later.length;
-  const above = later.filter(({ least }) => least >= key).length / later.length;
-  if (1 - below - above > CROSSING_MAX)
-    return { why: 'many transactions would span both halves. Give keys that change together a common prefix' };
-  if (Math.abs(below - above) > 2 * FAR)
+  const fractionBelow = currentSample.filter(({ maxKey }) => maxKey < key).length / currentSample.length;
+  const fractionAbove = currentSample.filter(({ minKey }) => minKey >= key).length / currentSample.length;
+  if (1 - fractionBelow - fractionAbove > CROSS_SHARD_FRACTION_MAX)
+    return { reason: 'many transactions would span both halves. Give keys that change together a common prefix' };
+  if (Math.abs(fractionBelow - fractionAbove) > 2 * MAX_DEVIATION)
     return {
-      why: 'the hot range moves through the key space, so one half would receive all of the load. Do not start keys with a timestamp or a counter',
+      reason: 'the hot range moves through the key space, so one half would receive all of the load. Do not start keys with a timestamp or a counter',
     };
   return { key };
 }

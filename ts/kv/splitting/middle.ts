@@ -1,14 +1,14 @@
-export interface Weighted {
+export interface WeightedKey {
   readonly key: string;
   readonly weight: number;
 }
 
 /** The decision for a shard that exceeds a limit: a split key, or the reason why it cannot be split. */
-export type Verdict = { readonly key: string } | { readonly why: string };
+export type SplitDecision = { readonly key: string } | { readonly reason: string };
 
 /** The preferred and the maximum distance of a split key from the median, as fractions of the total weight. */
-const NEAR = 0.1;
-export const FAR = 0.25;
+const PREFERRED_DEVIATION = 0.1;
+export const MAX_DEVIATION = 0.25;
 
 /**
  * Returns the shortest split key near the weighted median that has keys on both sides. Returns undefined if a single
@@ -19,20 +19,20 @@ export const FAR = 0.25;
  *
  * @param keys - Non-empty keys in ascending order.
  */
-export function middleOf(keys: readonly Weighted[]): string | undefined {
+export function findSplitKey(keys: readonly WeightedKey[]): string | undefined {
   const total = keys.reduce((sum, { weight }) => sum + weight, 0);
-  let before = 0;
-  const gaps = keys.flatMap(({ key, weight }, i) => {
-    before += weight;
+  let weightSoFar = 0;
+  const candidates = keys.flatMap(({ key, weight }, i) => {
+    weightSoFar += weight;
     const next = keys[i + 1]?.key ?? key;
-    return next === key ? [] : { key: between(key, next), off: Math.abs(before / total - 0.5) };
+    return next === key ? [] : { key: shortestSeparator(key, next), deviation: Math.abs(weightSoFar / total - 0.5) };
   });
-  gaps.sort((a, b) => a.key.length - b.key.length || a.off - b.off);
-  return (gaps.find(({ off }) => off <= NEAR) ?? gaps.find(({ off }) => off <= FAR))?.key;
+  candidates.sort((a, b) => a.key.length - b.key.length || a.deviation - b.deviation);
+  return (candidates.find(({ deviation }) => deviation <= PREFERRED_DEVIATION) ?? candidates.find(({ deviation }) => deviation <= MAX_DEVIATION))?.key;
 }
 
-function between(less: string, greater: string): string {
-  let same = 0;
-  while (less[same] === greater[same]) same++;
-  return greater.slice(0, same + 1);
+function shortestSeparator(lower: string, upper: string): string {
+  let commonLength = 0;
+  while (lower[commonLength] === upper[commonLength]) commonLength++;
+  return upper.slice(0, commonLength + 1);
 }

@@ -8,69 +8,69 @@
 import type { BlockedSplit } from '../../proto/splitting.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
-import { Growth } from './growth.js';
+import { ShardSplitMonitor } from './growth.js';
 
 /** How many times each shard is checked within `splitAfterMs`. */
-const LOOKS = 30;
-const OF_TICK_MAX = 16;
-const UNSPLIT_MAX = 32;
+const CHECKS_PER_SPLIT_DELAY = 30;
+const CHECKS_PER_TICK_MAX = 16;
+const BLOCKED_SPLITS_LISTED_MAX = 32;
 
 /** Checks the shards that this node leads, round-robin. */
-export class Splitter {
+export class AutoSplitter {
   readonly #context: KvContext;
   readonly #shards: ReadonlyMap<number, Shard>;
-  readonly #growths = new WeakMap<Shard, Growth>();
+  readonly #monitors = new WeakMap<Shard, ShardSplitMonitor>();
   /**
    * The shards that need a size scan. Evenly filled shards become due together, so they are scanned one at a time. The
    * first one is being scanned.
    */
-  readonly #toWeigh = new Set<Growth>();
-  #round: Shard[] = [];
-  #roundAt: number;
+  readonly #sizeScanQueue = new Set<ShardSplitMonitor>();
+  #uncheckedShards: Shard[] = [];
+  #passStartedAt: number;
 
   constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
     this.#context = context;
     this.#shards = shards;
-    this.#roundAt = context.clock.now();
+    this.#passStartedAt = context.clock.now();
   }
 
   /** The shards that exceed a limit but cannot be split, for the status. The list is truncated. */
-  get unsplit(): readonly BlockedSplit[] {
-    const growths = [...this.#shards.values()].map((shard) => this.#growths.get(shard));
-    return growths.flatMap((growth) => (growth?.holds ? [...growth.unsplit] : [])).slice(0, UNSPLIT_MAX);
+  get blockedSplits(): readonly BlockedSplit[] {
+    const monitors = [...this.#shards.values()].map((shard) => this.#monitors.get(shard));
+    return monitors.flatMap((monitor) => (monitor?.isValid ? [...monitor.blockedSplits] : [])).slice(0, BLOCKED_SPLITS_LISTED_MAX);
   }
 
   tick(now: number): void {
-    if (this.#round.length === 0) {
-      if (now - this.#roundAt < this.#context.limits.splitAfterMs / LOOKS) return;
-      this.#roundAt = now;
-      this.#round = [...this.#shards.values()].filter(({ group }) => group.isEstablishedLeader);
+    if (this.#uncheckedShards.length === 0) {
+      if (now - this.#passStartedAt < this.#context.limits.splitAfterMs / CHECKS_PER_SPLIT_DELAY) return;
+      this.#passStartedAt = now;
+      this.#uncheckedShards = [...this.#shards.values()].filter(({ replica }) => replica.isEstablishedLeader);
     }
-    for (const shard of this.#round.splice(-OF_TICK_MAX)) this.#look(shard, now);
+    for (const shard of this.#uncheckedShards.splice(-CHECKS_PER_TICK_MAX)) this.#checkShard(shard, now);
   }
 
-  #look(shard: Shard, now: number): void {
-    const place = this.#context.machine.keyRange(shard.group.id);
-    if (place === null || place.system) return;
-    const known = this.#growths.get(shard);
-    const growth = known?.holds ? known : new Growth(this.#context, shard, place);
-    this.#growths.set(shard, growth);
-    if (!growth.holds) return;
-    void this.#attend(growth, growth.lookAtLoad(now));
-    if (!growth.lookAtSize(now, place.bytes) || this.#toWeigh.has(growth)) return;
-    if (this.#toWeigh.add(growth).size === 1) void this.#weighAll();
+  #checkShard(shard: Shard, now: number): void {
+    const descriptor = this.#context.stateMachine.keyRange(shard.replica.id);
+    if (descriptor === null || descriptor.system) return;
+    const existing = this.#monitors.get(shard);
+    const monitor = existing?.isValid ? existing : new ShardSplitMonitor(this.#context, shard, descriptor);
+    this.#monitors.set(shard, monitor);
+    if (!monitor.isValid) return;
+    void this.#logFailure(monitor, monitor.checkLoad(now));
+    if (!monitor.isSizeScanDue(now, descriptor.bytes) || this.#sizeScanQueue.has(monitor)) return;
+    if (this.#sizeScanQueue.add(monitor).size === 1) void this.#runSizeScans();
   }
 
-  async #weighAll(): Promise<void> {
-    for (const growth of this.#toWeigh) {
-      await this.#attend(growth, growth.weigh());
-      this.#toWeigh.delete(growth);
+  async #runSizeScans(): Promise<void> {
+    for (const monitor of this.#sizeScanQueue) {
+      await this.#logFailure(monitor, monitor.scanSize());
+      this.#sizeScanQueue.delete(monitor);
     }
   }
 
-  #attend(growth: Growth, work: Promise<void>): Promise<void> {
+  #logFailure(monitor: ShardSplitMonitor, work: Promise<void>): Promise<void> {
     return work.catch((error: unknown) => {
-      if (growth.holds) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
+      if (monitor.isValid) this.#context.logger.warn('cannot measure a shard for automatic splitting', { error });
     });
   }
 }

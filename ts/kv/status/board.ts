@@ -8,31 +8,31 @@ import { worstOf } from '../../tls/status.js';
 import type { PeerError } from '../../transport/trouble.js';
 import type { Requester } from '../requester.js';
 import type { KvServiceOptions } from '../service-options.js';
-import { shardList, shardsHere } from './shard-list.js';
-import { type ClusterStatus, type PeerStatus, type NodeRole, type ReplicaStatus, unreachable } from './status.js';
+import { listShards, countLocalShards } from './shard-list.js';
+import { type ClusterStatus, type PeerStatus, type NodeRole, type NodeStatus, unreachableNodeStatus } from './status.js';
 
-const NOTHING = new Uint8Array(0);
+const EMPTY_BYTES = new Uint8Array(0);
 
-type OfShards = () => Pick<ReplicaStatus, 'blockedSplits' | 'blockedTransactions'>;
+type ShardProblemsProvider = () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
 
 /** Sends a request to a peer. Returns false if the peer is unreachable. */
-export type Ask = (frame: Uint8Array, from: Requester, to: ReplicaId, deadlineMs: number) => boolean;
+export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number) => boolean;
 
 /** Builds this node's status, and collects the status of its peers. */
-export class StatusBoard {
+export class StatusCollector {
   /** Returns the fields that a listener adds to the status. */
-  more: () => object = () => ({});
-  readonly #o: KvServiceOptions;
-  readonly #ask: Ask;
-  readonly #ofShards: OfShards;
+  extraFields: () => object = () => ({});
+  readonly #options: KvServiceOptions;
+  readonly #sendToPeer: SendToPeer;
+  readonly #shardProblems: ShardProblemsProvider;
   #failed = false;
-  #down = false;
-  #asking: { readonly by: number; readonly answer: Promise<ClusterStatus> } | null = null;
+  #isStorageClosed = false;
+  #inFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
 
-  constructor(options: KvServiceOptions, ofShards: OfShards, ask: Ask) {
-    this.#ofShards = ofShards;
-    this.#o = options;
-    this.#ask = ask;
+  constructor(options: KvServiceOptions, shardProblems: ShardProblemsProvider, sendToPeer: SendToPeer) {
+    this.#shardProblems = shardProblems;
+    this.#options = options;
+    this.#sendToPeer = sendToPeer;
   }
 
   onFailed(): void {
@@ -40,62 +40,62 @@ export class StatusBoard {
   }
 
   /** Called when the storage engine can no longer be queried. */
-  onDown(): void {
-    this.#down = true;
+  onStorageClosed(): void {
+    this.#isStorageClosed = true;
   }
 
   get role(): NodeRole {
-    const { host } = this.#o;
+    const { multiRaft } = this.#options;
     if (this.#failed) return 'failed';
-    const { membershipState } = host;
+    const { membershipState } = multiRaft;
     if (membershipState !== 'member') return membershipState === 'stranger' ? 'unknown' : membershipState;
-    return host.group.raft.role;
+    return multiRaft.group.raft.role;
   }
 
-  own(): ReplicaStatus {
-    const { host, machine, replica, version } = this.#o;
-    const { raft, applier } = host.group;
-    const { logBytes, storeBytes, diskFull } = host.progress;
-    const snapshot = this.#down ? null : host.snapshots.latest;
-    const { statusNote } = host;
+  localStatus(): NodeStatus {
+    const { multiRaft, stateMachine, nodeId, version } = this.#options;
+    const { raft, applier } = multiRaft.group;
+    const { logBytes, storeBytes, diskFull } = multiRaft.progress;
+    const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
+    const { statusNote } = multiRaft;
     const problem = statusNote === '' ? {} : { problem: statusNote };
     return {
-      id: replica,
-      address: host.clientAddressOf(replica),
+      id: nodeId,
+      address: multiRaft.clientAddressOf(nodeId),
       reachable: true,
       role: this.role,
-      peerAddress: host.membership.addressOf(replica),
+      peerAddress: multiRaft.membership.addressOf(nodeId),
       term: raft.term,
       leader: raft.leader,
       commitIndex: raft.commit,
       appliedIndex: applier.applied,
       lastIndex: raft.lastIndex,
       firstIndex: raft.firstIndex,
-      revision: this.#down ? 0 : machine.revision(host.group.id),
+      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.group.id),
       logBytes,
       storeBytes,
       snapshotBytes: snapshot?.bytes ?? 0,
       snapshotIndex: snapshot?.index ?? 0,
-      installing: host.groups.some((group) => group.raft.installing),
+      installing: multiRaft.groups.some((group) => group.raft.installing),
       diskFull,
-      ...(this.#down ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : shardsHere(host, machine)),
-      uid: host.membership.uid,
+      ...(this.#isStorageClosed ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(multiRaft, stateMachine)),
+      uid: multiRaft.membership.uid,
       version,
-      featureLevelMax: highestOf(host.membership.build.levels).number,
+      featureLevelMax: highestOf(multiRaft.membership.build.levels).number,
       ...problem,
-      ...worstOf(this.#o.certificates),
-      ...(this.#o.users.auth && { auth: true }),
-      ...this.more(),
-      peers: this.#peers(),
+      ...worstOf(this.#options.certificates),
+      ...(this.#options.users.auth && { auth: true }),
+      ...this.extraFields(),
+      peers: this.#peerStatuses(),
     };
   }
 
   /** Returns the local status plus vital signs and shard problems, as it appears in the cluster status. */
-  measured(): ReplicaStatus {
-    const vitals = this.#down ? undefined : this.#o.vitals?.read();
-    const { blockedSplits = [], blockedTransactions = [] } = this.#down ? {} : this.#ofShards();
+  detailedStatus(): NodeStatus {
+    const vitals = this.#isStorageClosed ? undefined : this.#options.vitals?.read();
+    const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#shardProblems();
     return {
-      ...this.own(),
+      ...this.localStatus(),
       ...(blockedSplits.length > 0 && { blockedSplits }),
       ...(blockedTransactions.length > 0 && { blockedTransactions }),
       ...(vitals && { vitals }),
@@ -106,61 +106,61 @@ export class StatusBoard {
    * Returns the cluster status. Concurrent callers share one collection, unless it could finish after the caller's
    * timeout.
    */
-  cluster(timeoutMs: number): Promise<ClusterStatus> {
-    const by = this.#o.clock.now() + timeoutMs;
-    if (this.#asking === null || this.#asking.by > by) {
-      const asking = { by, answer: this.#askAll(timeoutMs) };
-      this.#asking = asking;
-      void asking.answer.finally(() => {
-        if (this.#asking === asking) this.#asking = null;
+  clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+    const deadline = this.#options.clock.now() + timeoutMs;
+    if (this.#inFlight === null || this.#inFlight.deadline > deadline) {
+      const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
+      this.#inFlight = collection;
+      void collection.result.finally(() => {
+        if (this.#inFlight === collection) this.#inFlight = null;
       });
     }
-    return this.#asking.answer;
+    return this.#inFlight.result;
   }
 
   /** Returns the status of every node, sorted by node id. */
-  async replicas(timeoutMs: number): Promise<ReplicaStatus[]> {
-    const { host, replica } = this.#o;
-    const others = host.membership.ids.filter((id) => id !== replica);
-    const replies = await Promise.all(others.map((id) => this.#withClock(id, timeoutMs)));
-    return [this.measured(), ...replies].sort((a, b) => a.id - b.id);
+  async nodeStatuses(timeoutMs: number): Promise<NodeStatus[]> {
+    const { multiRaft, nodeId } = this.#options;
+    const others = multiRaft.membership.ids.filter((id) => id !== nodeId);
+    const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));
+    return [this.detailedStatus(), ...replies].sort((a, b) => a.id - b.id);
   }
 
-  async #askAll(timeoutMs: number): Promise<ClusterStatus> {
-    const { host, replica } = this.#o;
-    const replicas = await this.replicas(timeoutMs);
-    const { leader } = host.group.raft;
-    const { clusterId, conf } = host.membership;
-    const isSplit = host.shardMap.find(host.group.id)?.system === true;
-    const shards = isSplit ? shardList(host.shardMap) : {};
+  async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+    const { multiRaft, nodeId } = this.#options;
+    const nodes = await this.nodeStatuses(timeoutMs);
+    const { leader } = multiRaft.group.raft;
+    const { clusterId, conf } = multiRaft.membership;
+    const isSplit = multiRaft.shardMap.find(multiRaft.group.id)?.system === true;
+    const shards = isSplit ? listShards(multiRaft.shardMap) : {};
     const { learners } = confStateOf(conf);
     return {
       clusterId,
       leader: leader === 0 ? null : leader,
-      answeredBy: replica,
+      answeredBy: nodeId,
       featureLevel: conf.level.number,
-      replicas,
+      nodes,
       learners,
       ...shards,
       splitLimits: effectiveSplitLimits(conf.splitLimits),
     };
   }
 
-  #peers(): PeerStatus[] {
-    const { host, replica, network } = this.#o;
-    const progress = new Map(host.group.raft.progress().map((p) => [p.id, p]));
-    return host.membership.ids
-      .filter((id) => id !== replica)
+  #peerStatuses(): PeerStatus[] {
+    const { multiRaft, nodeId, network } = this.#options;
+    const progress = new Map(multiRaft.group.raft.progress().map((entry) => [entry.id, entry]));
+    return multiRaft.membership.ids
+      .filter((id) => id !== nodeId)
       .map((id) => {
-        const trouble = host.peers.get(id)?.error ?? null;
-        const seen = progress.get(id);
+        const peerError = multiRaft.peers.get(id)?.error ?? null;
+        const peerProgress = progress.get(id);
         return {
           id,
-          address: host.membership.addressOf(id),
+          address: multiRaft.membership.addressOf(id),
           connected: network.connected(id),
-          uid: host.membership.uidOf(id) ?? null,
-          ...(trouble === null ? {} : troubleWith(trouble)),
-          ...(seen === undefined ? {} : { match: seen.match, replicationState: seen.state, beyondRetention: seen.outrun }),
+          uid: multiRaft.membership.uidOf(id) ?? null,
+          ...(peerError === null ? {} : peerErrorFields(peerError)),
+          ...(peerProgress === undefined ? {} : { match: peerProgress.match, replicationState: peerProgress.state, beyondRetention: peerProgress.outrun }),
         };
       });
   }
@@ -169,39 +169,39 @@ export class StatusBoard {
    * Fetches a peer's status, and estimates its clock skew. The peer read its clock between request and response, so
    * only the distance from that interval counts as skew. Network delay therefore causes no false alarm.
    */
-  async #withClock(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
-    const { vitals } = this.#o;
-    const askedMs = vitals?.timeMs ?? 0;
-    const status = await this.#statusOf(id, timeoutMs);
-    const itsMs = status.vitals?.timeMs;
-    if (vitals === undefined || itsMs === undefined) return status;
-    return { ...status, clockAheadMs: itsMs - Math.min(Math.max(itsMs, askedMs), vitals.timeMs) };
+  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+    const { vitals } = this.#options;
+    const sentAtMs = vitals?.timeMs ?? 0;
+    const status = await this.#fetchStatus(id, timeoutMs);
+    const peerTimeMs = status.vitals?.timeMs;
+    if (vitals === undefined || peerTimeMs === undefined) return status;
+    return { ...status, clockAheadMs: peerTimeMs - Math.min(Math.max(peerTimeMs, sentAtMs), vitals.timeMs) };
   }
 
-  #statusOf(id: ReplicaId, timeoutMs: number): Promise<ReplicaStatus> {
-    const { host } = this.#o;
-    const silent = unreachable(id, host.clientAddressOf(id), host.membership.addressOf(id));
+  #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+    const { multiRaft } = this.#options;
+    const unreachableStatus = unreachableNodeStatus(id, multiRaft.clientAddressOf(id), multiRaft.membership.addressOf(id));
     return new Promise((resolve) => {
-      const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? read(frame, silent) : silent);
-      const asked = this.#ask(
-        encodeFrame(FRAME.status, host.group.id, 0, 0, NOTHING),
+      const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
+      const isSent = this.#sendToPeer(
+        encodeFrame(FRAME.status, multiRaft.group.id, 0, 0, EMPTY_BYTES),
         { alive: true, reply },
         id,
         timeoutMs,
       );
-      if (!asked) resolve(silent);
+      if (!isSent) resolve(unreachableStatus);
     });
   }
 }
 
-function troubleWith({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
+function peerErrorFields({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
   return source === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
 }
 
-function read(frame: Uint8Array, otherwise: ReplicaStatus): ReplicaStatus {
+function decodeNodeStatus(frame: Uint8Array, fallback: NodeStatus): NodeStatus {
   try {
-    return (JSON.parse(decodeStatusReply(frameBody(frame))) as ReplicaStatus | null) ?? otherwise;
+    return (JSON.parse(decodeStatusReply(frameBody(frame))) as NodeStatus | null) ?? fallback;
   } catch {
-    return otherwise;
+    return fallback;
   }
 }

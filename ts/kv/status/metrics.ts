@@ -62,12 +62,12 @@ export class Counters {
   readRounds = 0;
   scans = 0;
   forwarded = 0;
-  forwardedIn = 0;
+  forwardsReceived = 0;
   readonly rejected: Partial<Record<ErrorCode, number>> = {};
   readonly commitSeconds = new Histogram(SECONDS_BOUNDS);
   readonly batchCommands = new Histogram(COUNT_BOUNDS);
 
-  reject(code: ErrorCode): void {
+  countRejection(code: ErrorCode): void {
     this.rejected[code] = (this.rejected[code] ?? 0) + 1;
   }
 }
@@ -107,7 +107,7 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly logDamaged: 0 | 1;
   readonly syncPendingSeconds: number;
   /** Cumulative: the time that the event loop has spent busy polling. */
-  readonly polledSeconds: number;
+  readonly busyPollSeconds: number;
   /**
    * Cumulative: the log entries proposed on this node. The next three fields count their batches, commands and bytes.
    */
@@ -116,19 +116,19 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
   readonly proposedCommands: number;
   readonly proposedBytes: number;
   /** Cumulative since the process started, as are the following counts up to `rejected`. */
-  readonly committedRecords: number;
-  readonly appliedRecords: number;
+  readonly committedEntries: number;
+  readonly appliedEntries: number;
   readonly leaderChanges: number;
   readonly reads: number;
   readonly readKeys: number;
   readonly readRounds: number;
   readonly scans: number;
   readonly forwarded: number;
-  readonly forwardedIn: number;
+  readonly forwardsReceived: number;
   readonly rejected: Readonly<Partial<Record<ErrorCode, number>>>;
   readonly proposalsInFlight: number;
   /** The two-phase commit steps in flight. The cross-shard batches themselves count in `proposalsInFlight`. */
-  readonly loanStepsInFlight: number;
+  readonly txnStepsInFlight: number;
   readonly readsWaiting: number;
   /** The watches and lock waiters on this node. A watch counts once for each of its shards. */
   readonly watchers: number;
@@ -147,5 +147,5 @@ export interface MetricsSnapshot extends SnapshotCounts, Pick<Vitals, 'files' | 
 /** The gauges that count the service's pending requests. */
 export type Gauges = Pick<
   MetricsSnapshot,
-  'proposalsInFlight' | 'loanStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
+  'proposalsInFlight' | 'txnStepsInFlight' | 'readsWaiting' | 'watchers' | 'framesWaitingForLeader' | 'forwardsPending'
 >;

@@ -4,26 +4,26 @@ import type { Atlas } from '../../cluster/atlas.js';
 import type { MultiRaft } from '../../host/host.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { Pending } from '../pending.js';
+import type { PendingRequest } from '../pending.js';
 
 /**
  * Limits the shard list, so that the status fits in one frame. In JSON a key byte takes up to six bytes, and a shard's
  * other fields about 200.
  */
 const LIST_BYTES_MAX = 2 * MiB;
-const shownBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
+const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
 /** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
-export function shardList(atlas: Atlas): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
-  const { shards } = atlas.map;
+export function listShards(shardMap: Atlas): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
+  const { shards } = shardMap.map;
   const listed: ShardStatus[] = [];
   let bytes = 0;
   for (const [i, { start, group }] of shards.entries()) {
-    const facts = atlas.find(group);
-    bytes += shownBytes(start);
+    const descriptor = shardMap.find(group);
+    bytes += estimateJsonBytes(start);
     if (bytes > LIST_BYTES_MAX) break;
-    if (facts === undefined) continue;
-    const { nodes, learners, leader, bytes: size, origin = null } = facts;
+    if (descriptor === undefined) continue;
+    const { nodes, learners, leader, bytes: size, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
       ...{ id: group, start: jsonBytes(start), end: end === undefined ? null : jsonBytes(end) },
@@ -34,35 +34,35 @@ export function shardList(atlas: Atlas): { readonly shards: readonly ShardStatus
   return { shards: listed, shardCount: shards.length };
 }
 
-export interface ShardsHere {
+export interface LocalShardCounts {
   readonly shardsHeld: number;
   readonly shardsLed: number;
   readonly shardsBehind: number;
 }
 
 /** A replica counts as lagging if it has more unapplied committed entries than this. */
-const LAG = 100;
+const APPLY_LAG_MAX = 100;
 
 /**
  * Counts the shards that this node holds, leads, and lags behind in. After the first split, the meta group no longer
  * counts as a shard that it holds.
  */
-export function shardsHere(host: MultiRaft<Pending>, machine: StateMachine): ShardsHere {
-  const first = host.group.id;
-  const held = host.groups.filter(
-    ({ id, applier }) => applier.applied > 0 && (id !== first || machine.keyRange(id)?.system === false),
+export function countLocalShards(multiRaft: MultiRaft<PendingRequest>, stateMachine: StateMachine): LocalShardCounts {
+  const metaGroup = multiRaft.group.id;
+  const initialized = multiRaft.groups.filter(
+    ({ id, applier }) => applier.applied > 0 && (id !== metaGroup || stateMachine.keyRange(id)?.system === false),
   );
-  const late = host.groups.filter(({ id, raft, applier }) => {
+  const lagging = multiRaft.groups.filter(({ id, raft, applier }) => {
     return (
       raft.leader === 0 ||
       raft.installing ||
-      raft.commit - applier.applied > LAG ||
-      (id !== first && applier.applied === 0)
+      raft.commit - applier.applied > APPLY_LAG_MAX ||
+      (id !== metaGroup && applier.applied === 0)
     );
   });
   return {
-    shardsHeld: held.length,
-    shardsLed: held.filter(({ raft }) => raft.role === 'leader').length,
-    shardsBehind: late.length,
+    shardsHeld: initialized.length,
+    shardsLed: initialized.filter(({ raft }) => raft.role === 'leader').length,
+    shardsBehind: lagging.length,
   };
 }

@@ -9,7 +9,7 @@ export type { PeerStatus, NodeRole };
 /**
  * The status of one node. For an unreachable node, only the id, the addresses, `reachable` and `role` are meaningful.
  */
-export interface ReplicaStatus {
+export interface NodeStatus {
   readonly id: ReplicaId;
   /** The node's client address. */
   readonly address: string;
@@ -55,7 +55,7 @@ export interface ReplicaStatus {
   readonly vitals?: Vitals;
   readonly clockAheadMs?: number;
   /** Newer nodes may report additional fields. */
-  readonly [more: string]: unknown;
+  readonly [field: string]: unknown;
 }
 
 export interface ClusterStatus {
@@ -64,7 +64,7 @@ export interface ClusterStatus {
   readonly leader: ReplicaId | null;
   readonly answeredBy?: ReplicaId;
   readonly featureLevel: number;
-  readonly replicas: readonly ReplicaStatus[];
+  readonly nodes: readonly NodeStatus[];
   /** The ids of the nodes that do not vote. */
   readonly learners?: readonly ReplicaId[];
   /** Present only after the first split. */
@@ -73,11 +73,11 @@ export interface ClusterStatus {
   readonly splitLimits?: SplitLimits;
 }
 
-export function unreachable(id: ReplicaId, address: string, peerAddress: string): ReplicaStatus {
+export function unreachableNodeStatus(id: ReplicaId, address: string, peerAddress: string): NodeStatus {
   const indexes = { term: 0, leader: 0, commitIndex: 0, appliedIndex: 0, lastIndex: 0, firstIndex: 0, revision: 0 };
   const sizes = { logBytes: 0, storeBytes: 0, snapshotBytes: 0, snapshotIndex: 0, installing: false, diskFull: false };
   const shards = { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 };
-  const who = {
+  const identity = {
     id,
     address,
     peerAddress,
@@ -87,5 +87,5 @@ export function unreachable(id: ReplicaId, address: string, peerAddress: string)
     version: '',
     featureLevelMax: 0,
   } as const;
-  return { ...who, ...indexes, ...sizes, ...shards, peers: [] };
+  return { ...identity, ...indexes, ...sizes, ...shards, peers: [] };
 }

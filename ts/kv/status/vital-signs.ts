@@ -6,36 +6,36 @@ import type { FollowerLag, Vitals } from '../../proto/vitals.js';
 import type { Storage } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
 
-const MARK_EVERY_MS = 60_000;
+const SAMPLE_INTERVAL_MS = 60_000;
 /** The window over which fsync latency and elections are reported. */
-const RECENT_MS = 5 * MARK_EVERY_MS;
+const RECENT_WINDOW_MS = 5 * SAMPLE_INTERVAL_MS;
 const RECENT_SYNCS_MIN = 10;
-const LOOK_EVERY_MS = 4_000;
+const RESOURCE_POLL_MS = 4_000;
 const LAGS_MAX = 64;
 
-interface Mark {
+interface CounterSample {
   readonly at: number;
   readonly term: number;
   readonly syncCount: number;
   readonly syncMicros: number;
 }
 
-interface Measured extends Pick<KvContext, 'host' | 'clock' | 'counters'> {
+interface VitalSignsDeps extends Pick<KvContext, 'multiRaft' | 'clock' | 'counters'> {
   readonly storage: Storage;
   readonly dir: string;
 }
 
 export class VitalSigns {
-  readonly #o: Measured;
+  readonly #deps: VitalSignsDeps;
   readonly #startedAt: number;
-  readonly #startedMs = Date.now();
-  #marks: Mark[] = [];
-  #machine: Pick<Vitals, 'files' | 'disk'> = {};
-  #nextLookAt = 0;
+  readonly #startedUnixMs = Date.now();
+  #samples: CounterSample[] = [];
+  #resourceUsage: Pick<Vitals, 'files' | 'disk'> = {};
+  #nextPollAt = 0;
 
-  constructor(measured: Measured) {
-    this.#o = measured;
-    this.#startedAt = measured.clock.now();
+  constructor(deps: VitalSignsDeps) {
+    this.#deps = deps;
+    this.#startedAt = deps.clock.now();
   }
 
   get timeMs(): number {
@@ -44,46 +44,46 @@ export class VitalSigns {
 
   /** Returns the current measurements. The storage engine must be open. */
   read(): Vitals {
-    const { host, clock, counters, storage } = this.#o;
+    const { multiRaft, clock, counters, storage } = this.#deps;
     const { syncCount, syncMicros } = storage.stats();
-    const now = { at: clock.now(), term: host.group.raft.term, syncCount, syncMicros };
-    const before = this.#mark(now);
-    const since = syncCount - before.syncCount >= RECENT_SYNCS_MIN ? before : { syncCount: 0, syncMicros: 0 };
-    const syncs = syncCount - since.syncCount;
+    const now = { at: clock.now(), term: multiRaft.group.raft.term, syncCount, syncMicros };
+    const oldestSample = this.#recordSample(now);
+    const baseline = syncCount - oldestSample.syncCount >= RECENT_SYNCS_MIN ? oldestSample : { syncCount: 0, syncMicros: 0 };
+    const syncs = syncCount - baseline.syncCount;
     const { bounds, counts } = counters.commitSeconds.snapshot();
     return {
       timeMs: this.timeMs,
-      startedMs: this.#startedMs,
+      startedMs: this.#startedUnixMs,
       uptimeMs: Math.round(now.at - this.#startedAt),
       writes: counters.proposedCommands,
       reads: counters.readKeys + counters.scans,
       writeSeconds: { bounds, counts },
-      syncMs: Math.round((syncMicros - since.syncMicros) / Math.max(1, syncs)) / 1000,
+      syncMs: Math.round((syncMicros - baseline.syncMicros) / Math.max(1, syncs)) / 1000,
       syncs,
-      syncPendingMs: Math.round(host.progress.syncPendingMicros / 1000),
-      elections: now.term - before.term,
-      receiving: host.problem === '' && host.statusNote !== '',
-      lags: this.#lags(),
-      ...this.machine(),
+      syncPendingMs: Math.round(multiRaft.progress.syncPendingMicros / 1000),
+      elections: now.term - oldestSample.term,
+      receiving: multiRaft.problem === '' && multiRaft.statusNote !== '',
+      lags: this.#followerLags(),
+      ...this.resourceUsage(),
     };
   }
 
   /** Returns the open file count and disk space from the last poll, and starts a new poll if one is due. */
-  machine(): Pick<Vitals, 'files' | 'disk'> {
-    if (this.#o.clock.now() >= this.#nextLookAt) void this.#lookAtMachine();
-    return this.#machine;
+  resourceUsage(): Pick<Vitals, 'files' | 'disk'> {
+    if (this.#deps.clock.now() >= this.#nextPollAt) void this.#pollResourceUsage();
+    return this.#resourceUsage;
   }
 
   /** Records `now` if a sample is due. Returns the oldest sample within the recent window. */
-  #mark(now: Mark): Mark {
-    this.#marks = this.#marks.filter(({ at }) => now.at - at <= RECENT_MS);
-    if (this.#marks.every(({ at }) => now.at - at >= MARK_EVERY_MS)) this.#marks.push(now);
-    return this.#marks[0] ?? now;
+  #recordSample(now: CounterSample): CounterSample {
+    this.#samples = this.#samples.filter(({ at }) => now.at - at <= RECENT_WINDOW_MS);
+    if (this.#samples.every(({ at }) => now.at - at >= SAMPLE_INTERVAL_MS)) this.#samples.push(now);
+    return this.#samples[0] ?? now;
   }
 
-  #lags(): FollowerLag[] {
+  #followerLags(): FollowerLag[] {
     const lags: FollowerLag[] = [];
-    for (const { id: shard, raft } of this.#o.host.groups) {
+    for (const { id: shard, raft } of this.#deps.multiRaft.groups) {
       for (const { id, match, state } of raft.progress()) {
         const snapshot = state === 'snapshot';
         // A match index of zero means that the follower has not responded yet, so its lag is unknown.
@@ -98,12 +98,12 @@ export class VitalSigns {
    * Refreshes the values in the background, so that a status request never waits for the disk. Only one poll runs at a
    * time, so a hung disk blocks only one thread.
    */
-  async #lookAtMachine(): Promise<void> {
-    this.#nextLookAt = Number.POSITIVE_INFINITY;
-    const unknown = (): undefined => undefined;
-    const [files, disk] = await Promise.all([openFiles().catch(unknown), spaceOf(this.#o.dir).catch(unknown)]);
-    this.#machine = { files, disk };
-    this.#nextLookAt = this.#o.clock.now() + LOOK_EVERY_MS;
+  async #pollResourceUsage(): Promise<void> {
+    this.#nextPollAt = Number.POSITIVE_INFINITY;
+    const ignoreError = (): undefined => undefined;
+    const [files, disk] = await Promise.all([openFiles().catch(ignoreError), diskSpaceOf(this.#deps.dir).catch(ignoreError)]);
+    this.#resourceUsage = { files, disk };
+    this.#nextPollAt = this.#deps.clock.now() + RESOURCE_POLL_MS;
   }
 }
 
@@ -112,7 +112,7 @@ async function openFiles(): Promise<Vitals['files']> {
   return limit === undefined ? undefined : { open: (await readdir('/proc/self/fd')).length, max: Number(limit) };
 }
 
-async function spaceOf(dir: string): Promise<Vitals['disk']> {
+async function diskSpaceOf(dir: string): Promise<Vitals['disk']> {
   const { bavail, blocks, bsize } = await statfs(dir);
   return { freeBytes: bavail * bsize, bytes: blocks * bsize };
 }

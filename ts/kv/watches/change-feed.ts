@@ -8,14 +8,14 @@ import { COMMAND, SMALLEST_KEY, encodeSingleCommand } from '../../proto/command-
 import { frameBody } from '../../proto/frame.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
-import type { Gauge, Pending } from '../pending.js';
-import { Round } from '../reads/round.js';
-import { type ReadServing, stateRefusal } from '../reads/serving.js';
-import { NOBODY } from '../requester.js';
-import { type Watcher, Watchers } from './watchers.js';
+import type { RequestBudget, PendingRequest } from '../pending.js';
+import { ReadRound } from '../reads/round.js';
+import { type ReadExecutor, checkLocalReadsAllowed } from '../reads/serving.js';
+import { DISCARD_RESPONSE } from '../requester.js';
+import { type Watcher, WatcherSet } from './watchers.js';
 
 /** How often the feed proposes a command that keeps the group's change log enabled. */
-const KEEP_EVERY_MS = LIMITS.historyMs / 10;
+const RETENTION_RENEW_MS = LIMITS.historyMs / 10;
 /** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
 const SWEEP_BYTES = LIMITS.historyBytesMax / 16;
@@ -23,17 +23,17 @@ const SWEEP_BYTES = LIMITS.historyBytesMax / 16;
  * A watcher that has advanced this far without a match is sent its new position. Its old position would soon be
  * discarded, so it could not resume on another replica.
  */
-const TELL_BYTES = LIMITS.historyBytesMax / 2;
+const PROGRESS_NOTIFY_BYTES = LIMITS.historyBytesMax / 2;
 /** Watchers within this distance of the most advanced watcher are scanned together with it. */
-const NEAR_BYTES = 256 * KiB;
+const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
  * While watchers are waiting, committed entries are applied immediately. The next apply is then delayed by 1 ms, plus 1
  * ms for each multiple of this many bytes of changes.
  */
-const BYTES_PER_MS = 4 * KiB;
+const APPLY_DELAY_BYTES_PER_MS = 4 * KiB;
 
-const OPEN = new Uint8Array(0);
-const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, nextUnsentKey: OPEN, kinds: 0xff, pageBytes: 128 * KiB };
+const UNBOUNDED = new Uint8Array(0);
+const ALL_KEYS = { cluster: '', first: UNBOUNDED, end: UNBOUNDED, nextUnsentKey: UNBOUNDED, kinds: 0xff, pageBytes: 128 * KiB };
 
 /**
  * Serves watches from one group's change log, as far as the local replica has applied it.
@@ -43,33 +43,33 @@ const ALL_KEYS = { cluster: '', first: OPEN, end: OPEN, nextUnsentKey: OPEN, kin
  */
 export class ChangeFeed {
   readonly #context: KvContext;
-  readonly #group: RaftDriver<Pending>;
-  readonly #serving: ReadServing;
-  readonly #gauge: Gauge;
-  readonly #watchers = new Watchers();
+  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #readExecutor: ReadExecutor;
+  readonly #budget: RequestBudget;
+  readonly #watchers = new WatcherSet();
   /** The end of the change log at the last scan, when the applied index was at least `#scannedAppliedIndex`. */
-  #last = 0;
-  #seen = -1;
-  #isLooking = false;
-  #looks = 0;
-  #wasLed = true;
-  #sweptAt = 0;
-  #keptAt = Number.NEGATIVE_INFINITY;
-  #sweeper: Timer | null = null;
-  #pause: Timer | null = null;
-  #pausedAt = 0;
+  #endPosition = 0;
+  #scannedAppliedIndex = -1;
+  #isScanning = false;
+  #scanCount = 0;
+  #hadLeader = true;
+  #lastSweepPosition = 0;
+  #retentionRenewedAt = Number.NEGATIVE_INFINITY;
+  #sweepTimer: Timer | null = null;
+  #applyCooldown: Timer | null = null;
+  #lastApplyPosition = 0;
 
   /** @param budget - The node-wide budget for watchers. */
-  constructor(context: KvContext, group: RaftDriver<Pending>, serving: ReadServing, gauge: Gauge) {
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
     this.#context = context;
-    this.#group = group;
-    this.#serving = serving;
-    this.#gauge = gauge;
+    this.#replica = replica;
+    this.#readExecutor = readExecutor;
+    this.#budget = budget;
   }
 
   /** True if this follower cannot apply entries because its disk is full or stalled, while its leader continues. */
-  get isStuck(): boolean {
-    const { health, role, leader } = this.#group.raft;
+  get isStalled(): boolean {
+    const { health, role, leader } = this.#replica.raft;
     return isUnhealthy(health) && role !== 'leader' && leader !== 0;
   }
 
@@ -78,119 +78,119 @@ export class ChangeFeed {
    *
    * @throws EraftError if the request is rejected.
    */
-  take(request: ChangeRequest, pending: Pending): void {
-    const refusal = stateRefusal(this.#context.host);
-    if (refusal !== null) throw refusal;
+  handle(request: ChangeRequest, pending: PendingRequest): void {
+    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (identityError !== null) throw identityError;
     const bytes = request.first.length + request.end.length + request.nextUnsentKey.length;
-    if (!this.#gauge.admits(bytes))
+    if (!this.#budget.hasCapacityFor(bytes))
       throw new EraftError(
         'ERAFT_OVERLOADED',
-        `too many watchers on this node (${this.#gauge.frames}). Retry later`,
+        `too many watchers on this node (${this.#budget.frames}). Retry later`,
       );
-    pending.charge(this.#gauge, bytes);
+    pending.charge(this.#budget, bytes);
     if (request.longPoll && request.nextUnsentKey.length === 0) this.#watchers.add(request, pending);
-    else this.#serve(request, pending);
-    this.#keep();
-    this.#hurry();
-    this.#look();
-    this.#sweepLater();
+    else this.#servePage(request, pending);
+    this.#renewRetention();
+    this.#requestApply();
+    this.#scanChanges();
+    this.#scheduleSweep();
   }
 
   /** Called in each turn of the replica. */
   onApplied(): void {
     if (this.#watchers.isEmpty) return;
-    this.#hurry();
-    this.#look();
+    this.#requestApply();
+    this.#scanChanges();
   }
 
-  failAll(error: (inDoubt: boolean) => EraftError): void {
-    this.#sweeper?.cancel();
-    this.#pause?.cancel();
-    this.#fail(this.#watchers.all, error(false));
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    this.#sweepTimer?.cancel();
+    this.#applyCooldown?.cancel();
+    this.#fail(this.#watchers.all, makeError(false));
   }
 
-  #serve(request: ChangeRequest, pending: Pending): void {
-    const { host } = this.#context;
-    const round = new Round(this.#group, host.bufferPool, 0);
-    round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onViewLost: null });
-    this.#serving.add(round);
-    host.requestTurn();
+  #servePage(request: ChangeRequest, pending: PendingRequest): void {
+    const { multiRaft } = this.#context;
+    const round = new ReadRound(this.#replica, multiRaft.bufferPool, 0);
+    round.scans.push({ pending, body: frameBody(encodeChangeRequest(request)), onSnapshotMissing: null });
+    this.#readExecutor.add(round);
+    multiRaft.requestTurn();
   }
 
-  #keep(): void {
-    const { clock, machine } = this.#context;
-    if (clock.now() - this.#keptAt < KEEP_EVERY_MS) return;
-    this.#keptAt = clock.now();
-    const { id } = this.#group;
-    const place = machine.keyRange(id);
-    if (place === null || place.system) return;
-    this.#context.ask(encodeSingleCommand(id, COMMAND.retainChanges, place.start.length > 0 ? place.start : SMALLEST_KEY), NOBODY);
+  #renewRetention(): void {
+    const { clock, stateMachine } = this.#context;
+    if (clock.now() - this.#retentionRenewedAt < RETENTION_RENEW_MS) return;
+    this.#retentionRenewedAt = clock.now();
+    const { id } = this.#replica;
+    const descriptor = stateMachine.keyRange(id);
+    if (descriptor === null || descriptor.system) return;
+    this.#context.submit(encodeSingleCommand(id, COMMAND.retainChanges, descriptor.start.length > 0 ? descriptor.start : SMALLEST_KEY), DISCARD_RESPONSE);
   }
 
   /** Requests an apply of the committed entries. A cooldown keeps apply batches large under load. */
-  #hurry(): void {
-    if (this.#pause !== null || this.#group.applier.isIdle) return;
+  #requestApply(): void {
+    if (this.#applyCooldown !== null || this.#replica.applier.isIdle) return;
     const { clock, limits } = this.#context;
-    const ms = Math.min(1 + (this.#last - this.#pausedAt) / BYTES_PER_MS, limits.applyIdleMs);
-    this.#pausedAt = this.#last;
-    this.#pause = clock.after(ms, () => {
-      this.#pause = null;
-      if (!this.#watchers.isEmpty) this.#hurry();
+    const cooldownMs = Math.min(1 + (this.#endPosition - this.#lastApplyPosition) / APPLY_DELAY_BYTES_PER_MS, limits.applyIdleMs);
+    this.#lastApplyPosition = this.#endPosition;
+    this.#applyCooldown = clock.after(cooldownMs, () => {
+      this.#applyCooldown = null;
+      if (!this.#watchers.isEmpty) this.#requestApply();
     });
-    this.#group.applyNow();
-    this.#group.schedule();
+    this.#replica.applyNow();
+    this.#replica.schedule();
   }
 
   /** Reads the keys of one page of changes, for all watchers positioned within it. Only one scan runs at a time. */
-  #look(): void {
-    if (this.#isLooking || this.#group.isStopped) return;
-    const { id: group, applier } = this.#group;
+  #scanChanges(): void {
+    if (this.#isScanning || this.#replica.isStopped) return;
+    const { id: group, applier } = this.#replica;
     const { applied } = applier;
-    const position = this.#next(applied !== this.#seen);
+    const position = this.#nextScanPosition(applied !== this.#scannedAppliedIndex);
     if (position === Number.POSITIVE_INFINITY) return;
-    const { machine, host } = this.#context;
-    this.#isLooking = true;
-    this.#looks += 1;
-    const tag = host.tags.register((status, bytes, start, end) => {
+    const { stateMachine, multiRaft } = this.#context;
+    this.#isScanning = true;
+    this.#scanCount += 1;
+    const tag = multiRaft.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onPage(body, applied);
-      else this.#fail(this.#watchers.at(position), new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', `${body}`));
-      this.#isLooking = false;
-      this.#look();
+      else this.#fail(this.#watchers.atPosition(position), new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', `${body}`));
+      this.#isScanning = false;
+      this.#scanChanges();
     });
     const request = { ...ALL_KEYS, group, position, keysOnly: true, longPoll: false };
-    machine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
+    stateMachine.readChanges(group, tag, frameBody(encodeChangeRequest(request)));
   }
 
   /**
    * Returns the position to scan next, or Infinity if there is none. Scans alternate between the oldest and the newest
    * watchers, so that a watcher that is catching up does not delay the others.
    */
-  #next(mayHaveGrown: boolean): number {
+  #nextScanPosition(mayHaveGrown: boolean): number {
     const positions = [...this.#watchers.positions];
-    const open = positions.filter((at) => at < this.#last || (mayHaveGrown && at === this.#last));
-    if (open.length === 0) return mayHaveGrown ? lowest(positions) : Number.POSITIVE_INFINITY;
-    const from = this.#looks % 2 === 0 ? 0 : open.reduce((a, b) => Math.max(a, b)) - NEAR_BYTES;
-    return lowest(open.filter((at) => at >= from));
+    const unscanned = positions.filter((position) => position < this.#endPosition || (mayHaveGrown && position === this.#endPosition));
+    if (unscanned.length === 0) return mayHaveGrown ? lowest(positions) : Number.POSITIVE_INFINITY;
+    const minPosition = this.#scanCount % 2 === 0 ? 0 : unscanned.reduce((a, b) => Math.max(a, b)) - HEAD_WINDOW_BYTES;
+    return lowest(unscanned.filter((position) => position >= minPosition));
   }
 
   #onPage(body: Buffer, applied: number): void {
-    const { endPosition } = this.#watchers.walk(body, ({ request, pending }, position) =>
-      this.#serve({ ...request, position }, pending),
+    const { endPosition } = this.#watchers.advanceThrough(body, ({ request, pending }, position) =>
+      this.#servePage({ ...request, position }, pending),
     );
-    if (this.#seen < 0) this.#pausedAt = endPosition;
-    this.#last = endPosition;
-    this.#seen = applied;
-    if (endPosition - this.#sweptAt >= SWEEP_BYTES) this.#sweep();
+    if (this.#scannedAppliedIndex < 0) this.#lastApplyPosition = endPosition;
+    this.#endPosition = endPosition;
+    this.#scannedAppliedIndex = applied;
+    if (endPosition - this.#lastSweepPosition >= SWEEP_BYTES) this.#sweep();
   }
 
-  #sweepLater(): void {
+  #scheduleSweep(): void {
     if (this.#watchers.isEmpty) return;
-    this.#sweeper ??= this.#context.clock.after(SWEEP_MS, () => {
-      this.#sweeper = null;
-      this.#sendAway();
+    this.#sweepTimer ??= this.#context.clock.after(SWEEP_MS, () => {
+      this.#sweepTimer = null;
+      this.#redirectIfIsolated();
       this.#sweep();
-      this.#sweepLater();
+      this.#scheduleSweep();
     });
   }
 
@@ -198,13 +198,13 @@ export class ChangeFeed {
    * Redirects watchers to another node if this replica receives no changes, because it has no leader or its disk is
    * stalled. Otherwise they would wrongly conclude that nothing has changed.
    */
-  #sendAway(): void {
-    const { role, leader } = this.#group.raft;
+  #redirectIfIsolated(): void {
+    const { role, leader } = this.#replica.raft;
     // A follower that receives from its leader but cannot respond gets no new entries either.
-    const isLed = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
-    const isSilent = this.isStuck || !(isLed || this.#wasLed);
-    if (isSilent) for (const { pending } of this.#watchers.all) this.#context.notLeader(pending);
-    this.#wasLed = isLed;
+    const hasLeader = role === 'leader' || (leader !== 0 && this.#context.network.connected(nodeOf(leader)));
+    const isIsolated = this.isStalled || !(hasLeader || this.#hadLeader);
+    if (isIsolated) for (const { pending } of this.#watchers.all) this.#context.rejectNotLeader(pending);
+    this.#hadLeader = hasLeader;
   }
 
   /**
@@ -212,13 +212,13 @@ export class ChangeFeed {
    * or have advanced far.
    */
   #sweep(): void {
-    const soon = this.#context.clock.now() + 2 * SWEEP_MS;
-    this.#sweptAt = this.#last;
+    const nearDeadline = this.#context.clock.now() + 2 * SWEEP_MS;
+    this.#lastSweepPosition = this.#endPosition;
     for (const watcher of this.#watchers.all) {
-      const { pending, request, party } = watcher;
-      if (!pending.abandoned() && pending.deadline > soon && party.position - request.position < TELL_BYTES) continue;
+      const { pending, request, cohort } = watcher;
+      if (!pending.releaseIfAbandoned() && pending.deadline > nearDeadline && cohort.position - request.position < PROGRESS_NOTIFY_BYTES) continue;
       this.#watchers.delete(watcher);
-      pending.reply(encodeNoChanges(party.position, pending.group, pending.request));
+      pending.reply(encodeNoChanges(cohort.position, pending.group, pending.requestId));
     }
   }
 

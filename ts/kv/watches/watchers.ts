@@ -1,20 +1,20 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
-import type { Pending } from '../pending.js';
-import { BEHIND_ALL, type Ranged, RangeIndex } from './range-index.js';
-import { Stems } from './stems.js';
+import type { PendingRequest } from '../pending.js';
+import { UNBOUNDED_END, type Interval, RangeIndex } from './range-index.js';
+import { PrefixFilter } from './stems.js';
 
 /** A request that waits for a change. */
-export interface Watcher extends Ranged {
+export interface Watcher extends Interval {
   readonly request: ChangeRequest;
-  readonly pending: Pending;
-  party: Party;
+  readonly pending: PendingRequest;
+  cohort: Cohort;
 }
 
 /**
  * The watchers that are at the same position in the change log. They advance together, at the cost of a single update.
  */
-interface Party {
+interface Cohort {
   position: number;
   readonly members: Set<Watcher>;
 }
@@ -26,47 +26,47 @@ interface Party {
 // Assumes: the page is unfiltered, so it contains the changes of every kind and key.
 // Tested:  test/kv/watchers.test.ts
 /** The waiting watchers of one group, indexed by key range and by position in the change log. */
-export class Watchers {
+export class WatcherSet {
   /** Keyed by position. */
-  readonly #parties = new Map<number, Party>();
+  readonly #cohorts = new Map<number, Cohort>();
   readonly #index = new RangeIndex<Watcher>();
-  readonly #stems = new Stems();
-  #count = 0;
+  readonly #prefixFilter = new PrefixFilter();
+  #lastId = 0;
 
   get isEmpty(): boolean {
-    return this.#parties.size === 0;
+    return this.#cohorts.size === 0;
   }
 
   get all(): Watcher[] {
-    return [...this.#parties.values()].flatMap(({ members }) => [...members]);
+    return [...this.#cohorts.values()].flatMap(({ members }) => [...members]);
   }
 
   /** The positions at which watchers are waiting. */
   get positions(): Iterable<number> {
-    return this.#parties.keys();
+    return this.#cohorts.keys();
   }
 
-  at(position: number): Watcher[] {
-    return [...(this.#parties.get(position)?.members ?? [])];
+  atPosition(position: number): Watcher[] {
+    return [...(this.#cohorts.get(position)?.members ?? [])];
   }
 
-  add(request: ChangeRequest, pending: Pending): void {
+  add(request: ChangeRequest, pending: PendingRequest): void {
     const { position } = request;
-    const party = this.#parties.get(position) ?? { position, members: new Set() };
-    const [first, end] = [toLatin1(request.first), toLatin1(request.end) || BEHIND_ALL];
-    const watcher = { first, end, id: ++this.#count, request, pending, party };
-    this.#parties.set(position, party);
-    party.members.add(watcher);
+    const cohort = this.#cohorts.get(position) ?? { position, members: new Set() };
+    const [first, end] = [toLatin1(request.first), toLatin1(request.end) || UNBOUNDED_END];
+    const watcher = { first, end, id: ++this.#lastId, request, pending, cohort };
+    this.#cohorts.set(position, cohort);
+    cohort.members.add(watcher);
     this.#index.add(watcher);
-    this.#stems.add(watcher);
+    this.#prefixFilter.add(watcher);
   }
 
   delete(watcher: Watcher): void {
-    const { party } = watcher;
-    if (!party.members.delete(watcher)) return;
+    const { cohort } = watcher;
+    if (!cohort.members.delete(watcher)) return;
     this.#index.delete(watcher);
-    this.#stems.delete(watcher);
-    if (party.members.size === 0 && this.#parties.get(party.position) === party) this.#parties.delete(party.position);
+    this.#prefixFilter.delete(watcher);
+    if (cohort.members.size === 0 && this.#cohorts.get(cohort.position) === cohort) this.#cohorts.delete(cohort.position);
   }
 
   /**
@@ -76,43 +76,43 @@ export class Watchers {
    * @param onChange - Called for each watcher that matches the change at `position`, after it has been removed. Must
    *   not add watchers.
    */
-  walk(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
+  advanceThrough(body: Buffer, onChange: (watcher: Watcher, position: number) => void): ChangeReader {
     const page = new ChangeReader(body);
-    let party: Party = { position: 0, members: new Set() };
-    const found: Watcher[] = [];
+    let cohort: Cohort = { position: 0, members: new Set() };
+    const matches: Watcher[] = [];
     while (page.next()) {
       const { kind, position } = page;
-      party = this.#meet(party, position);
-      if (party.members.size === 0) continue;
-      if (kind === CHANGE.split) for (const watcher of party.members) found.push(watcher);
-      else if (this.#stems.mayHave(body, page.keyStart, page.valueStart))
-        this.#index.find(body.toString('latin1', page.keyStart, page.valueStart), found);
-      for (let watcher = found.pop(); watcher !== undefined; watcher = found.pop()) {
-        if (watcher.party !== party || !wants(watcher, kind)) continue;
+      cohort = this.#mergeCohortAt(cohort, position);
+      if (cohort.members.size === 0) continue;
+      if (kind === CHANGE.split) for (const watcher of cohort.members) matches.push(watcher);
+      else if (this.#prefixFilter.mayContain(body, page.keyStart, page.valueStart))
+        this.#index.findContaining(body.toString('latin1', page.keyStart, page.valueStart), matches);
+      for (let watcher = matches.pop(); watcher !== undefined; watcher = matches.pop()) {
+        if (watcher.cohort !== cohort || !matchesKind(watcher, kind)) continue;
         this.delete(watcher);
         onChange(watcher, position);
       }
     }
-    party = this.#meet(party, page.nextPosition);
-    party.position = page.nextPosition;
-    if (party.members.size > 0) this.#parties.set(party.position, party);
+    cohort = this.#mergeCohortAt(cohort, page.nextPosition);
+    cohort.position = page.nextPosition;
+    if (cohort.members.size > 0) this.#cohorts.set(cohort.position, cohort);
     return page;
   }
 
   /** Merges the cohort that is waiting at `position`, if there is one, with the advancing cohort. */
-  #meet(walking: Party, position: number): Party {
-    const met = this.#parties.get(position);
-    if (met === undefined) return walking;
-    this.#parties.delete(position);
-    const [few, many] = met.members.size < walking.members.size ? [met, walking] : [walking, met];
-    for (const watcher of few.members) {
-      watcher.party = many;
-      many.members.add(watcher);
+  #mergeCohortAt(advancing: Cohort, position: number): Cohort {
+    const waiting = this.#cohorts.get(position);
+    if (waiting === undefined) return advancing;
+    this.#cohorts.delete(position);
+    const [smaller, larger] = waiting.members.size < advancing.members.size ? [waiting, advancing] : [advancing, waiting];
+    for (const watcher of smaller.members) {
+      watcher.cohort = larger;
+      larger.members.add(watcher);
     }
-    return many;
+    return larger;
   }
 }
 
-function wants({ request }: Watcher, kind: number): boolean {
+function matchesKind({ request }: Watcher, kind: number): boolean {
   return kind === CHANGE.split || (request.kinds & (1 << kind)) !== 0;
 }

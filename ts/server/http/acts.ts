@@ -1,6 +1,6 @@
 // Audit logging for administrative HTTP requests. Action names match those of frames (ts/kv/access/frame-acts.ts).
 import { EraftError } from '../../base/errors.js';
-import type { Act } from '../../kv/access/audit.js';
+import type { AuditAction } from '../../kv/access/audit.js';
 import type { Exchange, Handler } from './exchange.js';
 import { rightsOf } from './users.js';
 
@@ -20,7 +20,7 @@ const SHOWN_MAX = 256;
  */
 export function audited(subject: string, handler: Handler): Handler {
   return async (exchange) => {
-    const tell = exchange.caller.acts(actOf(subject, exchange));
+    const tell = exchange.caller.beginAudit(actOf(subject, exchange));
     try {
       const answer = await handler(exchange);
       tell('ok');
@@ -32,11 +32,11 @@ export function audited(subject: string, handler: Handler): Handler {
   };
 }
 
-function actOf(subject: string, { request, body }: Exchange): Act {
+function actOf(subject: string, { request, body }: Exchange): AuditAction {
   const query = new URLSearchParams(request.query);
   const op = query.get('op') ?? '';
   const given = [...query].filter(([name, text]) => PARAMETERS.includes(name) && (name !== 'id' || ID.test(text)));
   const shown = given.map(([name, text]) => [name, text.replaceAll(/eraft_[\w-]{43}/g, '…').slice(0, SHOWN_MAX)]);
   const details = { ...Object.fromEntries(shown), ...(body.length > 0 && { rights: rightsOf(body) }) };
-  return { act: /^[a-z]{1,16}$/.test(op) ? `${subject}.${op}` : subject, details };
+  return { action: /^[a-z]{1,16}$/.test(op) ? `${subject}.${op}` : subject, details };
 }

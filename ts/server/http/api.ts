@@ -172,13 +172,13 @@ export class HttpApi {
     // Revoking the credentials aborts reads and watches. A write in flight still gets its response.
     const dismiss = isGet(request.method) || request.path === '/v1/watch' ? () => response.destroy() : () => undefined;
     const credentials = credentialsOf(request.header('authorization'), request.certificate);
-    const caller = served.service.access.identify({ door: 'http', from: request, credentials, dismiss });
+    const caller = served.service.access.authenticate({ protocol: 'http', socket: request, credentials, onRevoked: dismiss });
     if (EraftError.is(caller)) throw caller;
     try {
       // Read the body before taking a concurrency slot, so that a slow sender does not block other clients.
       const { bodyBytesMax, places } = route;
       const body = bodyBytesMax > 0 && WITH_BODY.has(request.method) ? await request.body(bodyBytesMax) : NO_BODY;
-      const refusal = caller.refusal(
+      const refusal = caller.authorize(
         needsOfRequest,
         { request, body },
         request.path.length + request.query.length + body.length,
@@ -187,10 +187,10 @@ export class HttpApi {
       const answer = await inPlace(places, caller, (isCrowded) =>
         handler({ request, body, response, served, caller, unread: this.#unread, signal, closing, isCrowded }),
       );
-      caller.sent(answer?.body.length ?? 0);
+      caller.recordBytesSent(answer?.body.length ?? 0);
       return answer;
     } finally {
-      caller.leave();
+      caller.close();
     }
   }
 
@@ -249,21 +249,21 @@ function routesOf({
  */
 async function inPlace(
   places: Places | undefined,
-  { share }: Caller,
+  { fairShare }: Caller,
   handle: (isCrowded: boolean) => ReturnType<Handler>,
 ): Promise<Answer | undefined> {
   if (places === undefined) return await handle(false);
   if (places.taken >= places.max)
     throw new EraftError('ERAFT_OVERLOADED', `${places.max} ${places.what}, which is the limit of this server; retry later`);
-  if (share !== undefined && places.taken + share.reserveOf(places) >= places.max)
+  if (fairShare !== undefined && places.taken + fairShare.requiredReserve(places) >= places.max)
     throw new EraftError('ERAFT_OVERLOADED', `${places.taken} ${places.what}, and the remaining capacity is reserved for other users; retry later`);
   places.taken += 1;
-  share?.take(places, 1);
+  fairShare?.adjustUsage(places, 1);
   try {
     return await handle(2 * places.taken > places.max);
   } finally {
     places.taken -= 1;
-    share?.take(places, -1);
+    fairShare?.adjustUsage(places, -1);
   }
 }
 

@@ -63,7 +63,7 @@ export function timeoutOf(query: Query): number {
  * thus leave half of the concurrency slots to other shards.
  */
 export function demandPlace({ isCrowded, served }: Exchange, key: Bytes): void {
-  if (!isCrowded || !served.service.isLeaderless(key)) return;
+  if (!isCrowded || !served.service.isShardLeaderless(key)) return;
   throw new EraftError(
     'ERAFT_OVERLOADED',
     'the shard of this key has no leader, and too many requests are already waiting; retry later',
@@ -86,7 +86,7 @@ export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
 
 /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
 export async function deliver({ response, unread, caller }: Exchange, chunk: string | Uint8Array): Promise<void> {
-  caller.sent(chunk.length);
+  caller.recordBytesSent(chunk.length);
   if (response.write(chunk)) return;
   unread.set(response, chunk.length, () => response.destroy());
   await response.drained();

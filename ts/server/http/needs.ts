@@ -1,20 +1,20 @@
 // Maps an HTTP request to the permissions that it requires. Paths that are not listed here require an administrator.
 import { operationCommand } from '../../client/options.js';
 import { BOUNDS, parseRange } from '../../client/range.js';
-import { ADMIN, asStale, type Need, needOfKey, OBSERVE } from '../../kv/access/access.js';
+import { ADMIN, asStaleReads, type Permission, keyPermission, OBSERVE } from '../../kv/access/access.js';
 import type { Exchange } from './exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './text.js';
 import { parseTransaction } from './transact.js';
 
 /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_TOO_LARGE */
-export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'body'>): readonly Need[] {
+export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'body'>): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
   // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
-  const asAsked = (need: Need): Need[] => (query.text('consistency') === 'stale' ? asStale([need]) : [need]);
-  if (path.startsWith(KEY_PATH)) return asAsked(needOfKey(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
+  const asAsked = (need: Permission): Permission[] => (query.text('consistency') === 'stale' ? asStaleReads([need]) : [need]);
+  if (path.startsWith(KEY_PATH)) return asAsked(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':
@@ -23,8 +23,8 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
       return [needOfQuery('read', query)];
     case '/v1/transact': {
       const { when, operations } = parseTransaction(body);
-      const writes = operations.map((operation) => needOfKey('write', operationCommand(operation).key));
-      return [...when.map(({ key }) => needOfKey('read', key)), ...writes];
+      const writes = operations.map((operation) => keyPermission('write', operationCommand(operation).key));
+      return [...when.map(({ key }) => keyPermission('read', key)), ...writes];
     }
     case '/v1/whoami':
     case '/v1/sessions':
@@ -40,8 +40,8 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
   }
 }
 
-function needOfQuery(right: 'read' | 'write', query: Query): Need {
+function needOfQuery(right: 'read' | 'write', query: Query): Permission {
   const key = query.bytes('key');
-  if (key !== undefined) return needOfKey(right, key);
+  if (key !== undefined) return keyPermission(right, key);
   return { right, keys: parseRange(query.given(BOUNDS)) };
 }

@@ -16,7 +16,7 @@ export function health(served: Served | undefined): Answer {
 export function ready({ served }: Pick<Exchange, 'served'>): Answer {
   const { role } = served.service.status();
   const { id } = served.service.leader;
-  const good = served.service.isLed && !['failed', 'unknown', 'blank', 'removed'].includes(role);
+  const good = served.service.canReachLeader && !['failed', 'unknown', 'blank', 'removed'].includes(role);
   return json(
     good ? 200 : 503,
     { ready: good, role, leader: id === 0 ? null : id },

@@ -24,9 +24,9 @@ export async function watch(exchange: Exchange): Promise<Answer | undefined> {
   const { request, response, served, caller } = exchange;
   const options = watchOptions(exchange);
   if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  const refusal = caller.refusalOfWatches(1);
+  const refusal = caller.checkWatchLimit(1);
   if (refusal !== undefined) throw refusal;
-  caller.countWatches(1);
+  caller.setWatchCount(1);
   const over = new AbortController();
   const stops = [exchange.signal, exchange.closing].map((signal) => onAbort(signal, () => over.abort()));
   let isIdle = false;
