@@ -21,7 +21,7 @@ export type { RecoverOptions } from './embed/recovery.js';
 export { Store, type StoreEvents, type StoreOptions } from './embed/store.js';
 export type { SurvivingShard } from './embed/surviving-shards.js';
 export type { OtherReplica, Survivor } from './embed/survivor.js';
-export { type Members, Replica, type ReplicaEvents, type ReplicaOptions } from './engine/replica.js';
+export { type ClusterMembership, ReplicatedStateMachine, type ReplicatedStateMachineEvents, type ReplicatedStateMachineOptions } from './engine/replica.js';
 export type { QueryOptions, StateMachine } from './engine/state-machine.js';
 export type { MetricsSnapshot } from './kv/status/metrics.js';
 export type { Compaction } from './proto/backup-frames.js';

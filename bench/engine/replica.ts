@@ -1,6 +1,6 @@
 // One eraft node with a no-op state machine and default settings: fsync, sessions and snapshots are on. Its argument is
 // a `Job` as JSON.
-import { Replica, type StateMachine } from '../../ts/index.js';
+import { ReplicatedStateMachine, type StateMachine } from '../../ts/index.js';
 import { Latencies } from '../embedded/latencies.js';
 import type { Done, Job } from './job.js';
 
@@ -11,7 +11,7 @@ const stateMachine: StateMachine = {
   restore: async () => undefined,
 };
 
-async function measure(replica: Replica, { inFlight, bytes, warmSeconds, seconds, timedEach }: Job): Promise<Done> {
+async function measure(replica: ReplicatedStateMachine, { inFlight, bytes, warmSeconds, seconds, timedEach }: Job): Promise<Done> {
   const [startMs, start] = [Date.now() + warmSeconds * 1_000, performance.now() + warmSeconds * 1_000];
   const latencies = new Latencies();
   const command = Buffer.alloc(bytes);
@@ -34,7 +34,7 @@ async function measure(replica: Replica, { inFlight, bytes, warmSeconds, seconds
 }
 
 const job = JSON.parse(process.argv[2] ?? '') as Job;
-const replica = await Replica.open({ dir: job.dir, id: job.id, peers: job.peers, stateMachine, timeoutMs: 60_000 });
+const replica = await ReplicatedStateMachine.open({ dir: job.dir, id: job.id, peers: job.peers, stateMachine, timeoutMs: 60_000 });
 if (job.id === 1) {
   await replica.ready();
   await replica.cluster.lead(1);

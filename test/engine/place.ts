@@ -2,11 +2,11 @@ import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { MiB } from '../../ts/base/limits.js';
-import { Replica, type ReplicaOptions } from '../../ts/index.js';
+import { ReplicatedStateMachine, type ReplicatedStateMachineOptions } from '../../ts/index.js';
 import { freePort } from '../support/ports.js';
 import { List } from './machines.js';
 
-export type ListReplica = Replica<number, unknown, string[]>;
+export type ListReplica = ReplicatedStateMachine<number, unknown, string[]>;
 
 export const QUICK = {
   electionTimeoutMs: 500,
@@ -32,8 +32,8 @@ export class Place implements AsyncDisposable {
     return join(this.#root, String(name));
   }
 
-  async open(name: string | number, o: Partial<ReplicaOptions<number, unknown, string[]>> = {}): Promise<ListReplica> {
-    const replica = await Replica.open({ dir: this.dir(name), stateMachine: new List(), ...QUICK, ...o });
+  async open(name: string | number, o: Partial<ReplicatedStateMachineOptions<number, unknown, string[]>> = {}): Promise<ListReplica> {
+    const replica = await ReplicatedStateMachine.open({ dir: this.dir(name), stateMachine: new List(), ...QUICK, ...o });
     this.#opened.push(replica);
     return replica;
   }

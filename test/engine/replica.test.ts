@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { COMMAND_BYTES_MAX } from '../../ts/engine/batch.js';
-import { type EraftError, Replica, Store } from '../../ts/index.js';
+import { type EraftError, ReplicatedStateMachine, Store } from '../../ts/index.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { List, textOf } from './machines.js';
@@ -104,7 +104,7 @@ test('a joining node receives the state, replaces a member and can lead; unsafe 
   assert.equal(await two.propose('more'), 3);
 
   await Promise.all([one, two, three, four].map((replica) => replica.close()));
-  await Replica.recover({ dir: place.dir(4), confirm: () => true });
+  await ReplicatedStateMachine.recover({ dir: place.dir(4), confirm: () => true });
   assert.equal(await (await place.open(4, { listen })).propose('alone'), 4);
 });
 

@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { Readable } from 'node:stream';
 import { test } from 'node:test';
 import { LocalTransport } from '../../ts/client/local-link.js';
-import { chunksOf, piecesOf } from '../../ts/engine/pieces.js';
-import { Rows } from '../../ts/engine/rows.js';
+import { packChunks, unpackPieces } from '../../ts/engine/pieces.js';
+import { JournalStore } from '../../ts/engine/rows.js';
 import { KvNode } from '../../ts/kv/replica.js';
 import { fc } from '../support/fast-check.js';
 import { gate, List } from './machines.js';
@@ -30,7 +30,7 @@ class Slow extends List {
 test('the parts of a snapshot are restored unchanged for any chunk size', async () => {
   const property = fc.asyncProperty(fc.array(fc.uint8Array()), fc.integer({ min: 1, max: 20 }), async (pieces, size) =>
     assert.deepEqual(
-      await Readable.from(piecesOf(chunksOf(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length)).toArray(),
+      await Readable.from(unpackPieces(packChunks(pieces, size), 4 * pieces.length + Buffer.concat(pieces).length)).toArray(),
       pieces,
     ),
   );
@@ -98,14 +98,14 @@ test('only the latest snapshot and the commands since the previous snapshot are 
   }
   await replica.close();
   await using node = await KvNode.open({ dir: place.dir('a'), kind: 'engine', ...QUICK });
-  await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
+  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...QUICK });
   let letters = '';
   for await (const { key } of rows.scan()) letters += String.fromCharCode(key[0] ?? 0);
   assert.equal(letters, 'chjjw');
 
-  const head = await rows.head('stale');
+  const head = await rows.readHead('stale');
   await rows.dropChunks(0, head.id + 1, 1);
-  await rows.head('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
+  await rows.readHead('linearizable'); // Chunks are read from the applied state, so wait until the deletion is applied.
   await assert.rejects(
     rows.chunks(head).next(),
     { code: 'ERAFT_SNAPSHOT_LOST' },
@@ -116,7 +116,7 @@ test('only the latest snapshot and the commands since the previous snapshot are 
 test('a journal append fails if its key would belong to another shard', async () => {
   await using place = new Place();
   await using node = await KvNode.open({ dir: place.dir('a'), ...QUICK });
-  await using rows = new Rows({ transport: new LocalTransport(node.service), ...QUICK });
+  await using rows = new JournalStore({ transport: new LocalTransport(node.service), ...QUICK });
   assert.equal(await rows.add(new Uint8Array(1), {}), 1);
   await rows.cluster.split('j\0');
   await assert.rejects(rows.add(new Uint8Array(1), {}), { code: 'ERAFT_OUT_OF_RANGE' });

@@ -15,7 +15,7 @@ import {
 import { Redis } from 'ioredis';
 import { type InstrumentOptions, instrument } from '../../ts/adapters/opentelemetry.js';
 import { Client } from '../../ts/client.js';
-import { Replica, Store } from '../../ts/index.js';
+import { ReplicatedStateMachine, Store } from '../../ts/index.js';
 import { until } from '../support/until.js';
 
 const exporter = new InMemorySpanExporter();
@@ -140,7 +140,7 @@ test('a replicated state machine creates spans for propose and query, but not fo
     restore: async () => undefined,
   };
   const spans = listen(t);
-  await using replica = await Replica.open({ dir: join(folder, 'engine'), stateMachine, timeoutMs: 60_000 });
+  await using replica = await ReplicatedStateMachine.open({ dir: join(folder, 'engine'), stateMachine, timeoutMs: 60_000 });
   const [a, b] = await Promise.all([within(() => replica.propose('a')), within(() => replica.propose('b'))]);
   const c = await within(() => replica.query(null));
   assert.deepEqual(

@@ -7,7 +7,7 @@ import { createServer } from 'node:tls';
 import { infoOf } from '../../ts/base/feature-level.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
-import { Replica, type Store } from '../../ts/index.js';
+import { ReplicatedStateMachine, type Store } from '../../ts/index.js';
 import { encodeMembersRequest } from '../../ts/proto/members.js';
 import { encodeJoinFrame, stampPeerFrameSequence, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodePeerHello, encodePeerHello } from '../../ts/proto/peer-hello.js';
@@ -154,7 +154,7 @@ storesTest('a replicated state machine with TLS commits proposals and rejects pl
     restore: async () => undefined,
   });
   const start = async (id: number) =>
-    Replica.open({ dir: join(dir, `${id}`), id, peers, tls: await ofNode(id), stateMachine: stateMachine() });
+    ReplicatedStateMachine.open({ dir: join(dir, `${id}`), id, peers, tls: await ofNode(id), stateMachine: stateMachine() });
   const both = await Promise.all([start(1), start(2)]);
   await using one = both[0];
   await using _two = both[1];

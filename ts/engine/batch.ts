@@ -11,12 +11,12 @@ import type { Bytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 
-const HEAD_BYTES = 16;
+const HEADER_BYTES = 16;
 const LENGTH_BYTES = 4;
-export const COMMAND_BYTES_MAX = LIMITS.valueBytesMax - HEAD_BYTES - LENGTH_BYTES;
+export const COMMAND_BYTES_MAX = LIMITS.valueBytesMax - HEADER_BYTES - LENGTH_BYTES;
 
 export interface Batch {
-  readonly origin: number;
+  readonly proposerId: number;
   readonly sequence: number;
   readonly commands: readonly Uint8Array[];
 }
@@ -24,25 +24,25 @@ export interface Batch {
 /** Encodes batches one after another into a reused buffer. */
 export class BatchWriter {
   readonly #buffer = Buffer.allocUnsafeSlow(LIMITS.valueBytesMax);
-  #end = HEAD_BYTES;
+  #end = HEADER_BYTES;
 
   fits(bytes: number): boolean {
     return this.#end + LENGTH_BYTES + bytes <= this.#buffer.length;
   }
 
   add(command: Bytes, bytes: number): void {
-    const at = this.#buffer.writeUInt32LE(bytes, this.#end);
-    if (typeof command === 'string') this.#buffer.write(command, at);
-    else this.#buffer.set(command, at);
-    this.#end = at + bytes;
+    const offset = this.#buffer.writeUInt32LE(bytes, this.#end);
+    if (typeof command === 'string') this.#buffer.write(command, offset);
+    else this.#buffer.set(command, offset);
+    this.#end = offset + bytes;
   }
 
   /** Returns the encoded batch, which is valid until the next call of `add`. */
-  finish(origin: number, sequence: number): Uint8Array {
+  finish(proposerId: number, sequence: number): Uint8Array {
     const batch = this.#buffer.subarray(0, this.#end);
-    batch.writeDoubleLE(origin, 0);
+    batch.writeDoubleLE(proposerId, 0);
     batch.writeDoubleLE(sequence, 8);
-    this.#end = HEAD_BYTES;
+    this.#end = HEADER_BYTES;
     return batch;
   }
 }
@@ -51,13 +51,13 @@ export class BatchWriter {
 export function decodeBatch({ buffer, byteOffset, length }: Uint8Array): Batch {
   const view = new DataView(buffer, byteOffset, length);
   const commands: Uint8Array[] = [];
-  let at = HEAD_BYTES;
-  while (at + LENGTH_BYTES <= length) {
-    const bytes = view.getUint32(at, true);
-    if (at + LENGTH_BYTES + bytes > length) break;
-    commands.push(new Uint8Array(buffer, byteOffset + at + LENGTH_BYTES, bytes));
-    at += LENGTH_BYTES + bytes;
+  let offset = HEADER_BYTES;
+  while (offset + LENGTH_BYTES <= length) {
+    const bytes = view.getUint32(offset, true);
+    if (offset + LENGTH_BYTES + bytes > length) break;
+    commands.push(new Uint8Array(buffer, byteOffset + offset + LENGTH_BYTES, bytes));
+    offset += LENGTH_BYTES + bytes;
   }
-  if (at !== length) throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
-  return { origin: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
+  if (offset !== length) throw new EraftError('ERAFT_DATA_DAMAGED', 'a journal batch is truncated. Restore the data from a backup');
+  return { proposerId: view.getFloat64(0, true), sequence: view.getFloat64(8, true), commands };
 }

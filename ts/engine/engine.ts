@@ -16,18 +16,18 @@ import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '.
 import type { KvNode } from '../kv/replica.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import { Proposer } from './proposer.js';
-import { Rows } from './rows.js';
-import { Runner } from './runner.js';
-import { type SnapshotOptions, Snapshots } from './snapshots.js';
-import { messageOf, type QueryOptions, type StateMachine } from './state-machine.js';
-import { Waits } from './waits.js';
+import { JournalStore } from './rows.js';
+import { Applier } from './runner.js';
+import { type SnapshotOptions, Snapshotter } from './snapshots.js';
+import { errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
+import { ApplyWaiters } from './waits.js';
 
 const CALLS_MAX = 131_072;
 
-export interface EngineOptions extends SnapshotOptions {
+export interface RuntimeOptions extends SnapshotOptions {
   readonly stateMachine: StateMachine;
   /** A clock with the same time as `clock`, whose timers keep the process alive. */
-  readonly deadlines: Clock;
+  readonly keepAliveClock: Clock;
   /** A random source whose values must differ between processes. */
   readonly random: Random;
   readonly timeoutMs: number;
@@ -36,89 +36,89 @@ export interface EngineOptions extends SnapshotOptions {
   readonly onSnapshotFailed: (error: unknown) => void;
 }
 
-export class Engine {
-  readonly rows: Rows;
+export class StateMachineRuntime {
+  readonly journalStore: JournalStore;
   /** Resolves when the state machine has been rebuilt from this node's local store. Rejects if that fails. */
   readonly rebuilt: Promise<void>;
-  readonly #o: EngineOptions;
-  readonly #link: LocalTransport;
-  readonly #runner: Runner;
-  readonly #waits: Waits;
+  readonly #options: RuntimeOptions;
+  readonly #transport: LocalTransport;
+  readonly #applier: Applier;
+  readonly #waiters: ApplyWaiters;
   readonly #proposer: Proposer;
-  readonly #snapshots: Snapshots;
+  readonly #snapshotter: Snapshotter;
   /** The batches and queries that have not settled yet. */
   readonly #calls = new UnderWay();
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
   /** Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted. */
-  #refusal: ((outcome: Outcome | undefined) => EraftError) | null = null;
+  #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
   #hasFailed = false;
 
-  constructor(node: KvNode, options: EngineOptions) {
-    const { stateMachine, clock, deadlines, random, timeoutMs } = options;
-    this.#o = options;
+  constructor(node: KvNode, options: RuntimeOptions) {
+    const { stateMachine, clock, keepAliveClock, random, timeoutMs } = options;
+    this.#options = options;
     this.rebuilt = new Promise((resolve, reject) => {
       this.#rebuilding = { resolve, reject };
     });
-    this.#link = new LocalTransport(node.service);
-    this.rows = new Rows({ transport: this.#link, clock, keepAliveClock: deadlines, random, timeoutMs });
-    this.#runner = new Runner(stateMachine, this.rows, clock, {
+    this.#transport = new LocalTransport(node.service);
+    this.journalStore = new JournalStore({ transport: this.#transport, clock, keepAliveClock, random, timeoutMs });
+    this.#applier = new Applier(stateMachine, this.journalStore, clock, {
       onResults: (batch, results) => this.#proposer.onResults(batch, results),
       onProgress: () => {
-        this.#waits.release();
-        if (node.service.role === 'leader') this.#snapshots.consider(this.#onSnapshotFailed);
+        this.#waiters.resumeReady();
+        if (node.service.role === 'leader') this.#snapshotter.startIfDue(this.#onSnapshotFailed);
       },
       onCaughtUp: () => this.#rebuilding?.resolve(),
       onFailed: (error) => this.#fail(error),
     });
-    this.#waits = new Waits(deadlines, (position) => this.#runner.has(position));
+    this.#waiters = new ApplyWaiters(keepAliveClock, (position) => this.#applier.hasApplied(position));
     this.#proposer = new Proposer(
-      this.rows,
-      this.#waits,
+      this.journalStore,
+      this.#waiters,
       clock,
       random(),
       (settled) => void this.#calls.track(settled),
     );
-    this.#snapshots = new Snapshots(this.rows, this.#runner, options);
+    this.#snapshotter = new Snapshotter(this.journalStore, this.#applier, options);
     node.events.on('failed', (error) => this.#fail(error));
-    node.applyEagerly(() => this.#runner.wake());
-    this.#runner.wake();
+    node.applyEagerly(() => this.#applier.wake());
+    this.#applier.wake();
   }
 
-  propose(command: Bytes, o?: CallOptions): Promise<unknown> {
+  propose(command: Bytes, options?: CallOptions): Promise<unknown> {
     return new Promise((resolve) => {
       if (!(command instanceof Uint8Array)) demandBytes(command, 'command');
-      assertOptionsObject(o);
-      if (this.#refusal !== null) throw this.#refusal('not-applied');
-      this.#proposer.add(command, parseTimeout(o?.timeoutMs, this.#o.timeoutMs), parseSignal(o), resolve);
+      assertOptionsObject(options);
+      if (this.#createRejection !== null) throw this.#createRejection('not-applied');
+      this.#proposer.add(command, parseTimeout(options?.timeoutMs, this.#options.timeoutMs), parseSignal(options), resolve);
     });
   }
 
-  query(question: unknown, o?: QueryOptions): Promise<unknown> {
-    return this.read(() => this.#o.stateMachine.query(question), o);
+  query(query: unknown, options?: QueryOptions): Promise<unknown> {
+    return this.read(() => this.#options.stateMachine.query(query), options);
   }
 
   /** Calls `readState` once the state machine is as up to date as `options.consistency` requires. */
-  read<T>(look: () => T, o?: QueryOptions): Promise<T> {
-    return this.#calls.track(this.#read(look, o));
+  read<T>(readState: () => T, options?: QueryOptions): Promise<T> {
+    return this.#calls.track(this.#read(readState, options));
   }
 
   async snapshot(): Promise<void> {
-    if (this.#refusal !== null) throw this.#refusal(undefined);
-    await this.#calls.track(this.#snapshots.demand());
+    if (this.#createRejection !== null) throw this.#createRejection(undefined);
+    await this.#calls.track(this.#snapshotter.snapshotNow());
   }
 
   /** Waits up to `timeoutMs` for pending calls, then rejects those that remain. Does not close the node. */
   async close(timeoutMs: number): Promise<void> {
-    this.#refusal ??= (outcome) => new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });
+    this.#createRejection ??= (outcome) => new EraftError('ERAFT_CLOSED', 'the replicated state machine is closed. Open a new one', { outcome });
     this.#proposer.flush();
     await new Promise<void>((resolve) => {
-      const timer = this.#o.deadlines.after(timeoutMs, resolve);
+      const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
       const calls = this.#calls.all;
       void Promise.allSettled(calls).then(() => resolve(timer.cancel()));
     });
-    this.#runner.stop();
-    this.#waits.end(this.#refusal);
-    await this.rows.close({ timeoutMs: 1 });
+    this.#applier.stop();
+    this.#waiters.rejectAll(this.#createRejection);
+    await this.journalStore.close({ timeoutMs: 1 });
   }
 
   // SAFETY: linearizable queries, on any node.
@@ -126,31 +126,31 @@ export class Engine {
   // Why:     such a command is committed, so a linearizable read of the journal's last position includes it. The query
   //          waits until the local state machine has reached that position.
   // Tested:  test/engine/simulation.test.ts.
-  async #read<T>(look: () => T, o: QueryOptions | undefined): Promise<T> {
-    assertOptionsObject(o);
-    if (this.#refusal !== null) throw this.#refusal(undefined);
+  async #read<T>(readState: () => T, options: QueryOptions | undefined): Promise<T> {
+    assertOptionsObject(options);
+    if (this.#createRejection !== null) throw this.#createRejection(undefined);
     if (this.#calls.size >= CALLS_MAX)
       throw new EraftError('ERAFT_OVERLOADED', `${this.#calls.size} calls are pending; the limit is ${CALLS_MAX}. Retry later`);
-    const [timeoutMs, signal] = [parseTimeout(o?.timeoutMs, this.#o.timeoutMs), parseSignal(o)];
-    const deadline = this.#o.clock.now() + timeoutMs;
-    const isStale = parseReadMode(o).consistency === CONSISTENCY.stale;
-    const position = isStale ? 0 : await this.rows.lastPosition({ timeoutMs, signal });
-    return await this.#waits.at(position, { deadline, signal, outcome: undefined }, look);
+    const [timeoutMs, signal] = [parseTimeout(options?.timeoutMs, this.#options.timeoutMs), parseSignal(options)];
+    const deadline = this.#options.clock.now() + timeoutMs;
+    const isStale = parseReadMode(options).consistency === CONSISTENCY.stale;
+    const position = isStale ? 0 : await this.journalStore.lastPosition({ timeoutMs, signal });
+    return await this.#waiters.whenApplied(position, { deadline, signal, outcome: undefined }, readState);
   }
 
   readonly #onSnapshotFailed = (error: unknown): void => {
-    if (this.#refusal === null) this.#o.onSnapshotFailed(error);
+    if (this.#createRejection === null) this.#options.onSnapshotFailed(error);
   };
 
   #fail(error: unknown): void {
     if (this.#hasFailed) return;
     this.#hasFailed = true;
     const cause = EraftError.is(error) && error.code === 'ERAFT_FAILED' ? error.cause : error;
-    this.#refusal = (outcome) => new EraftError('ERAFT_FAILED', messageOf(error), { cause, outcome });
-    this.#runner.stop();
+    this.#createRejection = (outcome) => new EraftError('ERAFT_FAILED', errorMessage(error), { cause, outcome });
+    this.#applier.stop();
     this.#rebuilding?.reject(error);
-    this.#waits.end(this.#refusal);
-    this.#link.end(this.#refusal(undefined));
-    this.#o.onFailed(this.#refusal(undefined));
+    this.#waiters.rejectAll(this.#createRejection);
+    this.#transport.end(this.#createRejection(undefined));
+    this.#options.onFailed(this.#createRejection(undefined));
   }
 }

@@ -9,27 +9,27 @@ const LENGTH_BYTES = 4;
 /**
  * Packs pieces into chunks. Each piece is copied before the next is requested, so the producer may reuse its buffer.
  */
-export async function* chunksOf(
+export async function* packChunks(
   pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
   chunkBytes: number,
 ): AsyncGenerator<Uint8Array> {
-  const length = Buffer.alloc(LENGTH_BYTES);
+  const lengthPrefix = Buffer.alloc(LENGTH_BYTES);
   let chunk = new Uint8Array(chunkBytes);
   let filled = 0;
   for await (const piece of pieces) {
     demandBytes(piece, 'a snapshot piece');
     const bytes = typeof piece === 'string' ? Buffer.from(piece) : piece;
-    length.writeUInt32LE(bytes.length);
-    for (let rest of [length, bytes]) {
-      while (filled + rest.length >= chunkBytes) {
-        chunk.set(rest.subarray(0, chunkBytes - filled), filled);
-        rest = rest.subarray(chunkBytes - filled);
+    lengthPrefix.writeUInt32LE(bytes.length);
+    for (let remaining of [lengthPrefix, bytes]) {
+      while (filled + remaining.length >= chunkBytes) {
+        chunk.set(remaining.subarray(0, chunkBytes - filled), filled);
+        remaining = remaining.subarray(chunkBytes - filled);
         yield chunk;
         chunk = new Uint8Array(chunkBytes);
         filled = 0;
       }
-      chunk.set(rest, filled);
-      filled += rest.length;
+      chunk.set(remaining, filled);
+      filled += remaining.length;
     }
   }
   if (filled > 0) yield chunk.subarray(0, filled);
@@ -41,31 +41,31 @@ export async function* chunksOf(
  * @param totalBytes - The total size of all chunks.
  * @throws ERAFT_DATA_DAMAGED if the chunks end in the middle of a piece.
  */
-export async function* piecesOf(chunks: AsyncIterable<Uint8Array>, bytes: number): AsyncGenerator<Uint8Array> {
-  const length = Buffer.alloc(LENGTH_BYTES);
-  let left = bytes;
-  let target: Uint8Array = length;
+export async function* unpackPieces(chunks: AsyncIterable<Uint8Array>, totalBytes: number): AsyncGenerator<Uint8Array> {
+  const lengthPrefix = Buffer.alloc(LENGTH_BYTES);
+  let bytesLeft = totalBytes;
+  let target: Uint8Array = lengthPrefix;
   let filled = 0;
-  for await (let rest of chunks) {
-    while (filled + rest.length >= target.length) {
-      target.set(rest.subarray(0, target.length - filled), filled);
-      rest = rest.subarray(target.length - filled);
+  for await (let remaining of chunks) {
+    while (filled + remaining.length >= target.length) {
+      target.set(remaining.subarray(0, target.length - filled), filled);
+      remaining = remaining.subarray(target.length - filled);
       filled = 0;
-      left -= target.length;
-      if (target === length) {
-        if (length.readUInt32LE() > left) throw cutOff();
-        target = new Uint8Array(length.readUInt32LE());
+      bytesLeft -= target.length;
+      if (target === lengthPrefix) {
+        if (lengthPrefix.readUInt32LE() > bytesLeft) throw truncatedSnapshotError();
+        target = new Uint8Array(lengthPrefix.readUInt32LE());
       } else {
         yield target;
-        target = length;
+        target = lengthPrefix;
       }
     }
-    target.set(rest, filled);
-    filled += rest.length;
+    target.set(remaining, filled);
+    filled += remaining.length;
   }
-  if (left !== 0) throw cutOff();
+  if (bytesLeft !== 0) throw truncatedSnapshotError();
 }
 
-function cutOff(): EraftError {
+function truncatedSnapshotError(): EraftError {
   return new EraftError('ERAFT_DATA_DAMAGED', 'the state machine snapshot is truncated. Restore the data from a backup');
 }

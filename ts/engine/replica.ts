@@ -16,16 +16,16 @@ import { type RecoverOptions, recover } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
 import { KvNode } from '../kv/replica.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { Engine } from './engine.js';
-import { demandStateMachine, messageOf, type QueryOptions, type StateMachine } from './state-machine.js';
+import { StateMachineRuntime } from './engine.js';
+import { assertStateMachine, errorMessage, type QueryOptions, type StateMachine } from './state-machine.js';
 
 /** Options for {@link ReplicatedStateMachine.open}: those of `Store.open` except `shared`, and the two below. */
-export interface ReplicaOptions<Result = unknown, Question = unknown, Answer = unknown> extends NodeOptions {
+export interface ReplicatedStateMachineOptions<Result = unknown, Query = unknown, QueryResult = unknown> extends NodeOptions {
   /**
    * The state machine to replicate. It must be in its initial state, which must be the same on all nodes. Pass a new
    * instance to every call of `open`.
    */
-  readonly stateMachine: StateMachine<Result, Question, Answer>;
+  readonly stateMachine: StateMachine<Result, Query, QueryResult>;
   /**
    * The number of command bytes after which a snapshot is taken automatically. If the previous snapshot was larger, its
    * size is used instead. At least 1. Default: 16 MiB.
@@ -37,7 +37,7 @@ export interface ReplicaOptions<Result = unknown, Question = unknown, Answer = u
  * The events of a {@link ReplicatedStateMachine}. `leader`, `state` and `failed` are the same as for a `Store`. After
  * `failed`, all calls reject with `ERAFT_FAILED` and the node closes itself.
  */
-export interface ReplicaEvents extends Pick<StoreEvents, 'leader' | 'state' | 'failed'> {
+export interface ReplicatedStateMachineEvents extends Pick<StoreEvents, 'leader' | 'state' | 'failed'> {
   /**
    * An automatic snapshot failed. It is retried when more commands arrive, and all commands are retained until then.
    */
@@ -45,15 +45,15 @@ export interface ReplicaEvents extends Pick<StoreEvents, 'leader' | 'state' | 'f
 }
 
 /** The methods that list and change the nodes of a replicated state machine's cluster. See {@link Cluster}. */
-export type Members = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
+export type ClusterMembership = Pick<Cluster, 'nodes' | 'remove' | 'replace' | 'lead' | 'setVoters'>;
 
-type Listener<N extends keyof ReplicaEvents> = (...args: ReplicaEvents[N]) => void;
+type Listener<N extends keyof ReplicatedStateMachineEvents> = (...args: ReplicatedStateMachineEvents[N]) => void;
 
 const SNAPSHOT_AFTER_BYTES = 16 * MiB;
 const CHUNK_BYTES = 256 * KiB;
 const RANDOM_RANGE = 2 ** 48 - 1;
 /** The state machines that were already opened. Reopening one would apply its commands a second time. */
-const used = new WeakSet<StateMachine>();
+const openedMachines = new WeakSet<StateMachine>();
 
 /**
  * One node of a cluster that replicates your own {@link StateMachine}. Every node applies the same commands in the same
@@ -69,31 +69,31 @@ const used = new WeakSet<StateMachine>();
  * console.log(await counter.query('sum'));
  * await counter.close();
  */
-export class Replica<Result = unknown, Question = unknown, Answer = unknown> implements AsyncDisposable {
+export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResult = unknown> implements AsyncDisposable {
   /**
    * Lists and changes the cluster's nodes.
    *
    * @example
    * const nodes = await counter.cluster.nodes();
    */
-  readonly cluster: Members;
+  readonly cluster: ClusterMembership;
   readonly #node: KvNode;
-  readonly #engine: Engine;
+  readonly #runtime: StateMachineRuntime;
   readonly #timeoutMs: number;
   readonly #events = new EventEmitter();
   #closing: Promise<void> | undefined;
 
-  private constructor(node: KvNode, options: ReplicaOptions, timeoutMs: number) {
+  private constructor(node: KvNode, options: ReplicatedStateMachineOptions, timeoutMs: number) {
     const logger = safeLogger(options.logger ?? SILENT);
     this.#node = node;
     this.#timeoutMs = timeoutMs;
-    this.#engine = new Engine(node, {
+    this.#runtime = new StateMachineRuntime(node, {
       stateMachine: options.stateMachine,
       snapshotAfterBytes: options.snapshotAfterBytes ?? SNAPSHOT_AFTER_BYTES,
       chunkBytes: CHUNK_BYTES,
       timeoutMs,
       clock: systemClock({ keepAlive: false }),
-      deadlines: systemClock({ keepAlive: true }),
+      keepAliveClock: systemClock({ keepAlive: true }),
       random: () => randomInt(RANDOM_RANGE) / RANDOM_RANGE,
       onFailed: (error) => {
         logger.error('the replicated state machine has stopped after a fatal error', { problem: error.message });
@@ -102,11 +102,11 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
         emitSafely(this.#events, 'failed', error);
       },
       onSnapshotFailed: (error) => {
-        logger.warn('cannot take a snapshot of the state machine', { problem: messageOf(error) });
+        logger.warn('cannot take a snapshot of the state machine', { problem: errorMessage(error) });
         emitSafely(this.#events, 'snapshotFailed', error);
       },
     });
-    this.cluster = membersOf(this.#engine.rows.cluster);
+    this.cluster = membershipOf(this.#runtime.journalStore.cluster);
     node.events.on('leader', (leader) => this.#events.emit('leader', leader));
     node.events.on('state', (role, term) => this.#events.emit('state', role, term));
   }
@@ -128,33 +128,33 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    *   stateMachine: new Counter(),
    * });
    */
-  static async open<Result, Question, Answer>(
-    options: ReplicaOptions<Result, Question, Answer>,
-  ): Promise<Replica<Result, Question, Answer>> {
+  static async open<Result, Query, QueryResult>(
+    options: ReplicatedStateMachineOptions<Result, Query, QueryResult>,
+  ): Promise<ReplicatedStateMachine<Result, Query, QueryResult>> {
     checkOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
-    const { stateMachine, snapshotAfterBytes, ...rest } = options;
-    demandStateMachine(stateMachine);
+    const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
+    assertStateMachine(stateMachine);
     if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
     const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
-    if (used.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
-    const opening = KvNode.open({ ...replicaOptionsOf(rest), kind: 'engine' });
-    used.add(stateMachine);
+    if (openedMachines.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
+    const opening = KvNode.open({ ...replicaOptionsOf(nodeOptions), kind: 'engine' });
+    openedMachines.add(stateMachine);
     const node = await keepingAlive(opening).catch((error: unknown) => {
-      used.delete(stateMachine);
+      openedMachines.delete(stateMachine);
       throw error;
     });
-    const replica = new Replica<Result, Question, Answer>(node, options, timeoutMs);
-    const { rebuilt } = replica.#engine;
+    const instance = new ReplicatedStateMachine<Result, Query, QueryResult>(node, options, timeoutMs);
+    const { rebuilt } = instance.#runtime;
     // Do not wait for the rebuild before the cluster has formed. There is nothing to rebuild yet, and the caller may
     // open the other nodes only after this call returns.
-    const awaitsOthers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
+    const isAwaitingPeers = node.clusterId === '' && Object.keys(options.peers ?? {}).length > 1;
     try {
-      if (awaitsOthers)
+      if (isAwaitingPeers)
         rebuilt.catch(() => undefined); // reported through the 'failed' event
       else await keepingAlive(rebuilt);
-      return replica;
+      return instance;
     } catch (error) {
-      await replica.close();
+      await instance.close();
       throw error;
     }
   }
@@ -200,8 +200,8 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @example
    * await counter.ready({ timeoutMs: 10_000 });
    */
-  ready(o?: CallOptions): Promise<void> {
-    return this.#engine.read(() => undefined, { signal: o?.signal, timeoutMs: o?.timeoutMs ?? TIMEOUT_MS_MAX });
+  ready(options?: CallOptions): Promise<void> {
+    return this.#runtime.read(() => undefined, { signal: options?.signal, timeoutMs: options?.timeoutMs ?? TIMEOUT_MS_MAX });
   }
 
   /**
@@ -222,8 +222,8 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @example
    * const sum = await counter.propose('5');
    */
-  propose(command: Bytes, o?: CallOptions): Promise<Result> {
-    return traced('Replica', 'propose', undefined, () => this.#engine.propose(command, o)) as Promise<Result>;
+  propose(command: Bytes, options?: CallOptions): Promise<Result> {
+    return traced('Replica', 'propose', undefined, () => this.#runtime.propose(command, options)) as Promise<Result>;
   }
 
   /**
@@ -241,8 +241,8 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * const sum = await counter.query('sum');
    * const possiblyOld = await counter.query('sum', { consistency: 'stale' });
    */
-  query(question: Question, o?: QueryOptions): Promise<Answer> {
-    return traced('Replica', 'query', undefined, () => this.#engine.query(question, o)) as Promise<Answer>;
+  query(query: Query, options?: QueryOptions): Promise<QueryResult> {
+    return traced('Replica', 'query', undefined, () => this.#runtime.query(query, options)) as Promise<QueryResult>;
   }
 
   /**
@@ -256,7 +256,7 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * await counter.snapshot();
    */
   snapshot(): Promise<void> {
-    return this.#engine.snapshot();
+    return this.#runtime.snapshot();
   }
 
   /**
@@ -265,8 +265,8 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @example
    * const { leader, nodes } = await counter.status();
    */
-  status(o?: CallOptions): Promise<ClusterStatus> {
-    return this.#engine.rows.status(o);
+  status(options?: CallOptions): Promise<ClusterStatus> {
+    return this.#runtime.journalStore.status(options);
   }
 
   /**
@@ -275,19 +275,19 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @example
    * counter.on('failed', (error) => console.error(error));
    */
-  on<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
+  on<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
     this.#events.on(event, listener);
     return this;
   }
 
   /** Adds a listener that is removed after its first call. */
-  once<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
+  once<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
     this.#events.once(event, listener);
     return this;
   }
 
   /** Removes a listener that was added with `on` or `once`. */
-  off<N extends keyof ReplicaEvents>(event: N, listener: Listener<N>): this {
+  off<N extends keyof ReplicatedStateMachineEvents>(event: N, listener: Listener<N>): this {
     this.#events.off(event, listener);
     return this;
   }
@@ -301,9 +301,9 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
    * @example
    * await counter.close();
    */
-  async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
-    const timeoutMs = parseTimeout(o?.timeoutMs, this.#timeoutMs);
-    this.#closing ??= keepingAlive(this.#engine.close(timeoutMs).then(() => this.#node.close()));
+  async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    const timeoutMs = parseTimeout(options?.timeoutMs, this.#timeoutMs);
+    this.#closing ??= keepingAlive(this.#runtime.close(timeoutMs).then(() => this.#node.close()));
     await this.#closing;
   }
 
@@ -314,12 +314,12 @@ export class Replica<Result = unknown, Question = unknown, Answer = unknown> imp
 }
 
 /** Exposes only the membership methods. Shard operations are excluded because every node needs the whole journal. */
-function membersOf(cluster: Cluster): Members {
+function membershipOf(cluster: Cluster): ClusterMembership {
   return {
-    nodes: (o) => cluster.nodes(o),
-    remove: (node, o) => cluster.remove(node, o),
-    replace: (node, by, o) => cluster.replace(node, by, o),
-    lead: (node, o) => cluster.lead(node, { ...o, shard: undefined }),
-    setVoters: (count, o) => cluster.setVoters(count, o),
+    nodes: (options) => cluster.nodes(options),
+    remove: (node, options) => cluster.remove(node, options),
+    replace: (node, replacement, options) => cluster.replace(node, replacement, options),
+    lead: (node, options) => cluster.lead(node, { ...options, shard: undefined }),
+    setVoters: (count, options) => cluster.setVoters(count, options),
   };
 }

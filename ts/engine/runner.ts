@@ -2,15 +2,15 @@ import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { type Batch, decodeBatch } from './batch.js';
-import { piecesOf } from './pieces.js';
-import { type Head, type Mark, NO_SNAPSHOT, type Rows } from './rows.js';
-import { messageOf, resultsOf, type StateMachine, snapshotOf } from './state-machine.js';
+import { unpackPieces } from './pieces.js';
+import { type SnapshotHead, type JournalPosition, NO_SNAPSHOT, type JournalStore } from './rows.js';
+import { errorMessage, applyChecked, type StateMachine, snapshotChecked } from './state-machine.js';
 
 /** The approximate storage overhead per batch. */
-const ROW_BYTES = 64;
+const BATCH_OVERHEAD_BYTES = 64;
 const RETRY_MS = 20;
 
-export interface RunnerListener {
+export interface ApplierListener {
   onResults(batch: Batch, results: readonly unknown[]): void;
   /** Called when the state is valid and may have advanced. */
   onProgress(): void;
@@ -31,38 +31,38 @@ export interface RunnerListener {
  * Applies the journal in the local store to the application's state machine. No other class modifies that state
  * machine.
  */
-export class Runner {
+export class Applier {
   readonly #machine: StateMachine;
-  readonly #rows: Rows;
+  readonly #journalStore: JournalStore;
   readonly #clock: Clock;
-  readonly #listener: RunnerListener;
-  #mark: Mark = NO_SNAPSHOT;
-  #isWhole = false;
+  readonly #listener: ApplierListener;
+  #applied: JournalPosition = NO_SNAPSHOT;
+  #isStateValid = false;
   #isStopped = false;
   #isRunning = false;
-  #hasNews = false;
+  #needsPoll = false;
   /** Settles when the snapshot in progress has been read from the state machine. Null if there is none. */
-  #taking: Promise<unknown> | null = null;
+  #activeSnapshot: Promise<unknown> | null = null;
 
-  constructor(machine: StateMachine, rows: Rows, clock: Clock, listener: RunnerListener) {
+  constructor(machine: StateMachine, journalStore: JournalStore, clock: Clock, listener: ApplierListener) {
     this.#machine = machine;
-    this.#rows = rows;
+    this.#journalStore = journalStore;
     this.#clock = clock;
     this.#listener = listener;
   }
 
-  get mark(): Mark {
-    return this.#mark;
+  get applied(): JournalPosition {
+    return this.#applied;
   }
 
   /** Returns whether the state machine can be queried and has applied the batch at `position`. */
-  has(position: number): boolean {
-    return this.#isWhole && !this.#isStopped && position <= this.#mark.position;
+  hasApplied(position: number): boolean {
+    return this.#isStateValid && !this.#isStopped && position <= this.#applied.position;
   }
 
   /** Schedules a check of the local store for new batches. */
   wake(): void {
-    this.#hasNews = true;
+    this.#needsPoll = true;
     if (this.#isRunning) return;
     this.#isRunning = true;
     queueMicrotask(() => void this.#run());
@@ -76,21 +76,21 @@ export class Runner {
    * Passes `consume` the pieces of a snapshot at the position `applied`. The caller must take only one snapshot at a
    * time, and only while the state is valid.
    */
-  async capture<T>(take: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
-    const taken = take(snapshotOf(this.#machine));
-    const end = (): void => {
-      this.#taking = null;
+  async captureSnapshot<T>(consume: (pieces: Iterable<Bytes> | AsyncIterable<Bytes>) => Promise<T>): Promise<T> {
+    const consumed = consume(snapshotChecked(this.#machine));
+    const onSettled = (): void => {
+      this.#activeSnapshot = null;
     };
-    this.#taking = taken.then(end, end);
-    return await taken;
+    this.#activeSnapshot = consumed.then(onSettled, onSettled);
+    return await consumed;
   }
 
   async #run(): Promise<void> {
-    while (this.#hasNews && !this.#isStopped) {
-      this.#hasNews = false;
+    while (this.#needsPoll && !this.#isStopped) {
+      this.#needsPoll = false;
       try {
-        if (!this.#isWhole) await this.#restore();
-        await this.#follow();
+        if (!this.#isStateValid) await this.#restore();
+        await this.#applyNewBatches();
       } catch (error) {
         if (this.#isStopped) break;
         if (EraftError.is(error) && error.retryable) this.#clock.after(RETRY_MS, () => this.wake());
@@ -100,14 +100,14 @@ export class Runner {
     this.#isRunning = false;
   }
 
-  async #follow(): Promise<void> {
-    for await (const page of this.#rows.batches(this.#mark.position)) {
-      while (this.#taking !== null && this.#machine.concurrentSnapshot !== true) await this.#taking;
+  async #applyNewBatches(): Promise<void> {
+    for await (const page of this.#journalStore.batches(this.#applied.position)) {
+      while (this.#activeSnapshot !== null && this.#machine.concurrentSnapshot !== true) await this.#activeSnapshot;
       for (const { position, batch } of page) {
         if (this.#isStopped) return;
-        if (position !== this.#mark.position + 1) {
-          this.#isWhole = false;
-          this.#hasNews = true;
+        if (position !== this.#applied.position + 1) {
+          this.#isStateValid = false;
+          this.#needsPoll = true;
           return;
         }
         this.#apply(position, batch);
@@ -119,20 +119,20 @@ export class Runner {
 
   #apply(position: number, bytes: Uint8Array): void {
     const batch = decodeBatch(bytes);
-    this.#mark = { position, journalBytes: this.#mark.journalBytes + bytes.length + ROW_BYTES };
+    this.#applied = { position, journalBytes: this.#applied.journalBytes + bytes.length + BATCH_OVERHEAD_BYTES };
     try {
-      this.#listener.onResults(batch, resultsOf(this.#machine, batch.commands));
+      this.#listener.onResults(batch, applyChecked(this.#machine, batch.commands));
     } catch (cause) {
-      this.#fail(cannot(`apply batch ${position}`, cause));
+      this.#fail(cannotApplyError(`apply batch ${position}`, cause));
     }
   }
 
   async #restore(): Promise<void> {
-    await this.#taking;
-    const head = await this.#rows.head('stale');
-    if (head.id !== 0) await this.#read(head);
-    this.#mark = { position: head.position, journalBytes: head.journalBytes };
-    this.#isWhole = true;
+    await this.#activeSnapshot;
+    const head = await this.#journalStore.readHead('stale');
+    if (head.id !== 0) await this.#loadSnapshot(head);
+    this.#applied = { position: head.position, journalBytes: head.journalBytes };
+    this.#isStateValid = true;
     this.#listener.onProgress();
   }
 
@@ -140,17 +140,17 @@ export class Runner {
    * Restores the state machine from a snapshot. An error in reading the chunks takes precedence over the outcome of
    * `restore`, even if `restore` catches it, because the state machine did not cause it.
    */
-  async #read(head: Head): Promise<void> {
-    let trouble: unknown;
-    const pieces = piecesOf(
+  async #loadSnapshot(head: SnapshotHead): Promise<void> {
+    let failure: unknown;
+    const pieces = unpackPieces(
       (async function* (chunks) {
         try {
           yield* chunks;
         } catch (error) {
-          trouble = error;
+          failure = error;
           throw error;
         }
-      })(this.#rows.chunks(head)),
+      })(this.#journalStore.chunks(head)),
       head.bytes,
     );
     try {
@@ -158,10 +158,10 @@ export class Runner {
       if ((await pieces.next()).done !== true)
         throw new TypeError('restore returned before it had read all snapshot pieces');
     } catch (cause) {
-      trouble ??= cannot('restore its snapshot', cause);
+      failure ??= cannotApplyError('restore its snapshot', cause);
     }
     await pieces.return(undefined);
-    if (trouble !== undefined) throw trouble;
+    if (failure !== undefined) throw failure;
   }
 
   #fail(error: unknown): void {
@@ -170,9 +170,9 @@ export class Runner {
   }
 }
 
-function cannot(what: string, cause: unknown): EraftError {
+function cannotApplyError(action: string, cause: unknown): EraftError {
   const advice = 'The node has stopped and no data is lost. Fix the state machine and open the node again';
-  return new EraftError('ERAFT_CANNOT_APPLY', `the state machine cannot ${what}: ${messageOf(cause)}. ${advice}`, {
+  return new EraftError('ERAFT_CANNOT_APPLY', `the state machine cannot ${action}: ${errorMessage(cause)}. ${advice}`, {
     cause,
   });
 }

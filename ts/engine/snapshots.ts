@@ -1,20 +1,20 @@
 import type { Bytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { chunksOf } from './pieces.js';
-import { type Head, NO_SNAPSHOT, type Rows } from './rows.js';
-import type { Runner } from './runner.js';
+import { packChunks } from './pieces.js';
+import { type SnapshotHead, NO_SNAPSHOT, type JournalStore } from './rows.js';
+import type { Applier } from './runner.js';
 
 /** The limit on concurrent chunk writes, which bounds how long proposals queue after them. */
-export const CHUNKS_SENT_MAX = 4;
+export const CHUNKS_IN_FLIGHT_MAX = 4;
 /**
  * The limit on chunks that were read from the state machine but are not yet written. A state that fits within it blocks
  * `apply` only while it is being copied.
  */
-const CHUNKS_HELD_MAX = 256;
+const CHUNKS_BUFFERED_MAX = 256;
 const RETRY_MS = 2_000;
 /** How long the state machine may take to produce the pieces for one chunk. `apply` is blocked during that time. */
-const STALL_MS = 60_000;
+const STALL_TIMEOUT_MS = 60_000;
 
 export interface SnapshotOptions {
   readonly clock: Clock;
@@ -35,19 +35,19 @@ export interface SnapshotOptions {
  * Writes snapshots of the application's state machine to the replicated store, and deletes the data that they
  * supersede.
  */
-export class Snapshots {
-  readonly #rows: Rows;
-  readonly #runner: Runner;
-  readonly #o: SnapshotOptions;
+export class Snapshotter {
+  readonly #journalStore: JournalStore;
+  readonly #applier: Applier;
+  readonly #options: SnapshotOptions;
   /** The head as it was last read or written. Another node may have written a newer one since. */
-  #head: Head = NO_SNAPSHOT;
-  #work: Promise<void> | null = null;
-  #notBefore = Number.NEGATIVE_INFINITY;
+  #head: SnapshotHead = NO_SNAPSHOT;
+  #inProgress: Promise<void> | null = null;
+  #retryAt = Number.NEGATIVE_INFINITY;
 
-  constructor(rows: Rows, runner: Runner, options: SnapshotOptions) {
-    this.#rows = rows;
-    this.#runner = runner;
-    this.#o = options;
+  constructor(journalStore: JournalStore, applier: Applier, options: SnapshotOptions) {
+    this.#journalStore = journalStore;
+    this.#applier = applier;
+    this.#options = options;
   }
 
   /**
@@ -55,60 +55,60 @@ export class Snapshots {
    * written rarely.
    */
   get #isDue(): boolean {
-    const grown = this.#runner.mark.journalBytes - this.#head.journalBytes;
-    return grown >= Math.max(this.#o.snapshotAfterBytes, this.#head.bytes);
+    const bytesSinceSnapshot = this.#applier.applied.journalBytes - this.#head.journalBytes;
+    return bytesSinceSnapshot >= Math.max(this.#options.snapshotAfterBytes, this.#head.bytes);
   }
 
   /** Starts a snapshot if one is due and none is in progress. */
-  consider(onFailed: (error: unknown) => void): void {
-    const { clock } = this.#o;
-    if (this.#work !== null || !this.#isDue || clock.now() < this.#notBefore) return;
-    this.#begin(() => this.#isDue).catch((error: unknown) => {
-      this.#notBefore = clock.now() + RETRY_MS;
+  startIfDue(onFailed: (error: unknown) => void): void {
+    const { clock } = this.#options;
+    if (this.#inProgress !== null || !this.#isDue || clock.now() < this.#retryAt) return;
+    this.#start(() => this.#isDue).catch((error: unknown) => {
+      this.#retryAt = clock.now() + RETRY_MS;
       onFailed(error);
     });
   }
 
   /** Resolves when a snapshot includes every batch that is currently applied on this node. */
-  async demand(): Promise<void> {
-    const { position } = this.#runner.mark;
-    while (this.#work !== null) await this.#work.catch(() => undefined);
-    await this.#begin(() => this.#head.position < position);
+  async snapshotNow(): Promise<void> {
+    const { position } = this.#applier.applied;
+    while (this.#inProgress !== null) await this.#inProgress.catch(() => undefined);
+    await this.#start(() => this.#head.position < position);
   }
 
-  #begin(isNeeded: () => boolean): Promise<void> {
-    this.#work = this.#make(isNeeded).finally(() => {
-      this.#work = null;
+  #start(isNeeded: () => boolean): Promise<void> {
+    this.#inProgress = this.#takeSnapshot(isNeeded).finally(() => {
+      this.#inProgress = null;
     });
-    return this.#work;
+    return this.#inProgress;
   }
 
-  async #make(isNeeded: () => boolean): Promise<void> {
-    const [rows, runner, { chunkBytes }] = [this.#rows, this.#runner, this.#o];
-    this.#head = await rows.head('linearizable');
+  async #takeSnapshot(isNeeded: () => boolean): Promise<void> {
+    const [journalStore, applier, { chunkBytes }] = [this.#journalStore, this.#applier, this.#options];
+    this.#head = await journalStore.readHead('linearizable');
     if (!isNeeded()) return;
-    const id = await rows.beginSnapshot();
-    const before = await rows.head('linearizable');
-    await rows.dropChunks(before.id + 1, id, chunkBytes); // left over from incomplete snapshots
-    const { mark } = runner;
-    if (mark.position <= before.position) return;
-    if (!runner.has(0)) throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
-    const { bytes, writes } = await runner.capture((pieces) => this.#send(id, pieces));
+    const id = await journalStore.beginSnapshot();
+    const previous = await journalStore.readHead('linearizable');
+    await journalStore.dropChunks(previous.id + 1, id, chunkBytes); // left over from incomplete snapshots
+    const { applied } = applier;
+    if (applied.position <= previous.position) return;
+    if (!applier.hasApplied(0)) throw new EraftError('ERAFT_UNAVAILABLE', 'cannot take a snapshot while this node is catching up. Retry later');
+    const { bytes, writes } = await applier.captureSnapshot((pieces) => this.#writeChunks(id, pieces));
     await Promise.all(writes);
-    const head = { ...mark, id, bytes };
-    await rows.putHead(head);
+    const head = { ...applied, id, bytes };
+    await journalStore.putHead(head);
     this.#head = head;
-    await rows.dropChunks(0, id, chunkBytes);
+    await journalStore.dropChunks(0, id, chunkBytes);
     // Keep the batches after the previous snapshot, so that a slightly lagging node needs no restore.
-    await rows.dropBatchesUpTo(before);
+    await journalStore.dropBatchesUpTo(previous);
   }
 
-  async *#unstalled(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
+  async *#withStallTimeout(chunks: AsyncGenerator<Uint8Array>): AsyncGenerator<Uint8Array> {
     try {
       for (;;) {
         const next = await new Promise<IteratorResult<Uint8Array>>((resolve, reject) => {
-          const timer = this.#o.clock.after(STALL_MS, () =>
-            reject(new Error(`the state machine did not produce the next snapshot chunk within ${STALL_MS} ms`)),
+          const timer = this.#options.clock.after(STALL_TIMEOUT_MS, () =>
+            reject(new Error(`the state machine did not produce the next snapshot chunk within ${STALL_TIMEOUT_MS} ms`)),
           );
           chunks
             .next()
@@ -127,24 +127,24 @@ export class Snapshots {
    * Writes the pieces as chunks. Resolves as soon as the last piece was read, with the writes that may still be in
    * flight.
    */
-  async #send(
+  async #writeChunks(
     id: number,
     pieces: Iterable<Bytes> | AsyncIterable<Bytes>,
   ): Promise<{ bytes: number; writes: Promise<void>[] }> {
     const writes: Promise<void>[] = [];
-    let failed: Promise<void> | undefined;
+    let failedWrite: Promise<void> | undefined;
     let [count, bytes] = [0, 0];
-    for await (const chunk of this.#unstalled(chunksOf(pieces, this.#o.chunkBytes))) {
-      if (failed !== undefined) await failed;
-      const n = count++;
+    for await (const chunk of this.#withStallTimeout(packChunks(pieces, this.#options.chunkBytes))) {
+      if (failedWrite !== undefined) await failedWrite;
+      const chunkIndex = count++;
       bytes += chunk.length;
-      const write = Promise.resolve(writes.at(-CHUNKS_SENT_MAX)).then(() => this.#rows.putChunk(id, n, chunk));
+      const write = Promise.resolve(writes.at(-CHUNKS_IN_FLIGHT_MAX)).then(() => this.#journalStore.putChunk(id, chunkIndex, chunk));
       write.catch(() => {
-        failed ??= write;
+        failedWrite ??= write;
       });
       writes.push(write);
-      if (writes.length > CHUNKS_HELD_MAX) await writes.shift();
-      await new Promise<void>((resolve) => this.#o.clock.endOfTurn(resolve)); // yield, so that heartbeats are sent
+      if (writes.length > CHUNKS_BUFFERED_MAX) await writes.shift();
+      await new Promise<void>((resolve) => this.#options.clock.endOfTurn(resolve)); // yield, so that heartbeats are sent
     }
     return { bytes, writes };
   }

@@ -29,7 +29,7 @@ import type { CallOptions } from '../client/key-value.js';
  *   }
  * }
  */
-export interface StateMachine<Result = unknown, Question = unknown, Answer = unknown> {
+export interface StateMachine<Result = unknown, Query = unknown, QueryResult = unknown> {
   /**
    * Applies committed commands to the state. It must be synchronous and deterministic: no clock, randomness or I/O.
    * Commands are applied again after a restart, so it must not have external side effects.
@@ -45,7 +45,7 @@ export interface StateMachine<Result = unknown, Question = unknown, Answer = unk
    *
    * @param query - The value that was passed to `ReplicatedStateMachine.query`.
    */
-  query(question: Question): Answer;
+  query(query: Query): QueryResult;
   /**
    * Serializes the whole state. `apply` is paused until the last piece has been read, unless `concurrentSnapshot` is
    * set. If this method throws or stalls for a minute, the snapshot fails and is retried later.
@@ -79,7 +79,7 @@ export interface QueryOptions extends CallOptions {
 }
 
 /** @throws TypeError if `machine` does not implement `StateMachine`. */
-export function demandStateMachine(machine: Partial<StateMachine> | undefined): void {
+export function assertStateMachine(machine: Partial<StateMachine> | undefined): void {
   if (typeof machine === 'function')
     throw new TypeError('stateMachine must be an instance, not a class. Did you forget `new`?');
   for (const name of ['apply', 'query', 'snapshot', 'restore'] as const) {
@@ -93,7 +93,7 @@ export function demandStateMachine(machine: Partial<StateMachine> | undefined): 
  *
  * @throws TypeError if it does not return one result per command.
  */
-export function resultsOf(machine: StateMachine, commands: readonly Uint8Array[]): readonly unknown[] {
+export function applyChecked(machine: StateMachine, commands: readonly Uint8Array[]): readonly unknown[] {
   const { length } = commands;
   const results = machine.apply(commands);
   if (Array.isArray(results) && results.length === length) return results;
@@ -106,12 +106,12 @@ export function resultsOf(machine: StateMachine, commands: readonly Uint8Array[]
  *
  * @throws TypeError if it returns a single piece instead of an iterable of pieces.
  */
-export function snapshotOf(machine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
+export function snapshotChecked(machine: StateMachine): Iterable<Bytes> | AsyncIterable<Bytes> {
   const pieces = machine.snapshot();
   if (typeof pieces !== 'string' && !ArrayBuffer.isView(pieces)) return pieces;
   throw new TypeError('snapshot must return an iterable of pieces. Wrap a single piece in an array: [piece]');
 }
 
-export function messageOf(thrown: unknown): string {
+export function errorMessage(thrown: unknown): string {
   return thrown instanceof Error ? thrown.message : String(thrown);
 }

@@ -1,8 +1,8 @@
 import { randomUUID } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
 import { KiB, MiB } from '../base/limits.js';
-import { Engine } from '../engine/engine.js';
-import { CHUNKS_SENT_MAX } from '../engine/snapshots.js';
+import { StateMachineRuntime } from '../engine/engine.js';
+import { CHUNKS_IN_FLIGHT_MAX } from '../engine/snapshots.js';
 import { KvNode, type KvNodeOptions } from '../kv/replica.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
@@ -23,7 +23,7 @@ export type Origin = Pick<KvNodeOptions, 'id' | 'peers' | 'join' | 'peerListen'>
 interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
-  readonly engine: Engine;
+  readonly engine: StateMachineRuntime;
   readonly subject: Subject;
 }
 
@@ -64,8 +64,8 @@ export class Computer {
       environment: { clock, random, network, openStorage: (o) => this.#open(o, clock) },
     });
     const stateMachine = new Observed(world, this.#referee, `replica ${this.id}`);
-    const engine = new Engine(node, {
-      ...{ stateMachine, clock, deadlines: clock, random },
+    const engine = new StateMachineRuntime(node, {
+      ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
@@ -127,7 +127,7 @@ export class Computer {
  * Every record fits in half a segment.
  */
 function small(commandBytesMax: number): KvNodeOptions {
-  const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_SENT_MAX * CHUNK_BYTES + KiB;
+  const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES + KiB;
   const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_OF_A_RECORD * frameBytes)));
   return {
     dir: '/replica',

@@ -1,6 +1,6 @@
 import { copyBytes, demandBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import type { Engine } from '../engine/engine.js';
+import type { StateMachineRuntime } from '../engine/engine.js';
 import { Chance } from './chance.js';
 import { ID_BYTES } from './options.js';
 import type { Referee } from './referee.js';
@@ -28,11 +28,11 @@ export class Load {
   }
 
   /** Starts the callers of one process. They stop when the process ends. */
-  begin(engine: Engine, clock: ProcessClock): void {
+  begin(engine: StateMachineRuntime, clock: ProcessClock): void {
     for (let i = 0; i < CALLERS; i++) this.#world.spawn(this.#call(engine, clock));
   }
 
-  async #call(engine: Engine, clock: ProcessClock): Promise<void> {
+  async #call(engine: StateMachineRuntime, clock: ProcessClock): Promise<void> {
     const { chance, settings } = this.#world;
     for (;;) {
       await new Promise<void>((resolve) => clock.after(chance.exponential(THINK_MS), resolve));
@@ -42,7 +42,7 @@ export class Load {
     }
   }
 
-  async #propose(engine: Engine): Promise<void> {
+  async #propose(engine: StateMachineRuntime): Promise<void> {
     const { settings, counts } = this.#world;
     const command = settings.command(this.#dice);
     demandBytes(command, 'command');
@@ -61,7 +61,7 @@ export class Load {
     }
   }
 
-  async #ask(engine: Engine, question: unknown): Promise<void> {
+  async #ask(engine: StateMachineRuntime, question: unknown): Promise<void> {
     const consistency = this.#world.chance.pick(['linearizable', 'linearizable', 'stale'] as const);
     const least = consistency === 'stale' ? 0 : this.#referee.count;
     try {

@@ -1,6 +1,6 @@
 import { EraftError } from '../base/errors.js';
 import { joinedOf } from '../embed/joining.js';
-import type { Engine } from '../engine/engine.js';
+import type { StateMachineRuntime } from '../engine/engine.js';
 import { type Computer, type Origin, TIMEOUT_MS } from './computer.js';
 import type { Fault } from './options.js';
 import type { World } from './world.js';
@@ -51,7 +51,7 @@ export class Nemesis {
    *
    * @param candidates - The nodes to choose from. Default: all nodes.
    */
-  async insist<T>(ask: (engine: Engine) => Promise<T>, among?: readonly Computer[]): Promise<T> {
+  async insist<T>(ask: (engine: StateMachineRuntime) => Promise<T>, among?: readonly Computer[]): Promise<T> {
     const world = this.#world;
     for (;;) {
       const engine = world.chance.pick(among ?? [...this.#computers]).process?.engine;
@@ -101,16 +101,16 @@ export class Nemesis {
       victim.isStalled = false;
     },
     lead: async ({ id, process }) => {
-      await Promise.race([process?.engine.rows.cluster.lead(id).catch(tolerate), this.#aWhile()]);
+      await Promise.race([process?.engine.journalStore.cluster.lead(id).catch(tolerate), this.#aWhile()]);
     },
     replace: async (victim) => {
       this.#isReplacing = true;
       const newcomer = this.#add({
         peerListen: `newcomer-${this.counts.replace}:2470`,
-        join: async (asked) => joinedOf(await this.insist(({ rows }) => rows.cluster.join(asked)), asked),
+        join: async (asked) => joinedOf(await this.insist(({ journalStore }) => journalStore.cluster.join(asked)), asked),
       });
       await newcomer.start();
-      await this.insist(({ rows }) => rows.cluster.replace(victim.id, newcomer.id));
+      await this.insist(({ journalStore }) => journalStore.cluster.replace(victim.id, newcomer.id));
       while (victim.process === null) await this.#aWhile(); // wait for a pending restart
       this.#computers.delete(victim);
       await victim.scrap();

@@ -1,5 +1,5 @@
 import { type Bytes, demandBytes } from '../base/bytes.js';
-import { type StateMachine, snapshotOf } from '../engine/state-machine.js';
+import { type StateMachine, snapshotChecked } from '../engine/state-machine.js';
 import type { Referee, Subject } from './referee.js';
 import type { World } from './world.js';
 
@@ -38,7 +38,7 @@ export class Observed implements StateMachine {
   snapshot(): AsyncIterable<Bytes> {
     this.#world.counts.snapshots += 1;
     try {
-      return this.#slowly(this.subject.count, snapshotOf(this.subject.machine));
+      return this.#slowly(this.subject.count, snapshotChecked(this.subject.machine));
     } catch (cause) {
       this.#referee.threw('snapshot', 'snapshot', cause);
     }

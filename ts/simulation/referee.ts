@@ -1,6 +1,6 @@
 import { inspect } from 'node:util';
 import { type Bytes, copyBytes } from '../base/bytes.js';
-import { demandStateMachine, messageOf, resultsOf, type StateMachine, snapshotOf } from '../engine/state-machine.js';
+import { assertStateMachine, errorMessage, applyChecked, type StateMachine, snapshotChecked } from '../engine/state-machine.js';
 import type { Check } from './failure.js';
 import { ID_BYTES } from './options.js';
 import { abridged, digestOf, shown } from './shown.js';
@@ -45,7 +45,7 @@ export class Referee {
 
   subject(name: string): Subject {
     const machine = this.#world.settings.stateMachine();
-    demandStateMachine(machine);
+    assertStateMachine(machine);
     if (machine === this.#model?.machine) throw new TypeError('stateMachine must return a new instance on every call');
     return { name, machine, count: 0, isRestored: false };
   }
@@ -94,7 +94,7 @@ export class Referee {
         throw new Error('it returned a promise, but must be synchronous');
       }
     } catch (cause) {
-      const what = `${name} violates the invariant after ${count} commands: ${messageOf(cause)}`;
+      const what = `${name} violates the invariant after ${count} commands: ${errorMessage(cause)}`;
       this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', what, cause);
     }
     if (state === undefined) return;
@@ -133,7 +133,7 @@ export class Referee {
   }
 
   threw(check: Check, call: string, cause: unknown): never {
-    this.#world.fail(check, `${call} threw: ${messageOf(cause)}`, cause);
+    this.#world.fail(check, `${call} threw: ${errorMessage(cause)}`, cause);
   }
 
   async #compare(subject: Subject, other: Subject): Promise<void> {
@@ -151,7 +151,7 @@ export class Referee {
   async #piecesOf({ machine }: Subject): Promise<Uint8Array[]> {
     const pieces: Uint8Array[] = [];
     try {
-      for await (const piece of snapshotOf(machine)) pieces.push(copyBytes(piece));
+      for await (const piece of snapshotChecked(machine)) pieces.push(copyBytes(piece));
     } catch (cause) {
       this.threw('snapshot', 'snapshot', cause);
     }
@@ -162,7 +162,7 @@ export class Referee {
     subject.count += commands.length;
     const call = `apply([${commands.map(textOf).join(', ')}])`;
     return this.#call(subject, call, () =>
-      resultsOf(
+      applyChecked(
         subject.machine,
         commands.map((command) => amid(subject.name, command)),
       ),
@@ -194,7 +194,7 @@ function answerOf({ machine }: Subject, question: unknown): string {
   try {
     return shown(machine.query(question));
   } catch (error) {
-    return `throws ${messageOf(error)}`;
+    return `throws ${errorMessage(error)}`;
   }
 }
 

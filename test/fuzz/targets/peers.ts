@@ -4,7 +4,7 @@ import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
 import { Pipe } from '../../../ts/embed/shared/pipe.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
-import { piecesOf } from '../../../ts/engine/pieces.js';
+import { unpackPieces } from '../../../ts/engine/pieces.js';
 import { decodeGroupConf, encodeGroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
 import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/group-words.js';
 import {
@@ -100,16 +100,16 @@ async function pieces(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
     yield* chunks;
   }
   const [found, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
-  for await (const piece of piecesOf(coming(), bytes)) found.push(piece);
+  for await (const piece of unpackPieces(coming(), bytes)) found.push(piece);
   assert.equal(4 * found.length + Buffer.concat(found).length, bytes, 'the decoded parts must account for all input bytes');
   return found;
 }
 
 const writer = new BatchWriter();
 
-function encodeBatch({ origin, sequence, commands }: Batch): Uint8Array {
+function encodeBatch({ proposerId, sequence, commands }: Batch): Uint8Array {
   for (const command of commands) writer.add(command, command.length);
-  return Buffer.from(writer.finish(origin, sequence));
+  return Buffer.from(writer.finish(proposerId, sequence));
 }
 
 export const PEERS: Target = {
@@ -171,7 +171,7 @@ export const PEERS: Target = {
   'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
   pipe: { samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')], ...stream(piped), anyNumbers: true },
   'engine-batch': {
-    ...payload(decodeBatch, encodeBatch, { origin: 1, sequence: 2, commands: [A, NONE, Buffer.from(UID)] }),
+    ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, NONE, Buffer.from(UID)] }),
     isRefusal: withCode('ERAFT_DATA_DAMAGED'),
     anyNumbers: true,
   },
