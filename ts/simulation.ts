@@ -1,5 +1,5 @@
 // The entry point `eraft/simulation`: tests your own state machine in a simulated cluster with injected faults. Runs
 // use virtual time and are reproducible from a seed. See docs/engine.md.
-export { type Check, SimulationFailure } from './simulation/failure.js';
-export { type Dice, FAULTS, type Fault, type SimulationOptions, type SimulationReport } from './simulation/options.js';
+export { type SimulationCheck, SimulationFailure } from './simulation/failure.js';
+export { type SeededRandom, FAULTS, type Fault, type SimulationOptions, type SimulationReport } from './simulation/options.js';
 export { simulate } from './simulation/simulate.js';

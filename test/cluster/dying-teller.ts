@@ -1,13 +1,13 @@
 // A client process that kills itself while many transfers are in flight. Its arguments are the cluster's endpoints.
 import { Client } from '../../ts/client.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import { transfer } from '../support/bank.js';
 
 const CALLERS = 32;
 const TRANSFERS = 100;
 
 const kv = (await Client.connect(process.argv.slice(2))).as('utf8', 'utf8');
-const chance = new Chance(1, 'teller');
+const chance = new Prng(1, 'teller');
 let done = 0;
 await Promise.all(
   Array.from({ length: CALLERS }, async () => {

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import { checkHistory, explain, HistoryRecorder } from '../simulation/linearizability/index.js';
 import { Workload } from '../simulation/workload.js';
 import { ProcessCluster } from '../support/process-cluster.js';
@@ -18,9 +18,9 @@ test(`when a random node is killed or paused ${ROUNDS} times, the history is lin
   const lines: string[] = [];
   try {
     await cluster.leader();
-    const chance = new Chance(SEED, 'nemesis');
+    const chance = new Prng(SEED, 'nemesis');
     const history = new HistoryRecorder((line) => void lines.push(line));
-    const workload = new Workload({ keys: 3, reads: 0.4, valueBytes: 32 }, new Chance(SEED, 'workload'));
+    const workload = new Workload({ keys: 3, reads: 0.4, valueBytes: 32 }, new Prng(SEED, 'workload'));
     const clients = await Promise.all([cluster.client(), cluster.client(), cluster.client()]);
     const callers = new RecordedCallers(clients, workload, history);
     for (let round = 0; round < ROUNDS; round++) {

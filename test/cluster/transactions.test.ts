@@ -9,7 +9,7 @@ import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { type Client, EraftError } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import { entriesOf } from '../simulation/backup-file.js';
 import { ACCOUNTS, PLACES, sumByGetMany, sumByScan, type Text, transfer } from '../support/bank.js';
 import { eraft } from '../support/cli.js';
@@ -38,7 +38,7 @@ async function start(t: TestContext): Promise<{ cluster: ProcessCluster; client:
  * such event, every task must complete another iteration.
  */
 async function shaken(cluster: ProcessCluster, client: Client, works: readonly (() => Promise<void>)[]): Promise<void> {
-  const chance = new Chance(SEED, 'nemesis');
+  const chance = new Prng(SEED, 'nemesis');
   const done = new EventEmitter();
   const progress = (): Promise<unknown> => Promise.all(works.map((_, i) => once(done, `${i}`)));
   const splits = chance.shuffled(PLACES.slice(1).filter((place) => !FIRST_SPLITS.includes(place)));
@@ -95,7 +95,7 @@ async function restored(backup: Buffer, look: (kv: Text) => Promise<void>): Prom
 
 test(`under faults, each transfer is applied once, and getMany, snapshot scans and backups see a sum of 0; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs } = await start(t);
-  const chance = new Chance(SEED, 'transfers');
+  const chance = new Prng(SEED, 'transfers');
   const tellers = [...kvs, ...kvs].map((kv, i) => ({ kv, tally: `${PLACES[3 * i]}/tally`, made: 0 }));
   const backups: { readonly bytes: Buffer; readonly made: number }[] = [];
   await shaken(cluster, client, [
@@ -130,7 +130,7 @@ test(`under faults, each transfer is applied once, and getMany, snapshot scans a
 
 test(`under faults, conditional transactions allow neither write skew nor lost updates; ERAFT_SEED=${SEED}`, async (t) => {
   const { cluster, client, kvs } = await start(t);
-  const chance = new Chance(SEED, 'doctors');
+  const chance = new Prng(SEED, 'doctors');
   // Write skew: two doctors are on call. Concurrently, each goes off call on the condition that the other is still on
   // call.
   const leave = async (): Promise<void> => {

@@ -5,7 +5,7 @@ import { readdirSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import type { Client } from '../../ts/client.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import type { Text } from '../support/bank.js';
 import { withFolder } from '../support/directories.js';
 import { EVENT_MS_MAX, LOSSES, MISHAPS, type Scene, settled, upgrade, withRestored } from './events.js';
@@ -45,7 +45,7 @@ export async function endure(plan: Plan): Promise<Sample[]> {
   const samples: Sample[] = [];
   await withFolder(async (folder) => {
     const site = new Site(folder);
-    const users = new Users(new Chance(plan.seed, 'users'));
+    const users = new Users(new Prng(plan.seed, 'users'));
     const clients: Client[] = [];
     try {
       await site.open();
@@ -67,7 +67,7 @@ export async function endure(plan: Plan): Promise<Sample[]> {
 async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]: Client[]): Promise<Sample[]> {
   const [elder, ...others] = site.machines;
   assert.ok(operator && elder);
-  const chance = new Chance(plan.seed, 'events');
+  const chance = new Prng(plan.seed, 'events');
   const endure = async (): Promise<void> =>
     void (await Promise.all([delay(chance.below(plan.faultMsMax)), users.progress()]));
   const scene: Scene = { site, users, operator, endure };

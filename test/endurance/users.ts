@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { EventEmitter, once } from 'node:events';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Client } from '../../ts/client.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import { PLACES, sumByGetMany, type Text, transfer } from '../support/bank.js';
 import { seededBytes } from '../support/seeds.js';
 
@@ -25,7 +25,7 @@ export class Users {
   readonly failed: Promise<never>;
   steps = 0;
   readonly #longestMs = new Map<string, number>();
-  readonly #chance: Chance;
+  readonly #chance: Prng;
   readonly #stop = new AbortController();
   readonly #news = new EventEmitter().setMaxListeners(0);
   readonly #loops: Promise<void>[] = [];
@@ -35,7 +35,7 @@ export class Users {
   #token = 0;
   #isLocked = false;
 
-  constructor(chance: Chance) {
+  constructor(chance: Prng) {
     this.#chance = chance;
     this.failed = once(this.#news, 'never') as Promise<never>;
   }

@@ -2,13 +2,13 @@
 // machine.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Check, type Dice, FAULTS, type SimulationReport, simulate } from '../../ts/simulation.js';
+import { type SimulationCheck, type SeededRandom, FAULTS, type SimulationReport, simulate } from '../../ts/simulation.js';
 import { Checksum, textOf } from './machines.js';
 
 const SOUND = {
   stateMachine: () => new Checksum(),
-  command: (dice: Dice) => String(dice.below(100)).padEnd(dice.below(300)),
-  question: () => undefined,
+  command: (dice: SeededRandom) => String(dice.below(100)).padEnd(dice.below(300)),
+  query: () => undefined,
 };
 
 test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
@@ -34,7 +34,7 @@ test('the same seed gives the same run, even concurrently with other runs', asyn
 });
 
 const { apply } = Checksum.prototype;
-const BUGS: Record<string, [Check, Partial<Checksum> & ThisType<Checksum> & { concurrentSnapshot?: true }]> = {
+const BUGS: Record<string, [SimulationCheck, Partial<Checksum> & ThisType<Checksum> & { concurrentSnapshot?: true }]> = {
   'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
   'a query() that modifies the state': [
     'determinism',

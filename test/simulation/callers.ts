@@ -2,7 +2,7 @@
 // callers, and each caller makes one call at a time.
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
@@ -17,7 +17,7 @@ import { type Memory, recordFailure, revisionIn, type Store, type Task, type Wor
 export interface CallersOptions {
   readonly options: RunOptions;
   readonly time: VirtualTime;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly network: ClientNetwork;
   readonly workload: Workload;
   /** Returns the history of the current cluster. It changes when the cluster is recreated. */
@@ -156,7 +156,7 @@ export class Callers {
     const { time, trace } = this.#o;
     const history = this.#o.history();
     const op = history.call(caller, task.input, time.now());
-    if (trace.write !== null) trace.line(`client ${caller} invokes operation ${op}: ${JSON.stringify(task.input)}`);
+    if (trace.write !== null) trace.log(`client ${caller} invokes operation ${op}: ${JSON.stringify(task.input)}`);
     this.underWay++;
     try {
       const output = await client.perform(task);
@@ -164,17 +164,17 @@ export class Callers {
       memory.revision = Math.max(memory.revision, revisionIn(output));
       this.answered++;
       this.#o.onAnswered(task.input, client instanceof SimulatedHttpClient);
-      if (trace.write !== null) trace.line(`client ${caller} completes operation ${op}: ${JSON.stringify(output)}`);
+      if (trace.write !== null) trace.log(`client ${caller} completes operation ${op}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       this.refused++;
       if (recordFailure(history, op, task, error, time.now())) this.#doubts++;
-      if (trace.write !== null) trace.line(`client ${caller} fails operation ${op}: ${error.code} ${error.message}`);
+      if (trace.write !== null) trace.log(`client ${caller} fails operation ${op}: ${error.code} ${error.message}`);
       return false;
     } finally {
       this.underWay--;
-      trace.note(`${op} answered`);
+      trace.recordEvent(`${op} answered`);
     }
   }
 }

@@ -1,7 +1,7 @@
 // Simulates an application that uses the HTTP API. It sends to any node, and retries writes with the same idempotency
 // key.
 import { EraftError } from '../../ts/base/errors.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
@@ -12,7 +12,7 @@ export interface HttpClientOptions {
   readonly id: number;
   readonly clock: ProcessClock;
   readonly network: ClientNetwork;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly addresses: readonly string[];
   /** The timeout of a call, including its retries. */
   readonly timeoutMs: number;

@@ -1,7 +1,7 @@
 // The options of a run, drawn from its seed. They are printed before the run, and `--set` overrides any of them to help
 // isolate a failure.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import { ASKED_FAULTS, FAULTS, type FaultName } from './faults/names.js';
 
 export interface RunOptions {
@@ -94,10 +94,10 @@ export interface RunOptions {
 }
 
 export function drawOptions(seed: number): RunOptions {
-  const c = new Chance(seed, 'options');
+  const c = new Prng(seed, 'options');
   const heartbeatIntervalMs = c.pick([20, 50, 100]);
-  const changeEveryMs = drawChanges(new Chance(seed, 'members'));
-  const placeEveryMs = drawPlaces(new Chance(seed, 'shards'));
+  const changeEveryMs = drawChanges(new Prng(seed, 'members'));
+  const placeEveryMs = drawPlaces(new Prng(seed, 'shards'));
   return {
     seed,
     replicas: c.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
@@ -110,7 +110,7 @@ export function drawOptions(seed: number): RunOptions {
     placeEveryMs,
     splitSize: 0,
     splitLoad: 0,
-    services: new Chance(seed, 'services').chance(0.3),
+    services: new Prng(seed, 'services').chance(0.3),
     anew: c.chance(0.15) && changeEveryMs === 0,
     ...drawClients(c),
     heartbeatIntervalMs,
@@ -122,24 +122,24 @@ export function drawOptions(seed: number): RunOptions {
 }
 
 /** Enables membership changes in half of all runs. */
-function drawChanges(c: Chance): number {
+function drawChanges(c: Prng): number {
   return c.chance(0.5) ? 0 : Math.round(c.between(200, 2_000));
 }
 
 /** Enables splits and moves in a third of all runs. */
-function drawPlaces(c: Chance): number {
+function drawPlaces(c: Prng): number {
   return c.chance(0.67) ? 0 : Math.round(c.between(200, 2_000));
 }
 
 /** Enables all faults in 10% of runs and none in 5%. Otherwise enables each with a probability drawn for the run. */
-function drawFaults(c: Chance): FaultName[] {
+function drawFaults(c: Prng): FaultName[] {
   const style = c.next();
   if (style < 0.05) return [];
   if (style < 0.15) return [...FAULTS];
   return c.subset(FAULTS, c.between(0.2, 0.7));
 }
 
-function drawClients(c: Chance) {
+function drawClients(c: Prng) {
   const clients = c.pick([2, 3, 4, 5]);
   const lanes = c.pick([1, 2, 3]);
   const httpClients = c.pick([0, 1, 2]);
@@ -156,7 +156,7 @@ function drawClients(c: Chance) {
   };
 }
 
-function drawNetwork(c: Chance) {
+function drawNetwork(c: Prng) {
   return {
     latencyMs: c.pick([0.1, 0.5, 2, 5]),
     jitterMs: c.pick([0, 1, 3, 10]),
@@ -173,7 +173,7 @@ function drawNetwork(c: Chance) {
  * Draws the storage options. A record may take at most half a segment. The smallest segment is large enough, because
  * one turn collects at most 15 calls of 3 KB.
  */
-function drawStorage(c: Chance) {
+function drawStorage(c: Prng) {
   const small = c.chance(0.7);
   const or = <T>(least: readonly T[], usual: T): T => (small && c.chance(0.5) ? c.pick(least) : usual);
   return {
@@ -190,7 +190,7 @@ function drawStorage(c: Chance) {
   };
 }
 
-function drawLimits(c: Chance) {
+function drawLimits(c: Prng) {
   const small = c.chance(0.7);
   const or = <T>(least: readonly T[], usual: T): T => (small && c.chance(0.4) ? c.pick(least) : usual);
   return {

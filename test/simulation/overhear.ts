@@ -1,11 +1,11 @@
 import type { Trace } from '../../ts/simulation/trace.js';
-import type { Damage, Weather } from '../../ts/simulation/weather.js';
+import type { BitFlip, NetworkFaults } from '../../ts/simulation/weather.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
 import type { Cluster } from './cluster.js';
 import { messagesOf, type Watch } from './watch.js';
 
 export interface Listeners {
-  readonly weather: Weather;
+  readonly weather: NetworkFaults;
   readonly trace: Trace;
   readonly watch: () => Watch;
 }
@@ -15,11 +15,11 @@ export interface Listeners {
  */
 export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners): void {
   const { hub } = cluster;
-  hub.faultModel = (from, to, frame) => weather.fate(from, to, frame);
+  hub.faultModel = (from, to, frame) => weather.planDelivery(from, to, frame);
   hub.onSend = (from, _, frame) => watch().sent(cluster.process(from), frame);
-  let damage: Damage | null = null; // the corruption of the frame being delivered
+  let damage: BitFlip | null = null; // the corruption of the frame being delivered
   hub.corrupt = (from, to, frame) => {
-    damage = weather.damage(from, to, frame);
+    damage = weather.nextBitFlip(from, to, frame);
     if (damage === null) return null;
     const { byte, bit } = damage;
     return (wire) => {
@@ -27,7 +27,7 @@ export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners)
     };
   };
   hub.onCorruptionUndetected = (from, to) => {
-    if (damage?.ownChecksum === false)
+    if (damage?.isInSelfChecksummedTail === false)
       watch().fail('DamageNoticed', `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`);
   };
   hub.onInvalidFrame = (from, to, error) => {
@@ -37,7 +37,7 @@ export function overhear(cluster: Cluster, { weather, trace, watch }: Listeners)
     trace.bytes(from, to, frame);
     if (trace.write === null || !isRaftFrame(frame)) return;
     for (const { group, message } of messagesOf(frame)) {
-      trace.line(`${from} > ${to} group ${group} ${JSON.stringify(message)}`);
+      trace.log(`${from} > ${to} group ${group} ${JSON.stringify(message)}`);
     }
   };
 }

@@ -32,7 +32,7 @@ export class Pace {
 
   async pass(ms: number): Promise<void> {
     const end = this.#time.now() + ms;
-    while (this.#time.next <= end) await this.#stepTo(end);
+    while (this.#time.nextDueAt <= end) await this.#stepTo(end);
   }
 
   /** Advances time until `condition` holds. Rejects with a Violation after the liveness timeout. */
@@ -48,13 +48,13 @@ export class Pace {
   /** Runs events up to `end`, but stops after one that may have settled a promise. Most events settle none. */
   async #stepTo(end: number): Promise<void> {
     const time = this.#time;
-    while (time.next <= end) {
+    while (time.nextDueAt <= end) {
       time.step();
-      if (time.events > EVENTS_MAX) throw new Finding('Liveness', `the run did not end within ${EVENTS_MAX} events`);
+      if (time.eventsRun > EVENTS_MAX) throw new Finding('Liveness', `the run did not end within ${EVENTS_MAX} events`);
       this.#check();
       if (this.#settles || this.#tasks.length > 0) break;
     }
-    if (time.next > end) time.runTo(end);
+    if (time.nextDueAt > end) time.runTo(end);
     while (this.#settles || this.#tasks.length > 0) {
       this.#settles = false;
       const task = this.#tasks.shift();

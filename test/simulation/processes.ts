@@ -1,6 +1,6 @@
 // Starts and stops the nodes' processes, and reports failures that no injected fault explains.
 import { EraftError } from '../../ts/base/errors.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
@@ -15,7 +15,7 @@ export interface ProcessesOptions {
   readonly cluster: Cluster;
   readonly clients: () => ClientNetwork;
   readonly newcomers: () => Newcomers;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly trace: Trace;
   /** Queues an asynchronous task, which completes before virtual time advances. */
   readonly task: (run: () => Promise<void>) => void;
@@ -45,7 +45,7 @@ export class Processes {
       task(() => this.retire(replica));
       return;
     }
-    trace.note(`the node on machine ${replica.place} starts`);
+    trace.recordEvent(`the node on machine ${replica.place} starts`);
     task(async () => {
       if (!this.#mayStart(replica)) return;
       replica.opening = this.#open(replica);
@@ -69,14 +69,14 @@ export class Processes {
       replica.opening = null;
     }
     clients().started(replica);
-    trace.note(`node ${replica.id} is up`);
+    trace.recordEvent(`node ${replica.id} is up`);
     if (replica.overlooksRot) fail('RotUnnoticed', `node ${replica.id} started without detecting bit rot: ${replica.rotten}`);
   }
 
   async #onUnopened(replica: Replica, error: unknown): Promise<void> {
     const { trace, fail } = this.#o;
     const code = EraftError.is(error) ? error.code : '';
-    trace.note(`the node on machine ${replica.place} fails to start: ${code}`);
+    trace.recordEvent(`the node on machine ${replica.place} fails to start: ${code}`);
     if (replica.rotten !== '' && code === 'ERAFT_DATA_DAMAGED') return;
     // The join was cancelled, or the node was removed before it learned that it had joined.
     if (replica.isNewcomer && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {

@@ -3,9 +3,9 @@
 import { toLatin1 } from '../../ts/base/bytes.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
-import type { Weather } from '../../ts/simulation/weather.js';
+import type { NetworkFaults } from '../../ts/simulation/weather.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
 import type { Atlas } from './atlas.js';
 import type { Callers } from './callers.js';
@@ -26,10 +26,10 @@ const SERVE_MS = 3_000;
 
 export interface RecoveryOptions {
   readonly options: RunOptions;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly cluster: Cluster;
   readonly processes: Processes;
-  readonly weather: Weather;
+  readonly weather: NetworkFaults;
   readonly clients: ClientNetwork;
   readonly callers: Callers;
   readonly operator: Operator;
@@ -62,7 +62,7 @@ export class Recovery {
     clients.heal();
     cluster.hub.heal();
     processes.abandoned = this.#drawAbandoned();
-    trace.note(`faults are healed; nodes kept down: ${processes.abandoned.map(({ id }) => id)}`);
+    trace.recordEvent(`faults are healed; nodes kept down: ${processes.abandoned.map(({ id }) => id)}`);
     for (const replica of cluster.replicas) this.#mendOne(replica);
   }
 

@@ -9,7 +9,7 @@ import type { PendingRequest } from '../../ts/kv/pending.js';
 import { KvNode, type KvNodeOptions } from '../../ts/kv/replica.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Configuration, RaftNode } from '../../ts/raft/index.js';
-import { Drive } from '../../ts/simulation/drive.js';
+import { StorageDriver } from '../../ts/simulation/drive.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import {
   setMemoryDiskSessionLimit,
@@ -79,7 +79,7 @@ export class Replica extends Disk {
   readonly #join: KvNodeOptions['join'];
   #id: number;
   #stalled = false;
-  #drive: Drive | null = null;
+  #drive: StorageDriver | null = null;
 
   /**
    * @param serial - The number of nodes that the cluster has created, including this one.
@@ -191,10 +191,10 @@ export class Replica extends Disk {
       busy: () => this.#work(),
     });
     this.storage = storage;
-    this.#drive = new Drive(storage, this.#in.time, {
+    this.#drive = new StorageDriver(storage, this.#in.time, {
       isOpen: () => this.storage === storage,
       isStalled: () => this.stalled,
-      unitMs: () => this.#in.diskMs(this.id) * this.slowness,
+      stepDurationMs: () => this.#in.diskMs(this.id) * this.slowness,
       onProgress: () => this.clock?.poll(o.onProgress),
     });
     return storage;

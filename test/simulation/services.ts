@@ -6,7 +6,7 @@
 import { EraftError } from '../../ts/base/errors.js';
 import type { Lock } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { Applied } from './fates.js';
@@ -44,7 +44,7 @@ export class Services {
    */
   jumps = 0;
   readonly #o: ServicesOptions;
-  readonly #chance: Chance;
+  readonly #chance: Prng;
   readonly #over = new AbortController();
   #isWriting = true;
   readonly #stories: Stories[] = [];
@@ -60,7 +60,7 @@ export class Services {
 
   constructor(options: ServicesOptions) {
     this.#o = options;
-    this.#chance = new Chance(options.options.seed, 'services at work');
+    this.#chance = new Prng(options.options.seed, 'services at work');
   }
 
   start(store: Store, clock: ProcessClock): void {
@@ -136,7 +136,7 @@ export class Services {
     const before = this.#holder?.held;
     const clocksAgree = this.#o.options.drift <= DRIFT_MAX && this.#holder?.jumps === this.jumps;
     this.#holder = { held, jumps };
-    this.#o.trace.note(`the lock is acquired with token ${held.token}`);
+    this.#o.trace.recordEvent(`the lock is acquired with token ${held.token}`);
     if (before !== undefined && before.token >= held.token)
       throw new Finding('OneHolder', `token ${held.token} was granted after token ${before.token}`);
     if (before?.lost.aborted === false && clocksAgree)

@@ -21,9 +21,9 @@
 // - liveness-phase.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { SERVER_LIMITS } from '../../ts/server/limits.js';
-import { Chance } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/chance.js';
 import { Trace } from '../../ts/simulation/trace.js';
-import { Weather } from '../../ts/simulation/weather.js';
+import { NetworkFaults } from '../../ts/simulation/weather.js';
 import { Atlas } from './atlas.js';
 import { Callers } from './callers.js';
 import { ClientNetwork } from './client-network.js';
@@ -78,9 +78,9 @@ const PLACING_MS = 5_000;
 
 export class Simulation implements Stage {
   readonly options: RunOptions;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly cluster: Cluster;
-  readonly weather: Weather;
+  readonly weather: NetworkFaults;
   readonly clients: ClientNetwork;
   readonly callers: Callers;
   readonly trace: Trace;
@@ -108,14 +108,14 @@ export class Simulation implements Stage {
     this.options = options;
     this.#fates = new Fates(options.sessionsMax);
     this.history = new HistoryRecorder(onHistory);
-    this.chance = new Chance(options.seed, 'faults');
-    const clocks = new Chance(options.seed, 'clocks');
-    const disks = new Chance(options.seed, 'disks');
+    this.chance = new Prng(options.seed, 'faults');
+    const clocks = new Prng(options.seed, 'clocks');
+    const disks = new Prng(options.seed, 'disks');
     const ids = Array.from({ length: options.replicas }, (_, i) => i + 1);
     const rates = new Map(ids.map((id) => [id, 1 + options.drift * (2 * clocks.next() - 1)]));
     this.cluster = new Cluster({
       ids,
-      random: new Chance(options.seed, 'replicas').next,
+      random: new Prng(options.seed, 'replicas').next,
       options: replicaOptions(options),
       sessionsMax: options.sessionsMax,
       rateOf: (id) => rates.get(id) ?? 1,
@@ -130,7 +130,7 @@ export class Simulation implements Stage {
         started: (holding, recovered) => this.watch.started(holding, recovered),
         stopping: (replica) => this.clients.stopping(replica),
         log: (replica, line, fields) => {
-          this.trace.line(`node ${replica.id}: ${line}`);
+          this.trace.log(`node ${replica.id}: ${line}`);
           if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
         },
       },
@@ -140,7 +140,7 @@ export class Simulation implements Stage {
     const patienceMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
     this.#pace = new Pace(time, () => this.watch.check(), patienceMs);
     this.#beginWatch();
-    this.weather = new Weather(options, new Chance(options.seed, 'weather'));
+    this.weather = new NetworkFaults(options, new Prng(options.seed, 'weather'));
     this.#processes = new Processes({
       cluster: this.cluster,
       clients: () => this.clients,
@@ -152,19 +152,19 @@ export class Simulation implements Stage {
     });
     const operator = this.#operatorOptions(ids);
     this.#operator = new Operator(operator);
-    this.#caretaker = new Caretaker({ ...operator, chance: new Chance(options.seed, 'caretaker') }, this.#operator);
-    this.#workload = new Workload(options, new Chance(options.seed, 'workload'));
+    this.#caretaker = new Caretaker({ ...operator, chance: new Prng(options.seed, 'caretaker') }, this.#operator);
+    this.#workload = new Workload(options, new Prng(options.seed, 'workload'));
     this.#placer = new Placer({
       stage: this,
-      chance: new Chance(options.seed, 'placer'),
+      chance: new Prng(options.seed, 'placer'),
       everyMs: options.placeEveryMs,
       limits: { size: options.splitSize || null, load: options.splitLoad || null },
       keys: this.#workload.keys,
-      note: (text) => this.trace.note(text),
+      note: (text) => this.trace.recordEvent(text),
     });
     this.atlas = this.#newAtlas();
     overhear(this.cluster, { weather: this.weather, trace: this.trace, watch: () => this.watch });
-    const latency = new Chance(options.seed, 'client network');
+    const latency = new Prng(options.seed, 'client network');
     const latencyMs = (): number => options.clientLatencyMs * (0.5 + latency.next());
     const { trace, cluster } = this;
     this.clients = new ClientNetwork({
@@ -177,7 +177,7 @@ export class Simulation implements Stage {
       },
       latencyMs,
       limits: { ...SERVER_LIMITS, pauseBytes: options.pauseBytes },
-      random: new Chance(options.seed, 'servers').next,
+      random: new Prng(options.seed, 'servers').next,
       onSettle: this.#pace.settle,
     });
     const log = () => [...this.#fates.applied(this.watch.groups)];
@@ -209,7 +209,7 @@ export class Simulation implements Stage {
   #operatorOptions(places: readonly number[]): OperatorOptions {
     return {
       stage: this,
-      chance: new Chance(this.options.seed, 'operator'),
+      chance: new Prng(this.options.seed, 'operator'),
       places,
       everyMs: this.options.changeEveryMs,
       start: (replica) => {
@@ -217,7 +217,7 @@ export class Simulation implements Stage {
         this.#processes.start(replica);
       },
       retire: (replica) => this.#processes.retire(replica),
-      note: (text) => this.trace.note(text),
+      note: (text) => this.trace.recordEvent(text),
     };
   }
 
@@ -237,7 +237,7 @@ export class Simulation implements Stage {
     return new Callers({
       options: this.options,
       time: this.cluster.time,
-      chance: new Chance(this.options.seed, 'callers'),
+      chance: new Prng(this.options.seed, 'callers'),
       network: this.clients,
       workload: this.#workload,
       history: () => this.history,
@@ -268,10 +268,10 @@ export class Simulation implements Stage {
       await this.#play();
     } catch (error) {
       finding = error instanceof Error ? error : new Error(String(error));
-      this.trace.line(`${finding.message}\n${this.cluster.describe()}`);
+      this.trace.log(`${finding.message}\n${this.cluster.describe()}`);
     }
     const { seed } = this.options;
-    const [events, simulatedMs] = [time.events, time.now()];
+    const [events, simulatedMs] = [time.eventsRun, time.now()];
     await this.#close();
     this.#endChapter();
     return {
@@ -323,7 +323,7 @@ export class Simulation implements Stage {
   async #makeAnew(): Promise<void> {
     this.#endChapter();
     this.watch.check();
-    this.trace.note('the cluster is recreated');
+    this.trace.recordEvent('the cluster is recreated');
     this.report({ event: 'cluster-recreated' });
     await this.cluster.renew();
     this.history = new HistoryRecorder();
@@ -399,7 +399,7 @@ export class Simulation implements Stage {
       if (done !== null) {
         this.#faults++;
         if (name === 'jump') this.#services.jumps++;
-        this.trace.note(`fault ${name}: ${done}`);
+        this.trace.recordEvent(`fault ${name}: ${done}`);
         this.report({ event: 'fault', name });
       }
       this.#nextFault();

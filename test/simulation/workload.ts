@@ -1,7 +1,7 @@
 // Generates client requests: operations of every kind on a few keys, in which every written value is unique.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 import type { Change, Condition, HistoryRecorder, Input, Output, Seen } from './linearizability/history.js';
 import { writtenBy } from './linearizability/tasks.js';
 
@@ -45,14 +45,14 @@ export function isOfWorkload({ key }: Seen): boolean {
 
 export class Workload {
   readonly #options: WorkloadOptions;
-  readonly #chance: Chance;
+  readonly #chance: Prng;
   #made = 0;
   /** The most recent successful transaction. */
   #latest: { readonly keys: readonly string[]; readonly revision: number } | null = null;
   /** Revision conditions that held at the most recent cross-shard read. */
   #read: readonly Condition[] = [];
 
-  constructor(options: WorkloadOptions, chance: Chance) {
+  constructor(options: WorkloadOptions, chance: Prng) {
     this.#options = options;
     this.#chance = chance;
   }

@@ -1,7 +1,7 @@
 // The bank workload: accounts in several shards. Transfers only move money between them, so the balances always sum to
 // 0.
 import type { KeyValue } from '../../ts/client/key-value.js';
-import type { Chance } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/chance.js';
 
 export type Text = KeyValue<string, string>;
 
@@ -14,7 +14,7 @@ export const ACCOUNTS = PLACES.map((place) => `${place}/account`);
  *
  * @param counterKey - A key that the same transaction increments, to count the transfers.
  */
-export async function transfer(kv: Text, chance: Chance, tally: string): Promise<void> {
+export async function transfer(kv: Text, chance: Prng, tally: string): Promise<void> {
   const [from = '', to = ''] = chance.shuffled(ACCOUNTS);
   const amount = 1 + chance.below(1_000);
   await kv.transact([

@@ -4,13 +4,13 @@ import { seededRandom } from '../base/random.js';
  * A seeded pseudo-random generator. Each component of a simulation has its own named stream, so that a change to one
  * component does not alter the values that the others draw.
  */
-export class Chance {
+export class Prng {
   /** Returns a uniformly distributed number in [0, 1). */
   readonly next: () => number;
 
-  constructor(seed: number, part: string) {
+  constructor(seed: number, streamName: string) {
     let state = seed >>> 0;
-    for (const letter of part) state = Math.imul(state ^ letter.charCodeAt(0), 0x01000193) >>> 0;
+    for (const char of streamName) state = Math.imul(state ^ char.charCodeAt(0), 0x01000193) >>> 0;
     this.next = seededRandom(state);
     for (let i = 0; i < 4; i++) this.next(); // discard the first values, which are similar for adjacent seeds
   }
@@ -21,8 +21,8 @@ export class Chance {
   }
 
   /** Returns a uniformly distributed number in [min, max). It is not rounded to an integer. */
-  between(least: number, most: number): number {
-    return least + (most - least) * this.next();
+  between(min: number, max: number): number {
+    return min + (max - min) * this.next();
   }
 
   /** Returns a uniformly distributed integer in [0, bound). */
@@ -52,10 +52,10 @@ export class Chance {
   }
 
   shuffled<T>(list: readonly T[]): T[] {
-    const rest = [...list];
-    const out: T[] = [];
-    while (rest.length > 0) out.push(...rest.splice(this.below(rest.length), 1));
-    return out;
+    const remaining = [...list];
+    const result: T[] = [];
+    while (remaining.length > 0) result.push(...remaining.splice(this.below(remaining.length), 1));
+    return result;
   }
 
   hex(digits: number): string {

@@ -6,74 +6,74 @@ import { CHUNKS_IN_FLIGHT_MAX } from '../engine/snapshots.js';
 import { KvNode, type KvNodeOptions } from '../kv/replica.js';
 import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
 import type { MemoryNetwork } from '../transport/memory-network.js';
-import { Drive } from './drive.js';
-import { COMMANDS_IN_FLIGHT_MAX, type Load } from './load.js';
-import { Observed } from './observed.js';
-import type { Referee, Subject } from './referee.js';
+import { StorageDriver } from './drive.js';
+import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './load.js';
+import { ObservedMachine } from './observed.js';
+import type { Oracle, TrackedMachine } from './referee.js';
 import { ProcessClock } from './virtual-clock.js';
 import type { World } from './world.js';
 
 const CHUNK_BYTES = 2 * KiB;
-const FRAMES_OF_A_RECORD = 8;
+const FRAMES_PER_ENTRY = 8;
 export const TIMEOUT_MS = 1_000;
 
 /** The options with which a node forms or joins its cluster. */
-export type Origin = Pick<KvNodeOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
+export type BootstrapOptions = Pick<KvNodeOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
 
 interface Process {
   readonly clock: ProcessClock;
   readonly node: KvNode;
-  readonly engine: StateMachineRuntime;
-  readonly subject: Subject;
+  readonly runtime: StateMachineRuntime;
+  readonly subject: TrackedMachine;
 }
 
 /** One simulated node: an in-memory disk that survives crashes, and a process that can be crashed and restarted. */
-export class Computer {
+export class SimulatedNode {
   /** The node id. Zero until the node has joined. */
   id = 0;
   process: Process | null = null;
   /** True while the node's disk makes no progress. */
   isStalled = false;
   readonly #world: World;
-  readonly #referee: Referee;
-  readonly #load: Load;
-  readonly #origin: Origin;
-  readonly #memory = `simulation-${randomUUID()}`;
+  readonly #oracle: Oracle;
+  readonly #workload: Workload;
+  readonly #bootstrap: BootstrapOptions;
+  readonly #memoryDiskName = `simulation-${randomUUID()}`;
   #storage: Storage | null = null;
   #network: MemoryNetwork | null = null;
 
-  constructor(world: World, referee: Referee, load: Load, origin: Origin) {
+  constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions) {
     this.#world = world;
-    this.#referee = referee;
-    this.#load = load;
-    this.#origin = origin;
+    this.#oracle = oracle;
+    this.#workload = workload;
+    this.#bootstrap = bootstrap;
   }
 
   async start(): Promise<void> {
     const world = this.#world;
-    const random = world.chance.next;
-    const clock = new ProcessClock(world.time, world.chance.between(0.95, 1.05));
+    const random = world.prng.next;
+    const clock = new ProcessClock(world.time, world.prng.between(0.95, 1.05));
     const network = (id: number): MemoryNetwork => {
       this.id = id;
       this.#network = world.hub.endpoint(id, clock);
       return this.#network;
     };
     const node = await KvNode.open({
-      ...this.#origin,
-      ...small(world.settings.commandBytesMax),
-      environment: { clock, random, network, openStorage: (o) => this.#open(o, clock) },
+      ...this.#bootstrap,
+      ...scaledDownOptions(world.settings.commandBytesMax),
+      environment: { clock, random, network, openStorage: (storageOptions) => this.#openStorage(storageOptions, clock) },
     });
-    const stateMachine = new Observed(world, this.#referee, `replica ${this.id}`);
-    const engine = new StateMachineRuntime(node, {
+    const stateMachine = new ObservedMachine(world, this.#oracle, `replica ${this.id}`);
+    const runtime = new StateMachineRuntime(node, {
       ...{ stateMachine, clock, keepAliveClock: clock, random },
       ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
       onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
       onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
     });
-    world.trace.note(`replica ${this.id} starts`);
-    this.process = { clock, node, engine, subject: stateMachine.subject };
-    engine.rebuilt.catch(() => undefined); // reported through `onFailed`
-    this.#load.begin(engine, clock);
+    world.trace.recordEvent(`replica ${this.id} starts`);
+    this.process = { clock, node, runtime, subject: stateMachine.subject };
+    runtime.rebuilt.catch(() => undefined); // reported through `onFailed`
+    this.#workload.start(runtime, clock);
   }
 
   /** Resumes the process after a pause. */
@@ -89,28 +89,28 @@ export class Computer {
     this.#storage = null;
     this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
     process?.clock.end();
-    storage?.crash(this.#world.chance.seed());
-    await this.#world.outside(async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()));
+    storage?.crash(this.#world.prng.seed());
+    await this.#world.runInRealTime(async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()));
   }
 
   /** Crashes the node and deletes its disk. */
-  async scrap(): Promise<void> {
+  async destroy(): Promise<void> {
     await this.crash();
-    deleteMemoryDisk(this.#memory);
+    deleteMemoryDisk(this.#memoryDiskName);
   }
 
-  async #open(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
-    const { chance, time } = this.#world;
-    const stepped = { ...options, mode: 'stepped', memoryDisk: this.#memory, entropy: chance.hex(64) } as const;
-    const storage = await this.#world.outside(() => openStorage(stepped));
+  async #openStorage(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
+    const { prng, time } = this.#world;
+    const steppedOptions = { ...options, mode: 'stepped', memoryDisk: this.#memoryDiskName, entropy: prng.hex(64) } as const;
+    const storage = await this.#world.runInRealTime(() => openStorage(steppedOptions));
     this.#storage = storage;
-    const drive = new Drive(storage, time, {
+    const driver = new StorageDriver(storage, time, {
       isOpen: () => this.#storage === storage,
       isStalled: () => this.isStalled,
-      unitMs: () => chance.between(0.1, 1),
+      stepDurationMs: () => prng.between(0.1, 1),
       onProgress: () => clock.poll(options.onProgress),
     });
-    clock.onRun = () => drive.work();
+    clock.onRun = () => driver.work();
     return storage;
   }
 
@@ -126,9 +126,9 @@ export class Computer {
  * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
  * Every record fits in half a segment.
  */
-function small(commandBytesMax: number): KvNodeOptions {
+function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
   const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES + KiB;
-  const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_OF_A_RECORD * frameBytes)));
+  const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_PER_ENTRY * frameBytes)));
   return {
     dir: '/replica',
     kind: 'engine',
@@ -136,6 +136,6 @@ function small(commandBytesMax: number): KvNodeOptions {
     heartbeatIntervalMs: 50,
     // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
     storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
-    limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_OF_A_RECORD },
+    limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_PER_ENTRY },
   };
 }

@@ -11,7 +11,7 @@
  * - `consistency`: a command was lost, duplicated or reordered, or a linearizable query returned stale data.
  * - `liveness`: a node failed, or the cluster did not recover after the faults ended.
  */
-export type Check = 'threw' | 'invariant' | 'determinism' | 'snapshot' | 'consistency' | 'liveness';
+export type SimulationCheck = 'threw' | 'invariant' | 'determinism' | 'snapshot' | 'consistency' | 'liveness';
 
 /**
  * The error with which `simulate` rejects when a check fails. If your code threw, that exception is the `cause`.
@@ -26,12 +26,12 @@ export type Check = 'threw' | 'invariant' | 'determinism' | 'snapshot' | 'consis
 export class SimulationFailure extends Error {
   override readonly name = 'SimulationFailure';
   /** The check that failed. */
-  readonly check: Check;
+  readonly check: SimulationCheck;
   /** The seed of the failed run. Pass it as the `seed` option to reproduce the failure. */
   readonly seed: number;
 
-  constructor(check: Check, what: string, seed: number, cause?: unknown) {
-    super(`${check}: ${what}\n  to reproduce, run again with seed: ${seed}`, cause === undefined ? undefined : { cause });
+  constructor(check: SimulationCheck, description: string, seed: number, cause?: unknown) {
+    super(`${check}: ${description}\n  to reproduce, run again with seed: ${seed}`, cause === undefined ? undefined : { cause });
     this.check = check;
     this.seed = seed;
   }

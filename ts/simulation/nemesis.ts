@@ -1,47 +1,47 @@
 import { EraftError } from '../base/errors.js';
 import { joinedOf } from '../embed/joining.js';
 import type { StateMachineRuntime } from '../engine/engine.js';
-import { type Computer, type Origin, TIMEOUT_MS } from './computer.js';
+import { type SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './computer.js';
 import type { Fault } from './options.js';
 import type { World } from './world.js';
 
 /** The mean time between the starts of two faults. */
-const CALM_MS = 700;
-const FAULT_MS = 600;
+const FAULT_INTERVAL_MS = 700;
+const FAULT_DURATION_MS = 600;
 
 /** Injects random faults, which may overlap. Each fault heals itself after a random time. */
 export class Nemesis {
   readonly counts: Partial<Record<Fault, number>> = {};
   readonly #world: World;
-  readonly #computers: Set<Computer>;
-  readonly #add: (origin: Origin) => Computer;
+  readonly #nodes: Set<SimulatedNode>;
+  readonly #addNode: (bootstrap: BootstrapOptions) => SimulatedNode;
   #isReplacing = false;
 
   /** @param addNode - Creates a node and adds it to `nodes`. */
-  constructor(world: World, computers: Set<Computer>, add: (origin: Origin) => Computer) {
+  constructor(world: World, nodes: Set<SimulatedNode>, addNode: (bootstrap: BootstrapOptions) => SimulatedNode) {
     this.#world = world;
-    this.#computers = computers;
-    this.#add = add;
+    this.#nodes = nodes;
+    this.#addNode = addNode;
   }
 
   /** Starts faults until the virtual time `until`. Resolves when all of them have healed. */
-  async rage(until: number): Promise<void> {
-    const { chance, time, settings, trace } = this.#world;
+  async injectFaults(until: number): Promise<void> {
+    const { prng, time, settings, trace } = this.#world;
     const faults: Promise<void>[] = [];
     for (;;) {
-      await this.#world.sleep(Math.min(chance.exponential(CALM_MS), until - time.now() + 1));
+      await this.#world.sleep(Math.min(prng.exponential(FAULT_INTERVAL_MS), until - time.now() + 1));
       if (time.now() >= until) break;
       const running = this.#running;
       if (running.length === 0 || settings.faults.length === 0) continue;
-      const fault = chance.pick(settings.faults);
+      const fault = prng.pick(settings.faults);
       if (fault === 'replace' && this.#isReplacing) continue;
       const leader = running.find(({ process }) => process?.node.service.role === 'leader');
-      const victim = leader !== undefined && chance.chance(0.3) ? leader : chance.pick(running);
-      trace.note(`${fault}, at replica ${victim.id}`);
+      const victim = leader !== undefined && prng.chance(0.3) ? leader : prng.pick(running);
+      trace.recordEvent(`${fault}, at replica ${victim.id}`);
       this.counts[fault] = (this.counts[fault] ?? 0) + 1;
-      const over = this.#faults[fault](victim);
-      this.#world.spawn(over);
-      faults.push(over);
+      const ended = this.#faults[fault](victim);
+      this.#world.spawn(ended);
+      faults.push(ended);
     }
     await Promise.all(faults);
   }
@@ -51,78 +51,78 @@ export class Nemesis {
    *
    * @param candidates - The nodes to choose from. Default: all nodes.
    */
-  async insist<T>(ask: (engine: StateMachineRuntime) => Promise<T>, among?: readonly Computer[]): Promise<T> {
+  async retryUntilSuccess<T>(operation: (runtime: StateMachineRuntime) => Promise<T>, candidates?: readonly SimulatedNode[]): Promise<T> {
     const world = this.#world;
     for (;;) {
-      const engine = world.chance.pick(among ?? [...this.#computers]).process?.engine;
-      const asked = engine && ask(engine).then((value) => ({ value }), tolerate);
+      const runtime = world.prng.pick(candidates ?? [...this.#nodes]).process?.runtime;
+      const attempt = runtime && operation(runtime).then((value) => ({ value }), ignoreEraftError);
       // The attempt never settles if its process crashes, so race it against a timeout.
-      const answer = await Promise.race([asked, world.sleep(2 * TIMEOUT_MS)]);
-      if (answer) return answer.value;
+      const result = await Promise.race([attempt, world.sleep(2 * TIMEOUT_MS)]);
+      if (result) return result.value;
       await world.sleep(50);
     }
   }
 
-  get #running(): Computer[] {
-    return [...this.#computers].filter(({ process }) => process !== null);
+  get #running(): SimulatedNode[] {
+    return [...this.#nodes].filter(({ process }) => process !== null);
   }
 
-  readonly #faults: Readonly<Record<Fault, (victim: Computer) => Promise<void>>> = {
+  readonly #faults: Readonly<Record<Fault, (victim: SimulatedNode) => Promise<void>>> = {
     crash: async (victim) => {
       await victim.crash();
-      await this.#aWhile();
-      if (this.#computers.has(victim)) await victim.start();
+      await this.#sleepForFaultDuration();
+      if (this.#nodes.has(victim)) await victim.start();
     },
     blackout: async () => {
       await Promise.all(this.#running.map(this.#faults.crash));
     },
     partition: async ({ id }) => {
-      const { hub, chance } = this.#world;
-      const others = [...this.#computers].map((other) => other.id).filter((other) => other !== id);
-      const all = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
-      const ways = chance.subset(all, chance.pick([1, 1, 0.5]));
-      for (const way of ways) hub.partitionOneWay(...way);
-      await this.#aWhile();
-      for (const way of ways) hub.healOneWay(...way);
+      const { hub, prng } = this.#world;
+      const others = [...this.#nodes].map((other) => other.id).filter((other) => other !== id);
+      const allLinks = others.flatMap((other) => [[id, other] as const, [other, id] as const]);
+      const links = prng.subset(allLinks, prng.pick([1, 1, 0.5]));
+      for (const link of links) hub.partitionOneWay(...link);
+      await this.#sleepForFaultDuration();
+      for (const link of links) hub.healOneWay(...link);
     },
     pause: async (victim) => {
       victim.process?.clock.pause();
-      await this.#aWhile();
+      await this.#sleepForFaultDuration();
       victim.resume();
     },
     loss: async () => {
-      this.#world.weather.bad = true;
-      await this.#aWhile();
-      this.#world.weather.bad = false;
+      this.#world.networkFaults.isLossy = true;
+      await this.#sleepForFaultDuration();
+      this.#world.networkFaults.isLossy = false;
     },
     stall: async (victim) => {
       victim.isStalled = true;
-      await this.#aWhile();
+      await this.#sleepForFaultDuration();
       victim.isStalled = false;
     },
     lead: async ({ id, process }) => {
-      await Promise.race([process?.engine.journalStore.cluster.lead(id).catch(tolerate), this.#aWhile()]);
+      await Promise.race([process?.runtime.journalStore.cluster.lead(id).catch(ignoreEraftError), this.#sleepForFaultDuration()]);
     },
     replace: async (victim) => {
       this.#isReplacing = true;
-      const newcomer = this.#add({
+      const replacement = this.#addNode({
         peerListen: `newcomer-${this.counts.replace}:2470`,
-        join: async (asked) => joinedOf(await this.insist(({ journalStore }) => journalStore.cluster.join(asked)), asked),
+        join: async (request) => joinedOf(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
       });
-      await newcomer.start();
-      await this.insist(({ journalStore }) => journalStore.cluster.replace(victim.id, newcomer.id));
-      while (victim.process === null) await this.#aWhile(); // wait for a pending restart
-      this.#computers.delete(victim);
-      await victim.scrap();
+      await replacement.start();
+      await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.replace(victim.id, replacement.id));
+      while (victim.process === null) await this.#sleepForFaultDuration(); // wait for a pending restart
+      this.#nodes.delete(victim);
+      await victim.destroy();
       this.#isReplacing = false;
     },
   };
 
-  #aWhile(): Promise<void> {
-    return this.#world.sleep(this.#world.chance.exponential(FAULT_MS));
+  #sleepForFaultDuration(): Promise<void> {
+    return this.#world.sleep(this.#world.prng.exponential(FAULT_DURATION_MS));
   }
 }
 
-function tolerate(error: unknown): undefined {
+function ignoreEraftError(error: unknown): undefined {
   if (!EraftError.is(error)) throw error;
 }

@@ -5,7 +5,7 @@ import { KiB, UINT32_MAX } from '../base/limits.js';
 import { validateInteger } from '../client/options.js';
 import { COMMAND_BYTES_MAX } from '../engine/batch.js';
 import type { StateMachine } from '../engine/state-machine.js';
-import type { Chance } from './chance.js';
+import type { Prng } from './chance.js';
 
 /**
  * All faults that a simulation can inject.
@@ -27,7 +27,7 @@ export type Fault = (typeof FAULTS)[number];
  * A random generator that is derived from the simulation's seed. Use it instead of `Math.random()`, so that runs are
  * reproducible.
  */
-export type Dice = Pick<Chance, 'next' | 'below' | 'between' | 'chance' | 'pick'>;
+export type SeededRandom = Pick<Prng, 'next' | 'below' | 'between' | 'chance' | 'pick'>;
 
 /**
  * Options for `simulate`. The functions must be deterministic and must not wait for real time.
@@ -38,12 +38,12 @@ export interface SimulationOptions<M extends StateMachine = StateMachine> {
   /** Returns a new instance of your state machine in its initial state. */
   stateMachine(): M;
   /** Returns the next command to propose, of at most `commandBytesMax` bytes. */
-  command(dice: Dice): Bytes;
+  command(random: SeededRandom): Bytes;
   /**
    * Returns the next query to run. An exception from the state machine's `query` is compared like a result. Default: no
    * queries are run.
    */
-  question?(dice: Dice): Parameters<M['query']>[0];
+  query?(random: SeededRandom): Parameters<M['query']>[0];
   /**
    * Checks the state after every batch and every restore. It must be synchronous, and must throw or return false if the
    * state is invalid.
@@ -97,25 +97,25 @@ type Defaulted = 'seed' | 'replicas' | 'durationMs' | 'faults' | 'commandBytesMa
 export type Settings = SimulationOptions & { readonly [N in Defaulted]: NonNullable<SimulationOptions[N]> };
 
 /** The size of the id that the simulator prepends to each command. */
-export const ID_BYTES = 4;
+export const COMMAND_ID_BYTES = 4;
 
 /**
  * Validates the options and applies the defaults.
  *
  * @throws TypeError, RangeError or ERAFT_CONFIG
  */
-export function settingsOf(o: SimulationOptions): Settings {
-  if (typeof o?.stateMachine !== 'function' || typeof o.command !== 'function')
+export function resolveSettings(options: SimulationOptions): Settings {
+  if (typeof options?.stateMachine !== 'function' || typeof options.command !== 'function')
     throw new TypeError('simulate requires two functions: { stateMachine: () => new MyMachine(), command: (random) => bytes }');
-  const { seed = randomInt(UINT32_MAX), replicas = 3, durationMs = 10_000, faults = FAULTS, commandBytesMax = KiB } = o;
+  const { seed = randomInt(UINT32_MAX), replicas = 3, durationMs = 10_000, faults = FAULTS, commandBytesMax = KiB } = options;
   const values = { seed, replicas, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'question', 'invariant', 'state', 'log', ...Object.keys(values)];
-  demandKnownOptions('simulate', o, '', { '': names });
+  demandKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(replicas, 'replicas', 1, 7);
   validateInteger(durationMs, 'durationMs', 1);
-  validateInteger(commandBytesMax, 'commandBytesMax', 1, COMMAND_BYTES_MAX - ID_BYTES);
-  const other = faults.find((fault) => !FAULTS.includes(fault));
-  if (other !== undefined) throw new RangeError(`unknown fault '${other}'; the valid faults are ${FAULTS.join(', ')}`);
-  return { ...o, ...values };
+  validateInteger(commandBytesMax, 'commandBytesMax', 1, COMMAND_BYTES_MAX - COMMAND_ID_BYTES);
+  const unknownFault = faults.find((fault) => !FAULTS.includes(fault));
+  if (unknownFault !== undefined) throw new RangeError(`unknown fault '${unknownFault}'; the valid faults are ${FAULTS.join(', ')}`);
+  return { ...options, ...values };
 }

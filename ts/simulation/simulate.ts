@@ -5,15 +5,15 @@
 // referee.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
 // time, PRNG, network faults, storage driver and trace. This module may import ts/engine and the layers below it.
 import type { StateMachine } from '../engine/state-machine.js';
-import { Computer, type Origin, TIMEOUT_MS } from './computer.js';
-import { Load } from './load.js';
+import { SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './computer.js';
+import { Workload } from './load.js';
 import { Nemesis } from './nemesis.js';
-import { type SimulationOptions, type SimulationReport, settingsOf } from './options.js';
-import { Referee } from './referee.js';
+import { type SimulationOptions, type SimulationReport, resolveSettings } from './options.js';
+import { Oracle } from './referee.js';
 import { World } from './world.js';
 
 /** The virtual time that is allowed for the cluster to form and to recover after the last fault. */
-const HEALING_MS = 120_000;
+const RECOVERY_TIMEOUT_MS = 120_000;
 
 /**
  * Tests your state machine in a simulated cluster. It runs a random workload under faults, lets the cluster recover,
@@ -36,43 +36,43 @@ const HEALING_MS = 120_000;
  * }
  */
 export async function simulate<M extends StateMachine>(options: SimulationOptions<M>): Promise<SimulationReport> {
-  const world: World = new World(settingsOf(options));
+  const world: World = new World(resolveSettings(options));
   const { seed, replicas, durationMs } = world.settings;
-  const referee = new Referee(world);
-  const load = new Load(world, referee);
-  const computers = new Set<Computer>();
-  const add = (origin: Origin): Computer => {
-    const computer = new Computer(world, referee, load, origin);
-    computers.add(computer);
-    return computer;
+  const oracle = new Oracle(world);
+  const workload = new Workload(world, oracle);
+  const nodes = new Set<SimulatedNode>();
+  const addNode = (bootstrap: BootstrapOptions): SimulatedNode => {
+    const node = new SimulatedNode(world, oracle, workload, bootstrap);
+    nodes.add(node);
+    return node;
   };
-  const nemesis = new Nemesis(world, computers, add);
+  const nemesis = new Nemesis(world, nodes, addNode);
   const catchUp = async (): Promise<void> => {
-    for (const computer of computers) await nemesis.insist((engine) => engine.read(() => undefined), [computer]);
+    for (const node of nodes) await nemesis.retryUntilSuccess((runtime) => runtime.read(() => undefined), [node]);
   };
 
-  async function story(): Promise<void> {
+  async function scenario(): Promise<void> {
     const ids = Array.from({ length: replicas }, (_, i) => i + 1);
     const peers = Object.fromEntries(ids.map((id) => [id, `replica-${id}:2470`]));
-    for (const id of ids) await add({ id, peers }).start();
+    for (const id of ids) await addNode({ id, peers }).start();
     await catchUp();
-    await nemesis.rage(world.time.now() + durationMs);
-    load.isOver = true;
+    await nemesis.injectFaults(world.time.now() + durationMs);
+    workload.isStopped = true;
     // Commands whose callers have timed out may still be applied, so wait until the count is stable.
-    for (let count = -1; count !== referee.count; ) {
-      count = referee.count;
+    for (let count = -1; count !== oracle.count; ) {
+      count = oracle.count;
       await world.sleep(TIMEOUT_MS);
       await catchUp();
     }
-    await world.outside(() => referee.conclude([...computers].flatMap(({ process }) => process?.subject ?? [])));
+    await world.runInRealTime(() => oracle.checkFinalState([...nodes].flatMap(({ process }) => process?.subject ?? [])));
   }
 
-  const late = (): never => world.fail('liveness', 'the cluster did not recover after the faults ended');
-  world.spawn(world.sleep(durationMs + HEALING_MS).then(late));
+  const onTimeout = (): never => world.fail('liveness', 'the cluster did not recover after the faults ended');
+  world.spawn(world.sleep(durationMs + RECOVERY_TIMEOUT_MS).then(onTimeout));
   try {
-    await world.run(story());
+    await world.run(scenario());
   } finally {
-    await Promise.all([...[...computers].map((computer) => computer.scrap()), world.settle()]);
+    await Promise.all([...[...nodes].map((node) => node.destroy()), world.settle()]);
   }
-  return { seed, trace: world.trace.hash, applied: referee.count, ...world.counts, faults: nemesis.counts };
+  return { seed, trace: world.trace.hash, applied: oracle.count, ...world.counts, faults: nemesis.counts };
 }

@@ -1,8 +1,8 @@
 import type { Clock, Timer } from '../base/clock.js';
 
-interface Event extends Timer {
-  readonly at: number;
-  readonly order: number;
+interface ScheduledEvent extends Timer {
+  readonly dueAt: number;
+  readonly sequence: number;
   run: (() => void) | null; // null if cancelled
 }
 
@@ -12,25 +12,25 @@ interface Event extends Timer {
  */
 export class VirtualTime {
   /** The number of events that have run. Cancelled events are not counted. */
-  events = 0;
+  eventsRun = 0;
   #now = 0;
-  #order = 0;
-  #events: Event[] = []; // a binary min-heap
+  #nextSequence = 0;
+  #heap: ScheduledEvent[] = []; // a binary min-heap
 
   now(): number {
     return this.#now;
   }
 
   /** The due time of the earliest event, which may be a cancelled one. Infinity if there is none. */
-  get next(): number {
-    return this.#events[0]?.at ?? Number.POSITIVE_INFINITY;
+  get nextDueAt(): number {
+    return this.#heap[0]?.dueAt ?? Number.POSITIVE_INFINITY;
   }
 
   at(time: number, run: () => void): Timer {
-    const heap = this.#events;
-    const event: Event = {
-      at: Math.max(time, this.#now),
-      order: this.#order++,
+    const heap = this.#heap;
+    const event: ScheduledEvent = {
+      dueAt: Math.max(time, this.#now),
+      sequence: this.#nextSequence++,
       run,
       cancel: () => {
         event.run = null;
@@ -39,9 +39,9 @@ export class VirtualTime {
     let i = heap.push(event) - 1;
     while (i > 0) {
       const parent = (i - 1) >> 1;
-      const above = heap[parent];
-      if (above === undefined || !before(event, above)) break;
-      heap[i] = above;
+      const parentEvent = heap[parent];
+      if (parentEvent === undefined || !isEarlier(event, parentEvent)) break;
+      heap[i] = parentEvent;
       i = parent;
     }
     heap[i] = event;
@@ -52,21 +52,21 @@ export class VirtualTime {
   step(): boolean {
     const event = this.#pop();
     if (event === undefined) return false;
-    this.#now = event.at;
+    this.#now = event.dueAt;
     const { run } = event;
     if (run === null) return true;
-    this.events++;
+    this.eventsRun++;
     run();
     return true;
   }
 
   runTo(time: number): void {
-    while (this.next <= time) this.step();
+    while (this.nextDueAt <= time) this.step();
     this.#now = Math.max(this.#now, time);
   }
 
-  #pop(): Event | undefined {
-    const heap = this.#events;
+  #pop(): ScheduledEvent | undefined {
+    const heap = this.#heap;
     const first = heap[0];
     const last = heap.pop();
     if (first === undefined || last === undefined || heap.length === 0) return first;
@@ -76,10 +76,10 @@ export class VirtualTime {
       const left = heap[child];
       const right = heap[child + 1];
       if (left === undefined) break;
-      if (right !== undefined && before(right, left)) child++;
-      const least = heap[child];
-      if (least === undefined || !before(least, last)) break;
-      heap[i] = least;
+      if (right !== undefined && isEarlier(right, left)) child++;
+      const earliestChild = heap[child];
+      if (earliestChild === undefined || !isEarlier(earliestChild, last)) break;
+      heap[i] = earliestChild;
       i = child;
     }
     heap[i] = last;
@@ -87,8 +87,8 @@ export class VirtualTime {
   }
 }
 
-function before(a: Event, b: Event): boolean {
-  return a.at < b.at || (a.at === b.at && a.order < b.order);
+function isEarlier(a: ScheduledEvent, b: ScheduledEvent): boolean {
+  return a.dueAt < b.dueAt || (a.dueAt === b.dueAt && a.sequence < b.sequence);
 }
 
 /** The order in which libuv's event loop runs pending callbacks after a pause. */
@@ -101,8 +101,8 @@ export class ProcessClock implements Clock {
   onRun: (() => void) | null = null;
   readonly #time: VirtualTime;
   readonly #rate: number;
-  #ahead = 0;
-  #held: Record<Phase, (() => void)[]> | null = null; // non-null while paused
+  #offsetMs = 0;
+  #deferred: Record<Phase, (() => void)[]> | null = null; // non-null while paused
   #ended = false;
 
   /** @param rate - The clock's speed relative to virtual time. */
@@ -116,11 +116,11 @@ export class ProcessClock implements Clock {
   }
 
   get paused(): boolean {
-    return this.#held !== null;
+    return this.#deferred !== null;
   }
 
   now(): number {
-    return this.#time.now() * this.#rate + this.#ahead;
+    return this.#time.now() * this.#rate + this.#offsetMs;
   }
 
   after(ms: number, run: () => void): Timer {
@@ -152,31 +152,31 @@ export class ProcessClock implements Clock {
    * machine suspend.
    */
   jump(ms: number): void {
-    this.#ahead += ms;
+    this.#offsetMs += ms;
   }
 
   /** Defers all callbacks until `resume`. */
   pause(): void {
-    this.#held ??= { timer: [], poll: [], endOfTurn: [] };
+    this.#deferred ??= { timer: [], poll: [], endOfTurn: [] };
   }
 
   resume(): void {
-    const held = this.#held;
-    this.#held = null;
-    if (held === null) return;
-    for (const phase of PHASES) for (const run of held[phase]) this.#run(phase, run);
+    const deferred = this.#deferred;
+    this.#deferred = null;
+    if (deferred === null) return;
+    for (const phase of PHASES) for (const run of deferred[phase]) this.#run(phase, run);
   }
 
   /** Ends the process. None of its callbacks runs afterwards. */
   end(): void {
     this.#ended = true;
-    this.#held = null;
+    this.#deferred = null;
   }
 
   #run(phase: Phase, run: () => void): void {
     if (this.#ended) return;
-    if (this.#held !== null) {
-      this.#held[phase].push(run);
+    if (this.#deferred !== null) {
+      this.#deferred[phase].push(run);
       return;
     }
     this.onRun?.();

@@ -1,14 +1,14 @@
 import { MiB } from '../base/limits.js';
 import { setImmediate } from '../base/timers.js';
 import { MemoryHub } from '../transport/memory-network.js';
-import { Chance } from './chance.js';
-import { type Check, SimulationFailure } from './failure.js';
+import { Prng } from './chance.js';
+import { type SimulationCheck, SimulationFailure } from './failure.js';
 import type { Settings } from './options.js';
 import { Trace } from './trace.js';
 import { ProcessClock, VirtualTime } from './virtual-clock.js';
-import { Weather } from './weather.js';
+import { NetworkFaults } from './weather.js';
 
-const CLIMATE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
+const NETWORK_PROFILE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reordering: 0.05 };
 
 /**
  * The virtual time, PRNG and network of one run. Pending promise callbacks run between any two events, so async code
@@ -17,23 +17,23 @@ const CLIMATE = { latencyMs: 0.2, jitterMs: 2, loss: 0.1, duplication: 0.05, reo
 export class World {
   readonly settings: Settings;
   readonly time = new VirtualTime();
-  readonly chance: Chance;
+  readonly prng: Prng;
   readonly trace: Trace;
-  readonly weather: Weather;
+  readonly networkFaults: NetworkFaults;
   readonly hub: MemoryHub;
   readonly counts = { acknowledged: 0, answered: 0, snapshots: 0, restores: 0, transfers: 0 };
-  readonly #chores: (() => Promise<void>)[] = [];
+  readonly #realTimeTasks: (() => Promise<void>)[] = [];
   #failure: { readonly error: unknown } | null = null;
 
   constructor(settings: Settings) {
     this.settings = settings;
-    this.chance = new Chance(settings.seed, 'world');
+    this.prng = new Prng(settings.seed, 'world');
     this.trace = new Trace(() => this.time.now(), settings.log ?? null);
-    this.weather = new Weather(CLIMATE, this.chance);
-    this.weather.bad = false;
+    this.networkFaults = new NetworkFaults(NETWORK_PROFILE, this.prng);
+    this.networkFaults.isLossy = false;
     const clock = new ProcessClock(this.time);
-    this.hub = new MemoryHub({ clock, random: this.chance.next, delayMs: 0, jitterMs: 0, queueBytesMax: 64 * MiB });
-    this.hub.faultModel = (from, to, frame) => this.weather.fate(from, to, frame);
+    this.hub = new MemoryHub({ clock, random: this.prng.next, delayMs: 0, jitterMs: 0, queueBytesMax: 64 * MiB });
+    this.hub.faultModel = (from, to, frame) => this.networkFaults.planDelivery(from, to, frame);
     this.hub.onDelivery = (from, to, frame) => this.trace.bytes(from, to, frame);
   }
 
@@ -42,8 +42,8 @@ export class World {
   }
 
   /** Runs a task that needs real time. Such tasks run one at a time, while virtual time is stopped. */
-  outside<T>(chore: () => Promise<T>): Promise<T> {
-    return new Promise((resolve, reject) => this.#chores.push(() => chore().then(resolve, reject)));
+  runInRealTime<T>(task: () => Promise<T>): Promise<T> {
+    return new Promise((resolve, reject) => this.#realTimeTasks.push(() => task().then(resolve, reject)));
   }
 
   /** Runs `work` in the background. If it rejects, the run fails with that error. */
@@ -54,8 +54,8 @@ export class World {
   }
 
   /** Fails the run and throws. The run fails even if the exception is caught. */
-  fail(check: Check, what: string, cause?: unknown): never {
-    this.#failure ??= { error: new SimulationFailure(check, what, this.settings.seed, cause) };
+  fail(check: SimulationCheck, description: string, cause?: unknown): never {
+    this.#failure ??= { error: new SimulationFailure(check, description, this.settings.seed, cause) };
     throw this.#failure.error;
   }
 
@@ -64,17 +64,17 @@ export class World {
    *
    * @throws The first failure of the run.
    */
-  async run(story: Promise<void>): Promise<void> {
-    let isOver = false;
+  async run(scenario: Promise<void>): Promise<void> {
+    let isFinished = false;
     this.spawn(
-      story.then(() => {
-        isOver = true;
+      scenario.then(() => {
+        isFinished = true;
       }),
     );
     for (;;) {
       await this.settle();
       if (this.#failure !== null) throw this.#failure.error;
-      if (isOver) return;
+      if (isFinished) return;
       this.time.step();
     }
   }
@@ -82,8 +82,8 @@ export class World {
   /** Resolves when no further work can run without advancing virtual time. */
   async settle(): Promise<void> {
     do {
-      await this.#chores.shift()?.();
+      await this.#realTimeTasks.shift()?.();
       await new Promise((resolve) => setImmediate(resolve));
-    } while (this.#chores.length > 0);
+    } while (this.#realTimeTasks.length > 0);
   }
 }

@@ -106,7 +106,7 @@ export const flip: Fault = (stage) => {
   if (rest.length === 0) return null;
   const to = stage.chance.pick(rest);
   const frames = 1 + stage.chance.below(5);
-  stage.weather.flip(from, to, frames);
+  stage.weather.scheduleBitFlips(from, to, frames);
   return `one bit flips in each of ${frames} frames from node ${from} to node ${to}`;
 };
 

@@ -1,5 +1,5 @@
-import type { Chance } from '../../../ts/simulation/chance.js';
-import type { Weather } from '../../../ts/simulation/weather.js';
+import type { Prng } from '../../../ts/simulation/chance.js';
+import type { NetworkFaults } from '../../../ts/simulation/weather.js';
 import type { Atlas } from '../atlas.js';
 import type { ClientNetwork } from '../client-network.js';
 import type { Cluster } from '../cluster.js';
@@ -17,10 +17,10 @@ export interface RunEvent {
 /** The view of a running simulation that faults and simulated operators use. */
 export interface Stage {
   readonly options: RunOptions;
-  readonly chance: Chance;
+  readonly chance: Prng;
   readonly cluster: Cluster;
   readonly replicas: readonly Replica[];
-  readonly weather: Weather;
+  readonly weather: NetworkFaults;
   readonly clients: ClientNetwork;
   readonly clientIds: readonly number[];
   readonly atlas: Atlas;

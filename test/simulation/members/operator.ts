@@ -5,7 +5,7 @@
 // therefore a bug.
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import type { Chance } from '../../../ts/simulation/chance.js';
+import type { Prng } from '../../../ts/simulation/chance.js';
 import { type Stage, span } from '../faults/stage.js';
 import type { Replica } from '../replica.js';
 import { ask } from './ask.js';
@@ -16,7 +16,7 @@ const SPARE_PLACES = 2;
 
 export interface OperatorOptions {
   readonly stage: Stage;
-  readonly chance: Chance;
+  readonly chance: Prng;
   /** The machines of the initial cluster. Clients connect to these, so at least one must keep a member. */
   readonly places: readonly number[];
   /** The mean time between changes. Zero disables them. */

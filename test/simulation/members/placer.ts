@@ -11,7 +11,7 @@ import {
   type PlacementRequest,
 } from '../../../ts/proto/placement.js';
 import type { SplitLimits } from '../../../ts/proto/splitting.js';
-import type { Chance } from '../../../ts/simulation/chance.js';
+import type { Prng } from '../../../ts/simulation/chance.js';
 import type { Stage } from '../faults/stage.js';
 import { askAt } from './ask.js';
 
@@ -20,7 +20,7 @@ const AGAIN_MS = 200;
 
 export interface PlacerOptions {
   readonly stage: Stage;
-  readonly chance: Chance;
+  readonly chance: Prng;
   /** The mean time between requests. Zero disables them, so that there is only one shard. */
   readonly everyMs: number;
   /** The thresholds for automatic splits. */

@@ -54,7 +54,7 @@ export class Simulation extends Cluster {
 
   run(ms: number): void {
     const end = this.time.now() + ms;
-    while (this.time.next <= end) {
+    while (this.time.nextDueAt <= end) {
       this.time.step();
       this.#watch.check();
     }
