@@ -30,7 +30,7 @@ const ENVELOPE = { from: 1, to: 2, term: 3 } as const;
 
 /** Decodes received bytes into Raft messages. This excludes the records of an append, which Rust code inspects. */
 function peerWorks(): Work[] {
-  const leader = { ...ENVELOPE, session: 4, commit: 1_000, truncatable: 900, round: 50 };
+  const leader = { ...ENVELOPE, session: 4, commit: 1_000, compactionLimit: 900, round: 50 };
   const append: Message = { type: 'append', ...leader, index: 1_000, logTerm: 3, entries: [], last: 1_001 };
   const hint = { hintIndex: 0, hintTerm: 0 };
   const reply: Message = {

@@ -20,7 +20,7 @@ function newNode(id: number): RaftNode {
     uncommittedBytesMax: 64 << 20,
     catchUpBytesPerTick: 1 << 20,
     catchUpBytesMax: 1 << 30,
-    blankBytes: 56,
+    noopEntryBytes: 56,
     preVote: false,
   };
   const hardState = { term: 0, vote: 0, commit: 0 };
@@ -110,7 +110,7 @@ function followerStep(node: RaftNode): () => number {
     const entry = { index: index + 1, term: 1, bytes: ENTRY_BYTES };
     const logTerm = index === 0 ? 0 : 1;
     const place = { index, logTerm, entries: [entry], last: index + 1 };
-    const leader = { from: 1, to: 2, term: 1, session: 1, commit: index, truncatable: 0, round: 0 };
+    const leader = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0, round: 0 };
     node.step({ type: 'append', ...leader, ...place });
     const sent = workOff(node).length;
     index += 1;

@@ -12,7 +12,7 @@ const heartbeat = (to: number, commit: number, round = 0, term = 3): Heartbeat =
   term,
   session: 1,
   commit,
-  truncatable: 0,
+  compactionLimit: 0,
   round,
 });
 const append = (to: number, commit: number): Message => ({

@@ -39,7 +39,7 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
   };
   const tail = new Uint8Array(bytes);
   tail.set(payload, RECORD_HEADER_BYTES);
-  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, truncatable: 0, round: 0 };
+  const envelope = { from: 2, to: 1, term: 3, session: 1, commit: 7, compactionLimit: 0, round: 0 };
   const entries: Append['entries'][number][] = [];
   const message: Append = { type: 'append', ...envelope, index: 7, logTerm: 3, entries, last: 8 };
   new InboundAppends({ inspectRecords } as LogStore, new StagingArea(), { version: '1.0.0', levelMin: 1, levelMax: 2 }, new BufferPool()).accept(

@@ -10,13 +10,13 @@ import { compactionIndex, type RetentionInput } from '../../ts/host/log/keeping.
 function kept(
   o: Partial<Omit<RetentionInput, 'limits' | 'raft'>> & Partial<RetentionInput['limits']> & { truncatable?: number },
 ): number {
-  const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, truncatable = 20, ...rest } = o;
+  const { maxLogBytes = 10_000, maxLogEntries = -1, trailingLogBytes = 300, truncatable: compactionLimit = 20, ...rest } = o;
   const raft = {
-    truncatable,
+    compactionLimit,
     firstIndex: 1,
     lastIndex: 100,
     logBytes: 1_000,
-    startOfLast: (bytes: number) => 100 - Math.floor(bytes / 10),
+    suffixStart: (bytes: number) => 100 - Math.floor(bytes / 10),
   };
   const limits = { maxLogBytes, maxLogEntries, trailingLogBytes };
   return compactionIndex({

@@ -1,7 +1,7 @@
 // An in-memory implementation of SnapshotFiles. Operations complete only when the test calls `runCallbacks`.
 import { EraftError } from '../../ts/base/errors.js';
 import type { OfferedSnapshot, Callback, SnapshotFiles, SnapshotInfo } from '../../ts/host/snapshots/files.js';
-import type { SnapshotPoint } from '../../ts/raft/index.js';
+import type { SnapshotPosition } from '../../ts/raft/index.js';
 
 /** The snapshot files that survive a restart. */
 export interface SnapshotDisk {
@@ -41,7 +41,7 @@ export class MemorySnapshots implements SnapshotFiles {
   next: SnapshotDisk['complete'] = null;
   makes = 0;
   reads: number[] = [];
-  installed: SnapshotPoint[] = [];
+  installed: SnapshotPosition[] = [];
   #answers: (() => void)[] = [];
 
   constructor(disk: SnapshotDisk) {
@@ -115,7 +115,7 @@ export class MemorySnapshots implements SnapshotFiles {
     });
   }
 
-  install(point: SnapshotPoint, _conf: Uint8Array, done: Callback<true>): void {
+  install(point: SnapshotPosition, _conf: Uint8Array, done: Callback<true>): void {
     this.#answer(done, () => {
       this.installed.push(point);
       return true as const;

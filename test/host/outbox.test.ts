@@ -79,7 +79,7 @@ class Bench {
   }
 }
 
-const leader = { from: 1, term: 4, session: 1, commit: 0, truncatable: 0, round: 0 };
+const leader = { from: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 };
 const append = (to: number, first: number, last: number): Message => {
   return { type: 'append', ...leader, to, index: first - 1, logTerm: 1, entries: [], last };
 };

@@ -18,14 +18,14 @@ function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogByte
   const node = {
     role: 'leader',
     progress: () => [{ id: 2, match: log.match }],
-    startOfLast: (bytes: number) => log.last - Math.floor(bytes / MiB),
+    suffixStart: (bytes: number) => log.last - Math.floor(bytes / MiB),
   } as unknown as Parameters<SnapshotLogRetention['update']>[0];
   const pass = (seconds: number): void => {
     log.last += Math.round(writtenPerSecond * seconds);
     patience.update(node, 9 * MiB);
     const { retainAfterIndex, logLimitFactor } = patience;
     const { first: firstIndex, last: lastIndex } = log;
-    const kept = { ...node, truncatable: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
+    const kept = { ...node, compactionLimit: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
     const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
     const total = { groupCount: 1, bytes: kept.logBytes, entries: lastIndex - firstIndex + 1 };
     const to = compactionIndex({ raft: kept, total, limits, flushed: lastIndex, retainAfterIndex, logLimitFactor, requested: false });
@@ -58,7 +58,7 @@ test('extra retention is capped, and ends when the replica is no longer the lead
   assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(2)], [Number.POSITIVE_INFINITY, 2, 1]);
   for (let i = 0; i < 20; i++) patience.onTransferStarted(2, 100 + i);
   assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(3)], [119, 8, 1]);
-  const node = { role: 'follower', progress: () => [], startOfLast: () => 0 } as unknown as Parameters<
+  const node = { role: 'follower', progress: () => [], suffixStart: () => 0 } as unknown as Parameters<
     SnapshotLogRetention['update']
   >[0];
   patience.update(node, 0); // Another replica is now the leader.

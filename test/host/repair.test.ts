@@ -64,7 +64,7 @@ function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
       uncommittedBytesMax: 1_000,
       catchUpBytesPerTick: 1_000_000,
       catchUpBytesMax: 1_000,
-      blankBytes: 10,
+      noopEntryBytes: 10,
     },
     {
       hardState: { term: 2, vote: 0, commit },
@@ -76,14 +76,14 @@ function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
       appliedIndex: 0,
     },
   );
-  node.mayCampaign(false);
+  node.setVotingEnabled(false);
   return { node, repair: new LogRepair(DAMAGE, founders(3)) };
 }
 
 /** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
 function append(term: number, last: number, commit: number): Append {
   const entries = Array.from({ length: last - 4 }, (_, i) => ({ index: 5 + i, term, bytes: 10 }));
-  const envelope = { from: 2, to: 1, term, session: 1, commit, truncatable: 0, round: 0 };
+  const envelope = { from: 2, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
   return { type: 'append', ...envelope, index: 4, logTerm: 2, entries, last };
 }
 
@@ -102,7 +102,7 @@ function settle(node: RaftNode): void {
 }
 
 function vote(node: RaftNode, from: number, term: number): boolean {
-  node.step({ type: 'vote', from, to: 1, term, index: 100, logTerm: term, handedOver: false });
+  node.step({ type: 'vote', from, to: 1, term, index: 100, logTerm: term, isTransfer: false });
   const { sendNow, sendWhenDurable } = node.ready();
   return [...sendNow, ...sendWhenDurable].some((m) => m.type === 'voteReply' && m.granted);
 }
@@ -188,7 +188,7 @@ test("the commit index on the replica's own disk does not complete the repair", 
   settle(node);
   // The heartbeat matches the replica's own commit index, but more entries may have been committed with its lost
   // acknowledgements.
-  const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, truncatable: 0, round: 0 } as const;
+  const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
   node.step({ type: 'heartbeat', ...heartbeat });
   assert.deepEqual([node.leader, node.commit, repair.advance(node, true)], [2, 4, false]);
 });

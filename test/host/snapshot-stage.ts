@@ -61,10 +61,10 @@ export class Stage {
           return stage.firstIndex;
         },
         progress: () => [],
-        startOfLast: () => 42,
-        wantsSnapshot: (id) => this.needy.has(id),
+        suffixStart: () => 42,
+        needsSnapshot: (id) => this.needy.has(id),
         offerSnapshot: (id) => this.offered.push(id) > 0,
-        snapshotFailed: (id) => this.failed.push(id),
+        onSnapshotFailed: (id) => this.failed.push(id),
       },
       confIndex: () => 0,
       files: this.files,

@@ -187,7 +187,7 @@ describe('snapshot receiver', () => {
     term: 5,
     session: 1,
     commit: 40,
-    truncatable: 0,
+    compactionLimit: 0,
     round: 0,
   } as const;
 

@@ -34,9 +34,9 @@ class Fixture {
       term: 5,
       firstIndex: 1,
       onInstallFailed: (index: number) => this.told.push(`failed ${index}`),
-      startOfLast: () => 0,
+      suffixStart: () => 0,
       progress: () => [],
-      wantsSnapshot: () => true,
+      needsSnapshot: () => true,
     };
     const network = { connected: () => true, send: (to: number) => this.told.push(`offered to ${to}`) > 0 };
     this.snapshots = new SnapshotManager({

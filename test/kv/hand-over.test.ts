@@ -45,7 +45,7 @@ test('during a leadership transfer, requests to any node succeed', async () => {
     const { sim, asker, leader } = await patient(seed);
     await using _ = sim;
     const before = askAll(sim, asker, 3);
-    sim.process(leader).raft?.handOver();
+    sim.process(leader).raft?.transferLeadership();
     sim.process(leader).host?.requestTurn();
     const meanwhile = askAll(sim, asker, 20);
     sim.run(100);
@@ -95,7 +95,7 @@ test('when a leader that is slow to apply transfers leadership, no write fails',
     sim.run(10);
   }
   requests.push(write()); // This write is queued, because too many entries are waiting to be applied.
-  sim.process(leader).raft?.handOver();
+  sim.process(leader).raft?.transferLeadership();
   sim.process(leader).host?.requestTurn();
   sim.run(100);
   assert.notEqual(sim.leader(), leader);

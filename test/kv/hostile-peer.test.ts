@@ -33,14 +33,14 @@ test('a message with the maximum term is rejected, and later elections still suc
   const from = sim.ids.find((id) => id !== leader) ?? 0;
   const last = Number.MAX_SAFE_INTEGER;
   const envelope = { from, to: leader, term: last };
-  const marks = { session: 1, commit: 0, truncatable: 0, round: 0 };
+  const marks = { session: 1, commit: 0, compactionLimit: 0, round: 0 };
   const end = { index: 1, logTerm: 1 };
   const messages: Message[] = [
     { type: 'heartbeatReply', ...envelope, session: 1, index: 0, round: 0, health: 'well' },
     { type: 'heartbeat', ...envelope, ...marks },
     { type: 'append', ...envelope, ...marks, ...end, entries: [], last: 1 },
-    { type: 'vote', ...envelope, ...end, handedOver: true },
-    { type: 'preVote', ...envelope, ...end, handedOver: false },
+    { type: 'vote', ...envelope, ...end, isTransfer: true },
+    { type: 'preVote', ...envelope, ...end, isTransfer: false },
     { type: 'voteReply', ...envelope, granted: false },
     { type: 'timeoutNow', ...envelope },
   ];
@@ -61,7 +61,7 @@ test('a message that contradicts the state of the leader is rejected, and the le
     const reply = { ...envelope, index: 0, round: 0, health: 'well' } as const;
     assertGolden(
       'heartbeat to the leader of its term',
-      maskNumbers(say(sim, { type: 'heartbeat', ...envelope, session: 9, commit: 0, truncatable: 0, round: 0 })),
+      maskNumbers(say(sim, { type: 'heartbeat', ...envelope, session: 9, commit: 0, compactionLimit: 0, round: 0 })),
     );
     assertGolden(
       'reply in an unknown session',

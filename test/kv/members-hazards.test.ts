@@ -39,7 +39,7 @@ function cutLog(sim: Simulation, asker: Asker, leader: number, index: number): v
 }
 
 function handOver(sim: Simulation, from: number): void {
-  raft(sim, from).handOver();
+  raft(sim, from).transferLeadership();
   sim.process(from).host?.requestTurn();
 }
 

@@ -68,7 +68,7 @@ test('a former leader forwards requests to the transferee only while it is conne
   const asker = new Asker(sim);
   const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
   sim.node(old).service.handle(encodeHello(hello), asker);
-  sim.process(old).raft?.handOver();
+  sim.process(old).raft?.transferLeadership();
   sim.process(old).host?.requestTurn();
   sim.run(100);
   const put = (): Buffer => putFrame([{ key: 'k', value: 'v' }], { deadlineMs });

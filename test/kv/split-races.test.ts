@@ -247,7 +247,7 @@ test('a leader with a slow disk transfers leadership before its replica is remov
   const before = leader() ?? 0;
   const { storage } = sim.process(before);
   assert.ok(storage !== null);
-  const hasLeft = (): boolean => groupAt(sim, before, 3)?.raft.conf.electors.includes(before) === false;
+  const hasLeft = (): boolean => groupAt(sim, before, 3)?.raft.conf.allVoters.includes(before) === false;
   const poll = storage.poll.bind(storage);
   let { durableSeq } = poll();
   storage.poll = () => {

@@ -214,7 +214,7 @@ test('a leader that steps down releases the read snapshots of forwarded scans', 
   distant.send(encodeScanRequest({ linearizable: true, ...open }));
   assert.deepEqual(await distant.answered(), ['page', 'page']);
   distant.send(encodeScanRequest({ linearizable: true, ...open })); // This page arrives after the leader change.
-  sim.process(leader).raft?.handOver();
+  sim.process(leader).raft?.transferLeadership();
   sim.process(leader).host?.requestTurn();
   sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
   await distant.answered();

@@ -30,7 +30,7 @@ import { fc } from '../support/fast-check.js';
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });
 const envelope = { from: id, to: id, term: number };
-const leader = { ...envelope, session: number, commit: number, truncatable: number, round: number };
+const leader = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
 
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({
@@ -38,7 +38,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     ...envelope,
     index: number,
     logTerm: number,
-    handedOver: fc.boolean(),
+    isTransfer: fc.boolean(),
   }),
   fc.record({ type: fc.constant('timeoutNow' as const), ...envelope }),
   fc.record({

@@ -103,7 +103,7 @@ export class Checker {
     assert.equal(record.index, this.#committed.length + 1, 'entries were committed out of order');
     const { last, holders } = { last: record.index, holders: this.#holdersOf(record) };
     assert.equal(
-      member.node.conf.verdict((id) => holders.includes(id)),
+      member.node.conf.voteResult((id) => holders.includes(id)),
       'won',
       `CommittedOnQuorum: replica ${member.id} committed ${record.term}/${last}, which is durable only on [${holders.join(', ')}]`,
     );

@@ -16,7 +16,7 @@ describe('configuration', () => {
     fc.assert(
       fc.property(ids, maybeNone, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
         const reachedBy = (id: number): number => values[id] ?? 0;
-        const reached = new Configuration({ voters, outgoing, learners: [] }).reached(reachedBy);
+        const reached = new Configuration({ voters, outgoing, learners: [] }).quorumValue(reachedBy);
         const isReached = (value: number) =>
           [voters, outgoing].every((half) => majorityOf(half, (id) => reachedBy(id) >= value));
         assert.ok(isReached(reached) && !isReached(reached + 1));
@@ -33,7 +33,7 @@ describe('configuration', () => {
         const open = halves.every((half) => majorityOf(half, (id) => voteOf[id] !== false));
         const expected = won ? 'won' : open ? 'pending' : 'lost';
         assert.equal(
-          new Configuration({ voters, outgoing, learners: [] }).verdict((id) => voteOf[id]),
+          new Configuration({ voters, outgoing, learners: [] }).voteResult((id) => voteOf[id]),
           expected,
         );
       }),
@@ -42,15 +42,15 @@ describe('configuration', () => {
 
   test('a change that alters the voters enters a joint configuration, and a learner-only change does not', () => {
     const before = new Configuration({ voters: [3, 1, 2], outgoing: [], learners: [4] });
-    const joint = before.towards({ voters: [1, 2, 4], learners: [] });
+    const joint = before.transitionTo({ voters: [1, 2, 4], learners: [] });
     assert.deepEqual(
-      [joint.voters, joint.outgoing, joint.electors, joint.isJoint],
+      [joint.voters, joint.outgoing, joint.allVoters, joint.isJoint],
       [[1, 2, 4], [1, 2, 3], [1, 2, 3, 4], true],
     );
-    const after = joint.left();
+    const after = joint.leaveJoint();
     assert.deepEqual([after.voters, after.outgoing, after.isJoint, after.includes(3)], [[1, 2, 4], [], false, false]);
-    assert.equal(before.towards({ voters: [1, 2, 3], learners: [5] }).isJoint, false);
-    assert.throws(() => joint.towards({ voters: [1], learners: [] }), InvariantError);
-    assert.throws(() => before.towards({ voters: [1, 2], learners: [3] }), InvariantError);
+    assert.equal(before.transitionTo({ voters: [1, 2, 3], learners: [5] }).isJoint, false);
+    assert.throws(() => joint.transitionTo({ voters: [1], learners: [] }), InvariantError);
+    assert.throws(() => before.transitionTo({ voters: [1, 2], learners: [3] }), InvariantError);
   });
 });

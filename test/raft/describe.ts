@@ -20,7 +20,7 @@ function body(m: WireMessage): string {
   switch (m.type) {
     case 'preVote':
     case 'vote':
-      return `${m.type} term=${m.term} log=${m.logTerm}/${m.index}${m.handedOver ? ' transfer' : ''}`;
+      return `${m.type} term=${m.term} log=${m.logTerm}/${m.index}${m.isTransfer ? ' transfer' : ''}`;
     case 'preVoteReply':
     case 'voteReply':
       return `${m.type} term=${m.term} ${m.granted ? 'granted' : 'rejected'}`;
@@ -51,8 +51,8 @@ export function stateText(member: Member): string {
 }
 
 export function progressText(p: ProgressStatus): string {
-  const offered = p.offered === 0 ? '' : ` snapshot=${p.offered}`;
-  const marks = [offered, p.active ? '' : ' inactive', p.outrun ? ' beyond-retention' : ''].join('');
+  const offered = p.snapshotIndex === 0 ? '' : ` snapshot=${p.snapshotIndex}`;
+  const marks = [offered, p.active ? '' : ' inactive', p.beyondRetention ? ' beyond-retention' : ''].join('');
   const inflight = p.inflightMessages > 0 ? ` inflight=${p.inflightMessages} (${p.inflightBytes} B)` : '';
   return `${p.id}: ${p.state} match=${p.match} next=${p.next}${inflight}${marks}`;
 }

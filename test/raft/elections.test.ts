@@ -45,7 +45,7 @@ describe('elections', () => {
       term: 1,
       session: 1,
       commit: 0,
-      truncatable: 0,
+      compactionLimit: 0,
       round: 0,
     } as const;
     cluster.member(1).step(beat);
@@ -75,7 +75,7 @@ describe('elections', () => {
       term: 9,
       session: 1,
       commit: 0,
-      truncatable: 0,
+      compactionLimit: 0,
       round: 0,
     } as const;
     cluster.member(1).step(beat);
@@ -190,7 +190,7 @@ describe('check-quorum and pre-vote', () => {
     const grant = { type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true } as const;
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 3, to: 1, term: 4, session: 1, commit: 0, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 3, to: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 });
     cluster.node(1).campaign();
     cluster.member(1).step(grant);
     assert.deepEqual([cluster.node(1).role, cluster.node(1).term], ['preCandidate', 4]);

@@ -25,7 +25,7 @@ describe('leadership transfer', () => {
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
     const after = (health: { readonly [id: number]: Health }) => {
       const cluster = led(health);
-      cluster.node(1).handOver();
+      cluster.node(1).transferLeadership();
       cluster.settle();
       return leaderOf(cluster);
     };
@@ -33,11 +33,11 @@ describe('leadership transfer', () => {
     assert.equal(after({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'stalled' }), 3);
     assert.equal(after({ 2: 'stalled', 3: 'stalled', 4: 'stalled', 5: 'stalled' }), 1);
     const cluster = led();
-    cluster.node(2).mayCampaign(false);
+    cluster.node(2).setVotingEnabled(false);
     cluster.tick(1);
     cluster.settle();
-    cluster.node(1).handOver();
-    assert.equal(cluster.node(1).successor, 3);
+    cluster.node(1).transferLeadership();
+    assert.equal(cluster.node(1).transferee, 3);
   });
 
   test('when all followers have full disks, a stalled leader transfers leadership and a full leader does not', () => {
@@ -56,7 +56,7 @@ describe('leadership transfer', () => {
   test('the leader sends timeoutNow only after all its proposals are committed and locally durable', () => {
     const cluster = led({}, true);
     cluster.member(1).propose('x');
-    cluster.node(1).handOver();
+    cluster.node(1).transferLeadership();
     cluster.member(1).propose('batched before the transfer');
     const called = () => cluster.take(1, 2).some((m) => m.type === 'timeoutNow');
     cluster.member(1).process();
@@ -74,7 +74,7 @@ describe('leadership transfer', () => {
   test("if the leader's own write is stuck, it sends timeoutNow after half an election timeout", () => {
     const cluster = led({}, true);
     cluster.member(1).propose('x');
-    cluster.node(1).handOver();
+    cluster.node(1).transferLeadership();
     cluster.member(1).process();
     for (const id of [2, 3, 4, 5]) {
       cluster.deliver(1, id);
@@ -106,19 +106,19 @@ describe('leadership transfer', () => {
         if (id === 2) cluster.complete(id);
         cluster.deliver(id, 1);
       }
-      if (cluster.node(1).successor !== 0) away += 1;
+      if (cluster.node(1).transferee !== 0) away += 1;
     }
     assert.equal(cluster.node(1).role, 'leader');
     assert.ok(away > 0 && away < 10 * TICKS, `transfers were in progress for ${away / TICKS} of 100 election timeouts`);
-    assert.equal(cluster.node(1).handOver(), true);
+    assert.equal(cluster.node(1).transferLeadership(), true);
   });
 
   test('when the transferee becomes unreachable, the transfer is aborted and proposals resume', () => {
     const cluster = led();
-    cluster.node(1).handOver();
-    assert.equal(cluster.node(1).successor, 2);
+    cluster.node(1).transferLeadership();
+    assert.equal(cluster.node(1).transferee, 2);
     cluster.node(1).onUnreachable(2);
-    assert.equal(cluster.node(1).successor, 0);
+    assert.equal(cluster.node(1).transferee, 0);
     assert.notEqual(cluster.member(1).propose('accepted'), 0);
   });
 });
@@ -140,7 +140,7 @@ describe('receiving timeoutNow', () => {
   test('a follower with a stalled disk or with voting disabled ignores timeoutNow', () => {
     for (const hinder of [
       (c: Cluster) => c.node(2).setHealth('stalled'),
-      (c: Cluster) => c.node(2).mayCampaign(false),
+      (c: Cluster) => c.node(2).setVotingEnabled(false),
     ]) {
       const cluster = led();
       hinder(cluster);
@@ -152,9 +152,9 @@ describe('receiving timeoutNow', () => {
   test('a follower with a live leader ignores a vote request unless it is part of a transfer', () => {
     const cluster = led();
     const vote = { type: 'vote', from: 3, to: 2, term: 2, index: 9, logTerm: 1 } as const;
-    cluster.member(2).step({ ...vote, handedOver: false });
+    cluster.member(2).step({ ...vote, isTransfer: false });
     assert.equal(cluster.node(2).term, 1);
-    cluster.member(2).step({ ...vote, handedOver: true });
+    cluster.member(2).step({ ...vote, isTransfer: true });
     assert.equal(cluster.node(2).term, 2);
   });
 });
@@ -183,7 +183,7 @@ test('the leader reports full disks only if they, together with unreachable vote
   const heard = () => {
     cluster.tick(1);
     cluster.settle();
-    return cluster.node(1).roomless;
+    return cluster.node(1).blockingFullDisks;
   };
   assert.deepEqual(heard(), []);
   cluster.node(2).setHealth('full');

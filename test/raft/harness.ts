@@ -5,7 +5,7 @@
 // so the test controls every step.
 
 import assert from 'node:assert/strict';
-import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPoint } from '../../ts/raft/index.js';
+import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPosition } from '../../ts/raft/index.js';
 import { CONFIG_DEFAULT, type Disk, diskWith, type Event, group, Member, type WireMessage } from './member.js';
 
 export * from './member.js';
@@ -38,7 +38,7 @@ export class Cluster {
       else this.#note(event.id, event.ready.applyUpTo);
       onEvent?.(event);
     };
-    const confOf = ({ index }: SnapshotPoint): ConfState =>
+    const confOf = ({ index }: SnapshotPosition): ConfState =>
       [...this.#committed].findLast(([at]) => at <= index)?.[1] ?? group(...voters);
     for (const id of [...voters, ...spare]) {
       const disk = disks?.[id] ?? diskWith([], { term: 0, vote: 0, commit: 0 });

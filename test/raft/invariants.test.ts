@@ -7,7 +7,7 @@ import { CONFIG_DEFAULT, diskWith, group, initialOf, type WireMessage } from './
 
 describe('invariant violations', () => {
   const append = (o: Partial<Append>): Message => ({
-    ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, truncatable: 0, round: 0 },
+    ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 },
     ...{ index: 0, logTerm: 0, entries: [], last: 0, ...o },
   });
   const node = () => {
@@ -33,7 +33,7 @@ describe('invariant violations', () => {
   });
 
   test('a message addressed to another replica throws', () => {
-    const stray: WireMessage = { type: 'vote', from: 2, to: 3, term: 1, index: 0, logTerm: 0, handedOver: false };
+    const stray: WireMessage = { type: 'vote', from: 2, to: 3, term: 1, index: 0, logTerm: 0, isTransfer: false };
     assert.throws(() => node().step(stray), InvariantError);
   });
 

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import {
   type Append,
-  type ChangeRefusal,
+  type ConfChangeRejection,
   type Configuration,
   type ConfState,
   type Entry,
@@ -12,12 +12,12 @@ import {
   type InitialState,
   type Members,
   type Message,
-  type Persist,
+  type PersistMarker,
   type RaftConfig,
   RaftNode,
   type Ready,
   type ReplicaId,
-  type SnapshotPoint,
+  type SnapshotPosition,
 } from '../../ts/raft/index.js';
 
 /** A log entry with its payload. The Raft core sees only the entry's metadata. */
@@ -33,7 +33,7 @@ interface Write {
   readonly records: readonly Record[];
   readonly sends: WireMessage[];
   /** If set, this write replaces the log and the state machine with a snapshot instead of appending entries. */
-  readonly install: SnapshotPoint | null;
+  readonly install: SnapshotPosition | null;
 }
 
 /** The state that survives a crash. */
@@ -61,7 +61,7 @@ export const CONFIG_DEFAULT = {
   uncommittedBytesMax: 1_000_000,
   catchUpBytesPerTick: 1_000_000,
   catchUpBytesMax: 1_000_000,
-  blankBytes: ENTRY_BYTES,
+  noopEntryBytes: ENTRY_BYTES,
 };
 
 /** Returns a disk whose log has one entry for each element of `terms`, starting at index 1. */
@@ -108,13 +108,13 @@ export class Member {
   readonly disk: Disk;
   readonly #onEvent: (event: Event) => void;
   readonly #conf: ConfState;
-  readonly #confOf: (point: SnapshotPoint) => ConfState;
+  readonly #confOf: (point: SnapshotPosition) => ConfState;
   node: RaftNode;
   alive = true;
   /** Writes that are not yet durable, oldest first. */
   writes: Write[] = [];
   /** Writes that are durable but not yet reported to the Raft core. */
-  reports: (Persist | SnapshotPoint)[] = [];
+  reports: (PersistMarker | SnapshotPosition)[] = [];
   /** Followers for which the Raft core has requested a snapshot. */
   needs = new Set<ReplicaId>();
   /** The in-memory log with payloads, including entries that are not yet durable. */
@@ -127,7 +127,7 @@ export class Member {
     disk: Disk,
     conf: ConfState,
     onEvent: (event: Event) => void,
-    confOf: (point: SnapshotPoint) => ConfState = () => conf,
+    confOf: (point: SnapshotPosition) => ConfState = () => conf,
   ) {
     this.config = config;
     this.disk = disk;
@@ -143,7 +143,7 @@ export class Member {
 
   propose(text: string, bytes = ENTRY_BYTES): number {
     const proposed = this.node.propose(bytes);
-    if ('refused' in proposed) return 0;
+    if ('rejected' in proposed) return 0;
     this.#texts.set(`${this.node.term}/${proposed.index}`, text);
     return proposed.index;
   }
@@ -152,8 +152,8 @@ export class Member {
    * Starts a membership change. Returns the reason if it is rejected, or null. `processReady` proposes the entry that
    * leaves the joint configuration.
    */
-  change(wanted: Members): ChangeRefusal | 'not-leader' | null {
-    const first = this.node.beginChange(wanted);
+  change(wanted: Members): ConfChangeRejection | 'not-leader' | null {
+    const first = this.node.beginConfChange(wanted);
     if (typeof first === 'string') return first;
     this.#proposeConf(first);
     return null;
@@ -177,7 +177,7 @@ export class Member {
     for (let turns = 0; this.alive && this.node.hasReady(); turns++) {
       assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
       this.#take(this.node.ready());
-      const last = this.node.endChange();
+      const last = this.node.endConfChange();
       if (last !== null) this.#proposeConf(last);
     }
   }
@@ -212,7 +212,7 @@ export class Member {
   offer(to: ReplicaId, index = this.applied): boolean {
     this.needs.delete(to);
     const offered = this.node.offerSnapshot(to, { index, term: this.node.termAt(index) });
-    if (!offered) this.node.snapshotFailed(to);
+    if (!offered) this.node.onSnapshotFailed(to);
     return offered;
   }
 
@@ -282,14 +282,14 @@ export class Member {
     this.node.onInstallFailed(write.install.index);
   }
 
-  #replace(point: SnapshotPoint): void {
+  #replace(point: SnapshotPosition): void {
     const { index, term } = point;
     this.disk.conf = this.#confOf(point);
     this.disk.compacted = { index, term, bytes: 0, text: '' };
     this.disk.records = [];
   }
 
-  #installed({ index }: SnapshotPoint): void {
+  #installed({ index }: SnapshotPosition): void {
     this.records = [];
     this.applied = index;
     this.node.onInstalled(index, this.disk.conf ?? this.#conf);
@@ -298,7 +298,7 @@ export class Member {
   #textOf(e: Entry, ready: Ready): string {
     const text = this.#texts.get(`${e.term}/${e.index}`);
     this.#texts.delete(`${e.term}/${e.index}`);
-    return text ?? (ready.blank?.index === e.index ? 'noop' : '');
+    return text ?? (ready.noopEntry?.index === e.index ? 'noop' : '');
   }
 
   #onWire(m: Message): WireMessage {

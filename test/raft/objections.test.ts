@@ -14,7 +14,7 @@ const small = fc.nat({ max: 9 });
 const any = fc.oneof({ weight: 6, arbitrary: small }, fc.constantFrom(2 ** 40, Number.MAX_SAFE_INTEGER));
 const term = fc.nat({ max: 7 });
 const envelope = { from: fc.constantFrom(2, 3), to: fc.constant(1), term };
-const leader = { ...envelope, session: any, commit: any, truncatable: any, round: any };
+const leader = { ...envelope, session: any, commit: any, compactionLimit: any, round: any };
 
 /**
  * Appends that pass the multi-Raft layer's checks: consecutive indexes, and non-decreasing terms up to the message's.
@@ -38,7 +38,7 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     ...envelope,
     index: any,
     logTerm: term,
-    handedOver: fc.boolean(),
+    isTransfer: fc.boolean(),
   }),
   fc.record({ type: fc.constantFrom('preVoteReply', 'voteReply'), ...envelope, granted: fc.boolean() }),
   fc.record({ type: fc.constant('heartbeat'), ...leader }),
@@ -70,7 +70,7 @@ function happen(cluster: Cluster, what: Message | string): void {
   const member = cluster.member(1);
   const { node } = member;
   if (typeof what !== 'string') {
-    if (node.objection(what) === '') node.step(what);
+    if (node.validateMessage(what) === '') node.step(what);
   } else if (what === 'tick') for (let i = 0; i < 12; i++) node.tick();
   else if (what === 'campaign') node.campaign();
   else if (what === 'win') win(cluster);
@@ -83,7 +83,7 @@ function happen(cluster: Cluster, what: Message | string): void {
     const index = Math.min(member.applied, member.disk.records.at(-1)?.index ?? 0);
     if (!node.installing && index > member.disk.compacted.index) member.compact(index);
   } else if (what === 'disconnect') node.onUnreachable(2);
-  else node.handOver();
+  else node.transferLeadership();
   cluster.turn(1);
 }
 
@@ -118,7 +118,7 @@ describe('validateMessage', () => {
   };
   const beat = (from: ReplicaId, to: ReplicaId, of: number): Message => ({
     ...{ type: 'heartbeat', from, to, term: of },
-    ...{ session: 1, commit: 0, truncatable: 0, round: 0 },
+    ...{ session: 1, commit: 0, compactionLimit: 0, round: 0 },
   });
   const alive = (o: { index?: number; round?: number; session?: number }): Message => ({
     ...{ type: 'heartbeatReply', from: 2, to: 1, term: 1, session: 1, index: 1, round: 0, health: 'well' },
@@ -127,20 +127,20 @@ describe('validateMessage', () => {
 
   test("a heartbeat from a second leader of a term is rejected by the term's leader, former leader and followers", () => {
     const cluster = led();
-    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
-    assertGolden('heartbeat from a second leader', cluster.node(2).objection(beat(3, 2, 1)));
+    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).validateMessage(beat(3, 1, 1)));
+    assertGolden('heartbeat from a second leader', cluster.node(2).validateMessage(beat(3, 2, 1)));
     assert.throws(() => cluster.node(2).step(beat(3, 2, 1)), InvariantError, 'without validation, the message violates an invariant');
     cluster.depose(1);
-    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).objection(beat(3, 1, 1)));
-    assert.equal(cluster.node(1).objection(beat(3, 1, 2)), '');
+    assertGolden('heartbeat in a term that the receiver led', cluster.node(1).validateMessage(beat(3, 1, 1)));
+    assert.equal(cluster.node(1).validateMessage(beat(3, 1, 2)), '');
   });
 
   test('a reply with an unsent index, an unknown ReadIndex round or an unknown session is rejected', () => {
     const node = led().node(1);
-    assert.equal(node.objection(alive({})), '');
-    assertGolden('acknowledgement of an unsent index', node.objection(alive({ index: 2 })));
-    assertGolden('reply to an unknown read round', node.objection(alive({ round: 1 })));
-    assertGolden('reply in an unknown session', node.objection(alive({ session: 9 })));
+    assert.equal(node.validateMessage(alive({})), '');
+    assertGolden('acknowledgement of an unsent index', node.validateMessage(alive({ index: 2 })));
+    assertGolden('reply to an unknown read round', node.validateMessage(alive({ round: 1 })));
+    assertGolden('reply in an unknown session', node.validateMessage(alive({ session: 9 })));
   });
 
   test('a follower that received a forged session and round resumes replication after the connection is reset', () => {
@@ -150,7 +150,7 @@ describe('validateMessage', () => {
     cluster.turn(2);
     const [poisoned] = cluster.take(2, 1);
     assert.ok(poisoned !== undefined);
-    assert.notEqual(cluster.node(1).objection(poisoned), ''); // The leader would close the connection.
+    assert.notEqual(cluster.node(1).validateMessage(poisoned), ''); // The leader would close the connection.
     for (const id of [1, 2]) cluster.node(id).onUnreachable(3 - id);
     cluster.settle();
     cluster.isolate(3);

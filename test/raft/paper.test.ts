@@ -19,7 +19,7 @@ const empty = (from: number, to: number, term: number): Message => ({
   term,
   session: 1,
   commit: 0,
-  truncatable: 0,
+  compactionLimit: 0,
   round: 0,
   index: 0,
   logTerm: 0,
@@ -49,7 +49,7 @@ describe('§5.1 basics', () => {
   test('a request with a stale term is rejected with the current term', () => {
     const disks = { 1: diskWith([], { term: 5, vote: 0, commit: 0 }) };
     const cluster = three({ disks });
-    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 4, index: 9, logTerm: 4, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 4, index: 9, logTerm: 4, isTransfer: false });
     cluster.member(1).step(empty(3, 1, 4));
     cluster.turn(1);
     assert.deepEqual([cluster.node(1).leader, cluster.node(1).lastIndex], [0, 0]);
@@ -150,7 +150,7 @@ describe('§5.2 leader election', () => {
       [3, 2, false],
     ] as const) {
       const cluster = three({ disks: { 1: diskWith([], { term: 1, vote, commit: 0 }) } });
-      cluster.member(1).step({ type: 'vote', from: asks, to: 1, term: 1, index: 0, logTerm: 0, handedOver: false });
+      cluster.member(1).step({ type: 'vote', from: asks, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
       cluster.turn(1);
       assert.deepEqual(cluster.take(1, asks), [{ type: 'voteReply', from: 1, to: asks, term: 1, granted }]);
     }
@@ -313,7 +313,7 @@ describe('§5.4 safety', () => {
     for (const type of ['vote', 'preVote'] as const) {
       for (const { log, index, logTerm, granted } of cases) {
         const cluster = three({ disks: { 1: diskWith(log, { term: 2, vote: 0, commit: 0 }) } });
-        cluster.member(1).step({ type, from: 2, to: 1, term: 3, index, logTerm, handedOver: false });
+        cluster.member(1).step({ type, from: 2, to: 1, term: 3, index, logTerm, isTransfer: false });
         cluster.turn(1);
         const [reply] = cluster.take(1, 2);
         assert.equal(

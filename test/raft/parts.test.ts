@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { ByteTotals } from '../../ts/raft/byte-totals.js';
+import { EntrySizes } from '../../ts/raft/byte-totals.js';
 import { Inflights } from '../../ts/raft/inflights.js';
 import { Progress } from '../../ts/raft/progress.js';
 import { Majority } from '../../ts/raft/quorum.js';
@@ -19,7 +19,7 @@ describe('quorum', () => {
     check(
       fc.property(values, (matches) => {
         const majority = new Majority(matches.map((_, i) => i + 1));
-        const reached = majority.reached((id) => matches[id - 1] as number);
+        const reached = majority.quorumValue((id) => matches[id - 1] as number);
         const holders = (value: number) => matches.filter((m) => m >= value).length;
         assert.ok(2 * holders(reached) > matches.length);
         assert.ok(2 * holders(reached + 1) <= matches.length);
@@ -37,7 +37,7 @@ describe('quorum', () => {
         const won = 2 * granted > given.length;
         const possible = 2 * (granted + open) > given.length;
         assert.equal(
-          majority.verdict((id) => given[id - 1]),
+          majority.voteResult((id) => given[id - 1]),
           won ? 'won' : possible ? 'pending' : 'lost',
         );
       }) as never,
@@ -76,7 +76,7 @@ describe('log', () => {
       fc.property(fc.array(step, { maxLength: 300 }), fc.integer({ min: 1, max: 200 }), (steps, bytesMax) => {
         const model = new Model();
         const terms = new TermRuns(0, 0);
-        const totals = new ByteTotals(0);
+        const totals = new EntrySizes(0);
         for (const s of steps) {
           const retained = model.entries.length - model.compacted;
           if (s.do === 'push') {
@@ -99,7 +99,7 @@ describe('log', () => {
     );
   });
 
-  function compare(model: Model, terms: TermRuns, totals: ByteTotals, bytesMax: number): void {
+  function compare(model: Model, terms: TermRuns, totals: EntrySizes, bytesMax: number): void {
     const last = model.entries.length;
     const termAt = (index: number) => model.entries[index - 1]?.term ?? 0;
     for (let index = model.compacted; index <= last; index++) {
@@ -108,12 +108,12 @@ describe('log', () => {
       for (const term of [0, termAt(index) - 1, termAt(index)]) {
         let expected = index;
         while (expected >= model.compacted && termAt(expected) > term) expected -= 1;
-        assert.equal(terms.lastAtMost(index, term), Math.max(expected, model.compacted - 1));
+        assert.equal(terms.findConflictByTerm(index, term), Math.max(expected, model.compacted - 1));
       }
       if (index === last) continue;
       let fit = index + 1;
       while (fit < last && totals.between(index, fit + 1) <= bytesMax) fit += 1;
-      assert.equal(totals.fit(index, last, bytesMax), fit);
+      assert.equal(totals.lastIndexWithin(index, last, bytesMax), fit);
     }
   }
 
@@ -136,7 +136,7 @@ describe('log', () => {
     );
     assert.deepEqual([log.bytesBetween(10, 14), log.bytesBetween(3, 11), log.uncommittedBytes], [1_000, 100, 700]);
     assert.deepEqual(
-      [log.holds(9, 3), log.holds(10, 3), log.holds(14, 5), log.holds(15, 5)],
+      [log.matchesTerm(9, 3), log.matchesTerm(10, 3), log.matchesTerm(14, 5), log.matchesTerm(15, 5)],
       [false, true, true, false],
     );
     assert.deepEqual([log.commit, log.applicable, log.durable, log.last], [12, 12, 14, 14]);
@@ -145,7 +145,7 @@ describe('log', () => {
   test('a compacted index matches no term, not even term 0 (etcd 76f1249)', () => {
     const initial = { hardState: { term: 3, vote: 0, commit: 10 }, compactedIndex: 10, compactedTerm: 3 };
     const log = new RaftLog({ ...initial, termRuns: [], sizes: [], confs: [[0, group(1)]], appliedIndex: 10 });
-    assert.deepEqual([log.holds(5, 0), log.holds(5, 3), log.holds(11, 0)], [false, false, false]);
+    assert.deepEqual([log.matchesTerm(5, 0), log.matchesTerm(5, 3), log.matchesTerm(11, 0)], [false, false, false]);
   });
 });
 
@@ -154,13 +154,13 @@ describe('inflights', () => {
     const window = new Inflights(100, 1_000);
     for (let i = 1; i <= 100; i++) window.add(i, 1);
     assert.deepEqual([window.full, window.count, window.bytes], [true, 100, 100]);
-    window.free(60);
+    window.freeUpTo(60);
     for (let i = 101; i <= 120; i++) window.add(i, 10);
     assert.deepEqual([window.full, window.count, window.bytes], [false, 60, 240]);
     window.add(121, 5_000);
     assert.equal(window.full, true);
     assert.throws(() => window.add(122, 1));
-    window.free(121);
+    window.freeUpTo(121);
     assert.deepEqual([window.full, window.count, window.bytes], [false, 0, 0]);
   });
 });
@@ -170,68 +170,68 @@ describe('progress', () => {
 
   test('in probe state, a rejection is ignored unless it refers to the probe in flight', () => {
     const p = fresh(10);
-    p.sent(12, 300);
-    assert.equal(p.refuse(4, 3), false);
-    assert.equal(p.refuse(9, 6), true);
-    assert.deepEqual([p.state, p.next, p.asksOnly], ['probe', 7, true]);
+    p.onAppendSent(12, 300);
+    assert.equal(p.onAppendRejected(4, 3), false);
+    assert.equal(p.onAppendRejected(9, 6), true);
+    assert.deepEqual([p.state, p.next, p.sendsEmptyAppend], ['probe', 7, true]);
   });
 
   test('in replicate state, a rejection at or below the match index is ignored', () => {
     const p = fresh(10);
-    p.sent(12, 300);
+    p.onAppendSent(12, 300);
     p.acknowledge(12);
-    p.appendGranted();
+    p.onAppendAccepted();
     assert.equal(p.state, 'replicate');
-    assert.deepEqual([p.refuse(12, 3), p.refuse(9, 3)], [false, false]);
+    assert.deepEqual([p.onAppendRejected(12, 3), p.onAppendRejected(9, 3)], [false, false]);
     assert.deepEqual([p.state, p.next], ['replicate', 13]);
-    assert.equal(p.refuse(13, 12), true);
-    assert.deepEqual([p.state, p.next, p.asksOnly], ['probe', 13, false]);
+    assert.equal(p.onAppendRejected(13, 12), true);
+    assert.deepEqual([p.state, p.next, p.sendsEmptyAppend], ['probe', 13, false]);
   });
 
   test('each rejection lowers the next index even if its hint is too high, so probing terminates', () => {
     for (let rejected = 9; rejected > 0; rejected = fresh(rejected + 1).next - 2) {
       const p = fresh(rejected + 1);
-      p.sent(rejected, 0);
-      p.refuse(rejected, rejected + 5);
+      p.onAppendSent(rejected, 0);
+      p.onAppendRejected(rejected, rejected + 5);
       assert.ok(p.next <= rejected);
     }
   });
 
   test('when a probe is accepted, the entries that it carried are not sent again', () => {
     const p = fresh(10);
-    p.sent(12, 300);
+    p.onAppendSent(12, 300);
     p.acknowledge(9);
-    p.appendGranted();
+    p.onAppendAccepted();
     assert.deepEqual([p.state, p.next, p.inflights.count, p.inflights.bytes], ['replicate', 13, 1, 300]);
   });
 
   test('if the match index does not advance between two heartbeats, the leader sends another append', () => {
     const p = fresh(10);
-    p.sent(9, 0);
+    p.onAppendSent(9, 0);
     p.acknowledge(9);
-    p.appendGranted();
-    p.sent(10, 100);
-    p.heartbeatLeft();
-    p.heartbeatAnswered();
-    assert.equal(p.wants(10), false);
-    p.heartbeatLeft();
-    p.heartbeatAnswered();
-    assert.equal(p.wants(10), true);
-    p.sent(10, 0);
-    assert.equal(p.wants(10), false);
+    p.onAppendAccepted();
+    p.onAppendSent(10, 100);
+    p.onHeartbeatSent();
+    p.onHeartbeatReply();
+    assert.equal(p.shouldSendAppend(10), false);
+    p.onHeartbeatSent();
+    p.onHeartbeatReply();
+    assert.equal(p.shouldSendAppend(10), true);
+    p.onAppendSent(10, 0);
+    assert.equal(p.shouldSendAppend(10), false);
   });
 
   test('a follower needs a commit update only if the update covers entries that it has acknowledged', () => {
     const p = fresh(10);
-    p.sent(9, 0);
+    p.onAppendSent(9, 0);
     p.acknowledge(9);
-    p.appendGranted();
-    assert.equal(p.missesCommit(9), true);
-    p.toldCommit(9);
-    assert.deepEqual([p.missesCommit(9), p.missesCommit(20)], [false, false]);
-    p.sent(15, 100);
-    assert.equal(p.missesCommit(20), false);
+    p.onAppendAccepted();
+    assert.equal(p.needsCommitUpdate(9), true);
+    p.onCommitSent(9);
+    assert.deepEqual([p.needsCommitUpdate(9), p.needsCommitUpdate(20)], [false, false]);
+    p.onAppendSent(15, 100);
+    assert.equal(p.needsCommitUpdate(20), false);
     p.acknowledge(15);
-    assert.equal(p.missesCommit(20), true);
+    assert.equal(p.needsCommitUpdate(20), true);
   });
 });

@@ -141,7 +141,7 @@ class Storm {
     for (const member of this.cluster.members.values()) {
       if (!member.alive || member.node.installing) continue;
       const most = Math.min(member.applied, member.disk.records.at(-1)?.index ?? 0);
-      const index = hard ? most - Math.floor(this.#random() * 2) : Math.min(most, member.node.truncatable);
+      const index = hard ? most - Math.floor(this.#random() * 2) : Math.min(most, member.node.compactionLimit);
       if (index > member.disk.compacted.index) member.compact(index);
     }
   }
@@ -156,7 +156,7 @@ class Storm {
       if (dice < 0.8) this.#offer(member, to);
       else {
         member.needs.delete(to);
-        member.node.snapshotFailed(to);
+        member.node.onSnapshotFailed(to);
       }
     }
   }

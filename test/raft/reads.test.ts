@@ -105,7 +105,7 @@ describe('ReadIndex (thesis §6.4)', () => {
     cluster.node(1).readIndex(8);
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 9, session: 1, commit: 0, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 2, to: 1, term: 9, session: 1, commit: 0, compactionLimit: 0, round: 0 });
     cluster.turn(1);
     assert.deepEqual(lost, [7, 8]);
   });

@@ -11,7 +11,7 @@ describe('replication', () => {
     cluster.elect(1);
     cluster.isolate(1);
     assert.ok(cluster.member(1).propose('larger than the limit', 5_000) > 0);
-    assert.deepEqual(cluster.node(1).propose(1), { refused: 'uncommitted-limit' });
+    assert.deepEqual(cluster.node(1).propose(1), { rejected: 'uncommitted-limit' });
     cluster.heal();
     cluster.turn(1);
     for (const id of [2, 3]) cluster.node(1).onUnreachable(id);
@@ -25,7 +25,7 @@ describe('replication', () => {
     cluster.elect(1);
     cluster.isolate(1);
     assert.ok(cluster.member(1).propose('lost', 1_000) > 0);
-    assert.deepEqual(cluster.node(1).propose(1), { refused: 'uncommitted-limit' });
+    assert.deepEqual(cluster.node(1).propose(1), { rejected: 'uncommitted-limit' });
     cluster.turn(1);
     cluster.elect(2);
     cluster.heal();
@@ -40,9 +40,9 @@ describe('replication', () => {
 
   test('a replica that is not the leader rejects proposals (NodeProposeWaitDropped)', () => {
     const cluster = new Cluster({ voters: [1, 2, 3] });
-    assert.deepEqual(cluster.node(1).propose(100), { refused: 'not-leader' });
+    assert.deepEqual(cluster.node(1).propose(100), { rejected: 'not-leader' });
     cluster.elect(1);
-    assert.deepEqual(cluster.node(2).propose(100), { refused: 'not-leader' });
+    assert.deepEqual(cluster.node(2).propose(100), { rejected: 'not-leader' });
   });
 
   test('the leader sends no further append until its probe is acknowledged (MsgAppRespWaitReset)', () => {

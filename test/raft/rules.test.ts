@@ -12,7 +12,7 @@ const slow = (voters: number[]) => new Cluster({ voters, slowDisks: true, preVot
 function append(o: { from: number; term: number; index: number; logTerm: number; terms: number[]; commit?: number }) {
   const records = o.terms.map((term, i) => ({ index: o.index + 1 + i, term, bytes: 100, text: '' }));
   const { from, term, index, logTerm, commit = 0 } = o;
-  const envelope = { from, to: 1, term, session: 1, commit, truncatable: 0, round: 0 };
+  const envelope = { from, to: 1, term, session: 1, commit, compactionLimit: 0, round: 0 };
   return { type: 'append', ...envelope, index, logTerm, entries: [], records, last: index + o.terms.length } as const;
 }
 
@@ -53,13 +53,13 @@ describe('safety rule 1: a term is asserted only once it is durable', () => {
     const disks = { 1: diskWith([1], { term: 1, vote: 0, commit: 0 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
     // The first candidate is rejected but raises the term. The second has a longer log and receives the vote.
-    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 2, index: 0, logTerm: 0, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 2, index: 0, logTerm: 0, isTransfer: false });
     cluster.member(1).process();
-    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, isTransfer: false });
     cluster.member(1).process();
     cluster.complete(1, 1);
     // The request is repeated. The second grant must also wait until the vote is durable.
-    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 2, index: 1, logTerm: 1, isTransfer: false });
     cluster.member(1).process();
     const granted = () => cluster.take(1, 3).filter((m) => m.type === 'voteReply' && m.granted).length;
     assert.equal(granted(), 0);
@@ -69,14 +69,14 @@ describe('safety rule 1: a term is asserted only once it is durable', () => {
 
   test('a vote is sent only once it is durable, and still holds after a crash', () => {
     const cluster = slow([1, 2, 3]);
-    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 1, index: 0, logTerm: 0, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
     cluster.member(1).process();
     assert.deepEqual(cluster.take(1, 2), []);
     cluster.complete(1);
     assert.deepEqual(cluster.take(1, 2), [{ type: 'voteReply', from: 1, to: 2, term: 1, granted: true }]);
     cluster.member(1).crash();
     cluster.member(1).restart();
-    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 1, index: 5, logTerm: 1, handedOver: false });
+    cluster.member(1).step({ type: 'vote', from: 3, to: 1, term: 1, index: 5, logTerm: 1, isTransfer: false });
     cluster.member(1).process();
     assert.deepEqual(cluster.take(1, 3), [{ type: 'voteReply', from: 1, to: 3, term: 1, granted: false }]);
   });
@@ -86,7 +86,7 @@ describe('safety rule 1: a term is asserted only once it is durable', () => {
     cluster.node(1).campaign();
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 7, session: 1, commit: 0, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 2, to: 1, term: 7, session: 1, commit: 0, compactionLimit: 0, round: 0 });
     cluster.member(1).process();
     cluster.complete(1);
     assert.equal(
@@ -121,7 +121,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     );
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 5, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 5, compactionLimit: 0, round: 0 });
     cluster.turn(1);
     assert.deepEqual(
       cluster.take(1, 2).map((m) => 'index' in m && m.index),
@@ -138,7 +138,7 @@ describe('safety rule 2: an acknowledgement covers only entries that are durable
     assert.equal(acks(cluster, 2).at(-1)?.index, 4);
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 3, to: 1, term: 3, session: 1, commit: 4, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 3, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 });
     cluster.turn(1);
     assert.deepEqual(
       cluster.take(1, 3).map((m) => 'index' in m && m.index),
@@ -156,7 +156,7 @@ describe('safety rule 3: a durability notification names its log epoch, group, t
     // term.
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 0, truncatable: 0, round: 0 });
+      .step({ type: 'heartbeat', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 });
     cluster.member(1).process();
     cluster.member(1).step(append({ from: 2, term: 2, index: 3, logTerm: 1, terms: [2, 2] }));
     cluster.member(1).process();
@@ -237,20 +237,20 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
     cluster.elect(1);
     cluster.tick(1);
     cluster.settle();
-    assert.equal(cluster.node(1).truncatable, 1);
+    assert.equal(cluster.node(1).compactionLimit, 1);
     cluster.isolate(3);
     cluster.member(1).propose('x');
     cluster.settle();
     cluster.tick(1);
     cluster.settle();
-    assert.deepEqual([cluster.node(1).commit, cluster.node(1).truncatable, cluster.node(2).truncatable], [2, 1, 1]);
+    assert.deepEqual([cluster.node(1).commit, cluster.node(1).compactionLimit, cluster.node(2).compactionLimit], [2, 1, 1]);
     cluster.heal();
     cluster.node(1).onUnreachable(3);
     cluster.settle();
     cluster.tick(1);
     cluster.settle();
     assert.deepEqual(
-      [1, 2, 3].map((id) => cluster.node(id).truncatable),
+      [1, 2, 3].map((id) => cluster.node(id).compactionLimit),
       [2, 2, 2],
     );
   });
@@ -259,8 +259,8 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
     const cluster = new Cluster({ voters: [1, 2, 3] });
     cluster
       .member(1)
-      .step({ type: 'heartbeat', from: 2, to: 1, term: 1, session: 1, commit: 9, truncatable: 9, round: 0 });
-    assert.equal(cluster.node(1).truncatable, 0);
+      .step({ type: 'heartbeat', from: 2, to: 1, term: 1, session: 1, commit: 9, compactionLimit: 9, round: 0 });
+    assert.equal(cluster.node(1).compactionLimit, 0);
   });
 
   test("the compaction limit does not pass the leader's own durable index, even for committed entries", () => {
@@ -273,7 +273,7 @@ describe('safety rule 5: the log is not compacted past entries that are still ne
       cluster.complete(id);
       cluster.deliver(id, 1);
     }
-    assert.deepEqual([cluster.node(1).commit, cluster.node(1).truncatable], [2, 1]);
+    assert.deepEqual([cluster.node(1).commit, cluster.node(1).compactionLimit], [2, 1]);
   });
 
   test('onCompacted throws for an index that is not applied', () => {

@@ -34,7 +34,7 @@ function lacking(options: Partial<ClusterOptions> = {}): Cluster {
 
 /** Returns a snapshot message from the leader of `term` to replica 1. */
 function snapshot(o: { from: number; term: number; index: number; logTerm: number; round?: number }): SnapshotMessage {
-  return { type: 'snapshot', to: 1, session: 1, commit: o.index, truncatable: 0, round: 0, ...o };
+  return { type: 'snapshot', to: 1, session: 1, commit: o.index, compactionLimit: 0, round: 0, ...o };
 }
 
 describe('a leader that has compacted entries that a follower needs', () => {
@@ -57,7 +57,7 @@ describe('a leader that has compacted entries that a follower needs', () => {
   test("requests a new snapshot after a failure, but only after the follower's next reply (SnapshotFailure, SnapshotAbort)", () => {
     const cluster = lacking();
     cluster.member(1).needs.clear();
-    cluster.node(1).snapshotFailed(3);
+    cluster.node(1).onSnapshotFailed(3);
     cluster.turn(1);
     assert.deepEqual([...cluster.member(1).needs], []);
     cluster.tick(1);
@@ -128,14 +128,14 @@ describe('a leader that has compacted entries that a follower needs', () => {
     cluster.turn(1);
     cluster.deliver(1, 2);
     cluster.deliver(2, 1);
-    assert.equal(cluster.node(1).truncatable, 7, 'no entries are retained for a follower that needs a snapshot');
+    assert.equal(cluster.node(1).compactionLimit, 7, 'no entries are retained for a follower that needs a snapshot');
     cluster.member(1).offer(3, 4);
     cluster.turn(1);
     cluster.deliver(1, 3);
     cluster.deliver(3, 1, 1);
-    assert.equal(cluster.node(1).truncatable, 4, 'entries 5 to 7 are in flight and must be retained');
+    assert.equal(cluster.node(1).compactionLimit, 4, 'entries 5 to 7 are in flight and must be retained');
     cluster.settle();
-    assert.equal(cluster.node(1).truncatable, 7);
+    assert.equal(cluster.node(1).compactionLimit, 7);
   });
 });
 
@@ -144,7 +144,7 @@ describe('a follower that receives a snapshot', () => {
     const disks = { 1: diskWith([1, 1, 1], { term: 1, vote: 0, commit: 1 }) };
     const cluster = new Cluster({ voters: [1, 2, 3], disks, slowDisks: true });
     const one = cluster.member(1);
-    const told = { from: 2, to: 1, term: 1, session: 1, truncatable: 0, round: 0 } as const;
+    const told = { from: 2, to: 1, term: 1, session: 1, compactionLimit: 0, round: 0 } as const;
     one.step({ type: 'append', ...told, commit: 1, index: 3, logTerm: 1, entries: [], last: 3 });
     one.process();
     assert.equal(one.applied, 1);
@@ -167,7 +167,7 @@ describe('a follower that receives a snapshot', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
     const one = cluster.member(1);
     const records = [1, 2, 3].map((index) => ({ index, term: 1, bytes: 100, text: '' }));
-    const told = { from: 2, to: 1, term: 1, session: 1, commit: 0, truncatable: 0, round: 0 } as const;
+    const told = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0, round: 0 } as const;
     one.step({ type: 'append', ...told, index: 0, logTerm: 0, entries: [], last: 3, records });
     one.process();
     cluster.complete(1, 1);
@@ -206,7 +206,7 @@ describe('a follower that receives a snapshot', () => {
   test('keeps its term and vote, and does not write a new hard state', () => {
     const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true, preVote: false, checkQuorum: false });
     const one = cluster.member(1);
-    one.step({ type: 'vote', from: 3, to: 1, term: 5, index: 0, logTerm: 0, handedOver: false });
+    one.step({ type: 'vote', from: 3, to: 1, term: 5, index: 0, logTerm: 0, isTransfer: false });
     one.process();
     cluster.complete(1);
     one.step(snapshot({ from: 3, term: 5, index: 6, logTerm: 5 }));
@@ -216,7 +216,7 @@ describe('a follower that receives a snapshot', () => {
     one.crash();
     one.restart();
     assert.deepEqual([one.node.term, one.node.commit, one.node.lastIndex], [5, 6, 6]);
-    one.step({ type: 'vote', from: 2, to: 1, term: 5, index: 99, logTerm: 5, handedOver: false });
+    one.step({ type: 'vote', from: 2, to: 1, term: 5, index: 99, logTerm: 5, isTransfer: false });
     one.process();
     assert.deepEqual(cluster.take(1, 2), [{ type: 'voteReply', from: 1, to: 2, term: 5, granted: false }]);
   });
@@ -244,7 +244,7 @@ describe('a follower that receives a snapshot', () => {
     cluster.complete(1, 1);
     const rounds = () => cluster.take(1, 2).flatMap((m) => ('round' in m ? [m.round] : []));
     assert.deepEqual(rounds(), [3]);
-    const told = { from: 2, to: 1, term: 1, session: 1, commit: 0, truncatable: 0 } as const;
+    const told = { from: 2, to: 1, term: 1, session: 1, commit: 0, compactionLimit: 0 } as const;
     one.step({ type: 'append', ...told, round: 4, index: 6, logTerm: 1, entries: [], last: 6 });
     one.process();
     assert.deepEqual(rounds(), [4]);

@@ -14,7 +14,7 @@ function thrifty(voters = [1, 2, 3]): Cluster {
 }
 
 function release(cluster: Cluster): void {
-  cluster.node(1).release();
+  cluster.node(1).flushDeferred();
   cluster.turn(1);
 }
 
@@ -42,13 +42,13 @@ test('entries go to a quorum immediately, and to the deferred followers in one a
     cluster.settle();
     assert.equal(cluster.node(1).commit, last);
   }
-  assert.ok(cluster.node(1).withholds);
+  assert.ok(cluster.node(1).hasDeferred);
   release(cluster);
   assert.deepEqual(
     cluster.take(1, 4).map((m) => m.type === 'append' && [m.index, m.last, m.commit]),
     [[last - 3, last, last]],
   );
-  assert.ok(!cluster.node(1).withholds);
+  assert.ok(!cluster.node(1).hasDeferred);
 });
 
 test('a deferred follower that acknowledges first after a flush replaces the slower follower', () => {
@@ -82,7 +82,7 @@ test('a heartbeat, a disconnect, a leadership transfer or a large entry flushes 
   const causes: Record<string, (cluster: Cluster) => unknown> = {
     heartbeat: (cluster) => cluster.tick(1, 2),
     broken: (cluster) => cluster.node(1).onUnreachable(2),
-    handOver: (cluster) => cluster.node(1).handOverTo(3),
+    handOver: (cluster) => cluster.node(1).transferLeadershipTo(3),
     much: (cluster) => cluster.member(1).propose('large', 64 * 1024),
   };
   for (const [name, cause] of Object.entries(causes)) {

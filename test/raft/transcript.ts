@@ -232,19 +232,19 @@ const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
         .progress()
         .filter((p) => p.id !== from)
         .findIndex((p) => p.id === to) + 1;
-    cluster.member(to).step({ type: 'snapshot', from, to, term, session, truncatable: 0, round: 0, ...point });
+    cluster.member(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, round: 0, ...point });
     cluster.turn(to);
   },
-  'snapshot-failed': ({ cluster, id, words }) => cluster.node(id).snapshotFailed(Number(words[1])),
+  'snapshot-failed': ({ cluster, id, words }) => cluster.node(id).onSnapshotFailed(Number(words[1])),
   'install-failed': ({ cluster, id }) => cluster.member(id).failInstall(),
   unreachable: ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1])),
   'lost-log': ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1]), true),
   health: ({ cluster, id, words }) => cluster.node(id).setHealth(words[1] as Health),
   'step-down': ({ cluster, id }) => cluster.depose(id),
   'transfer-leadership': ({ cluster, id, tell }) => {
-    if (!cluster.node(id).handOver()) tell(`${id}: no eligible transferee`);
+    if (!cluster.node(id).transferLeadership()) tell(`${id}: no eligible transferee`);
   },
-  voting: ({ cluster, id, words }) => cluster.node(id).mayCampaign(words[1] === 'on'),
+  voting: ({ cluster, id, words }) => cluster.node(id).setVotingEnabled(words[1] === 'on'),
   deliver: ({ cluster, words }) => {
     const [from, to] = link(words[0]);
     cluster.deliver(from, to, words[1] === undefined ? undefined : Number(words[1]));
@@ -283,7 +283,7 @@ const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
   },
   progress: ({ cluster, id, tell }) => {
     const node = cluster.node(id);
-    tell(...node.progress().map(progressText), `compaction-limit=${node.truncatable} first=${node.firstIndex}`);
+    tell(...node.progress().map(progressText), `compaction-limit=${node.compactionLimit} first=${node.firstIndex}`);
   },
   logs: ({ cluster, tell }) => tell(...[...cluster.members.values()].map(logText)),
   links: ({ cluster, tell }) => tell(...linksText(cluster)),

@@ -74,9 +74,9 @@ export class Atlas {
     if (conf === null || !conf.includes(replica.id) || this.isLost(replica)) return false;
     const members = this.membersOf(conf);
     const sound = members.filter((member) => !this.isLost(member));
-    const lost = conf.electors.length + conf.learners.length - sound.length;
+    const lost = conf.allVoters.length + conf.learners.length - sound.length;
     // Until all nodes are initialized, a node's identity check may depend on any one of its peers.
-    return lost < lostMax(conf.electors.length) && members.every((member) => member.hasBeenMember);
+    return lost < lostMax(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
   /** The groups that store client keys and are not lost. */
@@ -87,7 +87,7 @@ export class Atlas {
   /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */
   #outlives(shard: GroupWorld, node: number): boolean | null {
     const conf = this.#homeOf(shard);
-    return conf && conf.verdict((id) => nodeOf(id) !== node && !this.isGone(nodeOf(id))) === 'won';
+    return conf && conf.voteResult((id) => nodeOf(id) !== node && !this.isGone(nodeOf(id))) === 'won';
   }
 
   /**
@@ -101,7 +101,7 @@ export class Atlas {
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
     const isThere = (id: number): boolean =>
       running.some((holding) => holding.id === id && (holding.core?.applier.applied ?? 0) > 0);
-    const isWhole = conf.electors.every((id) => isThere(id) || this.isGone(nodeOf(id)));
+    const isWhole = conf.allVoters.every((id) => isThere(id) || this.isGone(nodeOf(id)));
     return isWhole && rafts.every((raft) => isSame(raft.conf, conf)) ? conf : null;
   }
 
@@ -109,7 +109,7 @@ export class Atlas {
   empty(replica: Replica): readonly number[] {
     const dying = this.#shards.filter((shard) => this.#outlives(shard, replica.id) === false);
     const known = this.#groups().map(({ group }) => group);
-    const homes = dying.map((shard) => this.#homeOf(shard)?.electors.map(nodeOf) ?? []);
+    const homes = dying.map((shard) => this.#homeOf(shard)?.allVoters.map(nodeOf) ?? []);
     for (const [i, { group }] of dying.entries()) this.#dead.set(group, { nodes: homes[i] ?? [], known });
     this.lose(replica);
     return dying.map(({ group }) => group);
@@ -133,7 +133,7 @@ export class Atlas {
       const leaders = holdings.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
       const [leader] = leaders.sort((a, b) => b.term - a.term);
       return (
-        leader === undefined || [...leader.conf.electors, ...leader.conf.learners].some((id) => nodeOf(id) === node)
+        leader === undefined || [...leader.conf.allVoters, ...leader.conf.learners].some((id) => nodeOf(id) === node)
       );
     });
   }

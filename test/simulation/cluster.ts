@@ -117,7 +117,7 @@ export class Cluster implements AsyncDisposable {
     for (const { id, role, term, conf } of rafts) {
       const follows = (elector: number): boolean =>
         rafts.some((other) => other.id === elector && other.leader === id && other.term === term);
-      if (role === 'leader' && conf.verdict(follows) === 'won') return id;
+      if (role === 'leader' && conf.voteResult(follows) === 'won') return id;
     }
     return 0;
   }

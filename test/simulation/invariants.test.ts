@@ -260,8 +260,8 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
   },
   'OneVote: replica 1 sends vote': (s) => {
     s.write([1], [], false, { term: 2, vote: 1, commit: 0 });
-    s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
-    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
+    s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
+    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
   'OneVote: replica 1 votes for both 2 and 3': (s) => {
     s.write([1], [], true, { term: 2, vote: 2, commit: 0 });
@@ -283,14 +283,14 @@ const CASES: Readonly<Record<string, (s: Stage) => void>> = {
   },
   'EmptiedStaysOut: replica 1 sends vote': (s) => {
     s.write([1], [], true, { term: 2, vote: 1, commit: 0 });
-    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
+    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     s.fake(1).node.emptied = true;
-    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
+    s.send({ type: 'vote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
   },
   'OldCopyNoticed: replica 1 sends voteReply to 2': (s) => {
     s.fake(1).node.unaware = true;
     s.write([1], [], true, { term: 2, vote: 2, commit: 0 });
-    s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, handedOver: false });
+    s.send({ type: 'preVote', from: 1, to: 2, term: 2, index: 0, logTerm: 0, isTransfer: false });
     s.send({ type: 'voteReply', from: 1, to: 2, term: 2, granted: true });
   },
   'ReadsCurrent: replica 1 serves a read at index 1, but entry 2 was committed': (s) => {

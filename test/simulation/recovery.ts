@@ -79,7 +79,7 @@ export class Recovery {
         .every((replica) => replica.hasBeenMember)
     )
       return [];
-    return sound.filter(({ id }) => conf.decides(id)).slice(Math.floor(conf.electors.length / 2) + 1);
+    return sound.filter(({ id }) => conf.isVoter(id)).slice(Math.floor(conf.allVoters.length / 2) + 1);
   }
 
   #mendOne(replica: Replica): void {
@@ -180,7 +180,7 @@ export class Recovery {
     const members = this.#members;
     const lost = members.filter((replica) => atlas().isLost(replica));
     const conf = cluster.leader() === 0 ? null : cluster.process(cluster.leader()).conf;
-    const allRun = members.length === (conf?.electors.length ?? 0) + (conf?.learners.length ?? 0);
+    const allRun = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
     return processes.abandoned.length === 0 && allRun && lost.length === 1 && lost.every(({ repairing }) => repairing);
   }
 
@@ -196,7 +196,7 @@ export class Recovery {
     const holds = (id: number): boolean =>
       lost.has(nodeOf(id)) ||
       holdings.some((holding) => holding.id === id && holding.core?.applier.applied === lastIndex);
-    return !conf.isJoint && [...conf.electors, ...conf.learners].every(holds);
+    return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(holds);
   }
 
   #converged(): boolean {

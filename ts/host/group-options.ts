@@ -1,6 +1,6 @@
 import type { Clock } from '../base/clock.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { SnapshotPoint } from '../raft/ready.js';
+import type { SnapshotPosition } from '../raft/ready.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
 import type { GroupCommit } from './log/convoy.js';
 import type { BufferPool } from './log/stage.js';
@@ -38,5 +38,5 @@ export interface RaftDriverOptions extends ConfEntriesOptions {
   /** Called with the followers that cannot catch up from the log. */
   readonly onNeedSnapshot: (followers: readonly ReplicaId[]) => void;
   /** Asks for the state machine and log to be replaced by a snapshot. The callee then calls `onSnapshotInstalled`. */
-  readonly onInstall: (point: SnapshotPoint) => void;
+  readonly onInstall: (point: SnapshotPosition) => void;
 }

@@ -57,7 +57,7 @@ export class RaftDriver<Waiter> implements AppendSource {
 
   constructor(options: RaftDriverOptions, recovery: GroupRecovery) {
     const { limits, membership } = options;
-    this.#confEntries = new ConfEntries(options, recovery, (id) => this.raft.keepsUp(id));
+    this.#confEntries = new ConfEntries(options, recovery, (id) => this.raft.isCaughtUp(id));
     this.id = options.id;
     this.#options = options;
     this.proposals = new Proposals(options.bufferPool);
@@ -148,8 +148,8 @@ export class RaftDriver<Waiter> implements AppendSource {
 
   /** Starts a leadership transfer. Returns false if replica `id` cannot take over now. */
   transferLeadership(id: ReplicaId): boolean {
-    if (this.raft.mayHandOverTo(id)) this.#listener?.beforeLeadershipTransfer();
-    return this.raft.handOverTo(id);
+    if (this.raft.canTransferLeadershipTo(id)) this.#listener?.beforeLeadershipTransfer();
+    return this.raft.transferLeadershipTo(id);
   }
 
   get isProposingPaused(): boolean {
@@ -198,7 +198,7 @@ export class RaftDriver<Waiter> implements AppendSource {
     if (this.#blockedReady !== null && incoming.end > incoming.start) return null;
     const hasPrevEntry = incoming.message.type === 'append' && this.#hasPrevEntry(incoming.message);
     const message = this.#inbound.accept(incoming, tail, this.#logTail.end, hasPrevEntry);
-    const problem = this.raft.objection(message);
+    const problem = this.raft.validateMessage(message);
     if (problem !== '') throw malformed(`invalid ${message.type} message from node ${nodeOf(message.from)}: ${problem}`);
     return message;
   }
@@ -225,8 +225,8 @@ export class RaftDriver<Waiter> implements AppendSource {
     for (const record of this.proposals.drain()) {
       const bytes = recordBytes(record.end - record.start - RECORD_HEADER_BYTES);
       const proposed = this.raft.propose(bytes);
-      if ('refused' in proposed) {
-        this.#listener?.onNotProposed(record, proposed.refused);
+      if ('rejected' in proposed) {
+        this.#listener?.onNotProposed(record, proposed.rejected);
         continue;
       }
       const entry = { index: proposed.index, term: this.raft.term, bytes };
@@ -247,9 +247,9 @@ export class RaftDriver<Waiter> implements AppendSource {
   //          delayed.
   // Tested:  test/host/order.test.ts
   get shouldDelayProposals(): boolean {
-    const { role, successor } = this.raft;
+    const { role, transferee } = this.raft;
     // A leadership transfer completes only when the transferee has every entry, so do not delay them.
-    if (role !== 'leader' || successor !== 0) return false;
+    if (role !== 'leader' || transferee !== 0) return false;
     if (this.#pauseCount > 0) return true;
     if (this.applier.isBehind) return true; // a turn is requested when the applier catches up
     return (this.#options.groupCommit.isInFlight || this.hasEntryInFlight) && this.proposals.bytes < GROUP_COMMIT_BYTES_MAX;
@@ -269,15 +269,15 @@ export class RaftDriver<Waiter> implements AppendSource {
     if (this.#blockedReady !== null && !this.#handleReady(this.#blockedReady)) return;
     while (this.raft.hasReady()) {
       const ready = this.raft.ready();
-      if (ready.blank !== null) this.#leaderEntries.onBecomeLeader(ready.blank);
+      if (ready.noopEntry !== null) this.#leaderEntries.onBecomeLeader(ready.noopEntry);
       if (!this.#handleReady(ready)) return;
     }
-    if (this.raft.withholds) this.#options.deferredFollowerTimer.schedule(this.#sendToDeferredFollowers, this.#options.limits.followerDelayMs);
+    if (this.raft.hasDeferred) this.#options.deferredFollowerTimer.schedule(this.#sendToDeferredFollowers, this.#options.limits.followerDelayMs);
   }
 
   readonly #sendToDeferredFollowers = (): void => {
-    if (this.#isStopped || !this.raft.withholds) return;
-    this.raft.release();
+    if (this.#isStopped || !this.raft.hasDeferred) return;
+    this.raft.flushDeferred();
     this.schedule();
   };
 
@@ -318,7 +318,7 @@ export class RaftDriver<Waiter> implements AppendSource {
   }
 
   isAcknowledged({ to, last }: Append): boolean {
-    return this.raft.isHeldBy(to, last);
+    return this.raft.hasAcknowledged(to, last);
   }
 
   onSendFailed(to: ReplicaId): void {

@@ -117,7 +117,7 @@ export class MultiRaft<Waiter> {
       requestTurn: () => this.requestTurn(),
       isRepairing: () => this.#admission.repair.phase !== 'whole',
     });
-    this.group.raft.mayCampaign(this.#admission.mayCampaign);
+    this.group.raft.setVotingEnabled(this.#admission.mayCampaign);
     this.#scheduler.open();
   }
 
@@ -387,7 +387,7 @@ export class MultiRaft<Waiter> {
     const { mayCampaign, isParticipating } = this.#admission;
     for (const replica of this.#scheduler.all) {
       const { group } = replica;
-      group.raft.mayCampaign(replica === this.#metaReplica ? mayCampaign : isParticipating);
+      group.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
       if (!isParticipating) this.#service?.onRoleChange(group);
       this.#scheduler.schedule(replica);
     }

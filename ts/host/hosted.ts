@@ -210,15 +210,15 @@ export class Replica<Waiter> {
   /** True if this replica leads an idle group, and every connected member has the whole log and a healthy disk. */
   get canQuiesce(): boolean {
     const { raft, splits, applier, isEstablishedLeader } = this.group;
-    if (!isEstablishedLeader || !this.isCaughtUp || raft.successor !== 0 || !splits.isComplete(applier.applied)) return false;
+    if (!isEstablishedLeader || !this.isCaughtUp || raft.transferee !== 0 || !splits.isComplete(applier.applied)) return false;
     if (!this.changes.isEmpty || this.#snapshots?.sender.isBusy === true) return false;
     const { network } = this.#context;
     const { id, conf, lastIndex } = raft;
     const preventsQuiescing = (member: ReplicaId): boolean =>
       member !== id &&
-      (!raft.isHeldBy(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
+      (!raft.hasAcknowledged(member, lastIndex) || isUnhealthy(raft.healthOf(member))) &&
       network.connected(nodeOf(member));
-    return !conf.electors.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
+    return !conf.allVoters.some(preventsQuiescing) && !conf.learners.some(preventsQuiescing);
   }
 
   /** True if the Raft core has a `Ready` that can be handled in this turn. */

@@ -1,6 +1,6 @@
 import type { ConfState } from '../raft/messages.js';
 import { RaftNode } from '../raft/raft-node.js';
-import type { SnapshotPoint } from '../raft/ready.js';
+import type { SnapshotPosition } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
 import type { RaftDriverOptions } from './group-options.js';
 import { recordBytes } from './log/stage.js';
@@ -28,10 +28,10 @@ export function restoreRaftNode(
       uncommittedBytesMax: limits.uncommittedBytesMax,
       catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
       catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
-      catchUpGroups: options.catchUpGroups,
+      laggingGroupCount: options.catchUpGroups,
       isThrifty,
-      needsState: options.needsState,
-      blankBytes: recordBytes(membership.noopPayload.length),
+      needsInitialState: options.needsState,
+      noopEntryBytes: recordBytes(membership.noopPayload.length),
     },
     {
       hardState: { term: recovery.term, vote: recovery.vote, commit: recovery.commit },
@@ -55,7 +55,7 @@ export function restoreRaftNode(
  * leader. It may have to: if a follower needs a snapshot before a quorum has the log, no newer one can be created.
  * @param snapshot - The latest local snapshot, or null if there is none.
  */
-export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPoint | null): GroupRecovery {
+export function raiseCommitToSnapshot(recovery: GroupRecovery, snapshot: SnapshotPosition | null): GroupRecovery {
   if (snapshot === null || snapshot.index <= recovery.commit || snapshot.index > recovery.lastIndex) return recovery;
   const run = toPairs(recovery.termRuns).findLast(([first]) => first <= snapshot.index);
   return run?.[1] === snapshot.term ? { ...recovery, commit: snapshot.index } : recovery;

@@ -25,11 +25,11 @@ export function prepareShutdown(multiRaft: MultiRaft<PendingRequest>, service: K
   const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
   for (const group of pendingTimeWrites) service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
   const leaders = multiRaft.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
-  const transferring = multiRaft.failure === null ? leaders.filter((node) => node.handOver()) : [];
+  const transferring = multiRaft.failure === null ? leaders.filter((node) => node.transferLeadership()) : [];
   if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
   const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
   const isBusy = (): boolean => {
-    if (pendingTimeWrites.size > 0 || transferring.some(({ successor }) => successor !== 0)) return true;
+    if (pendingTimeWrites.size > 0 || transferring.some(({ transferee }) => transferee !== 0)) return true;
     const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
     const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = service.gauges;
     const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;

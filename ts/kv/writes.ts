@@ -71,7 +71,7 @@ export class WritePipeline {
    * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
    */
   admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
-    const error = diskFullError(this.#replica.raft.roomless) ?? overloadError(budget, frame);
+    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, frame);
     if (error !== null) {
       this.#context.reject(pending, error);
       return 0;

@@ -195,7 +195,7 @@ function writeMessage(view: DataView, offset: number, { group, message, recordBy
   if ('logTerm' in message) writeI64(view, offset + 48, message.logTerm);
   if ('last' in message) writeI64(view, offset + 56, message.last);
   if ('commit' in message) writeI64(view, offset + 64, message.commit);
-  if ('truncatable' in message) writeI64(view, offset + 72, message.truncatable);
+  if ('compactionLimit' in message) writeI64(view, offset + 72, message.compactionLimit);
   if ('round' in message) writeI64(view, offset + 80, message.round);
   if ('hintIndex' in message) writeI64(view, offset + 88, message.hintIndex);
   if ('hintTerm' in message) writeI64(view, offset + 96, message.hintTerm);
@@ -203,7 +203,7 @@ function writeMessage(view: DataView, offset: number, { group, message, recordBy
 }
 
 function flagsOf(message: Message): number {
-  if ('handedOver' in message) return message.handedOver ? IS_TRANSFER : 0;
+  if ('isTransfer' in message) return message.isTransfer ? IS_TRANSFER : 0;
   const granted = 'granted' in message && message.granted ? GRANTED : 0;
   return 'health' in message ? granted | (HEALTH.indexOf(message.health) << HEALTH_SHIFT) : granted;
 }
@@ -256,23 +256,23 @@ function readBody(head: Uint8Array, offset: number, type: Message['type'], flags
   const index = readU64(head, offset + 40);
   const logTerm = readU64(head, offset + 48);
   const commit = readU64(head, offset + 64);
-  const truncatable = readU64(head, offset + 72);
+  const compactionLimit = readU64(head, offset + 72);
   const round = readU64(head, offset + 80);
   switch (type) {
     case 'preVote':
     case 'vote':
-      return { type, from, to, term, index, logTerm, handedOver: (flags & IS_TRANSFER) !== 0 };
+      return { type, from, to, term, index, logTerm, isTransfer: (flags & IS_TRANSFER) !== 0 };
     case 'preVoteReply':
     case 'voteReply':
       return { type, from, to, term, granted };
     case 'append': {
       const last = readU64(head, offset + 56);
-      return { type, from, to, term, session, commit, truncatable, round, index, logTerm, entries, last };
+      return { type, from, to, term, session, commit, compactionLimit, round, index, logTerm, entries, last };
     }
     case 'heartbeat':
-      return { type, from, to, term, session, commit, truncatable, round };
+      return { type, from, to, term, session, commit, compactionLimit, round };
     case 'snapshot':
-      return { type, from, to, term, session, commit, truncatable, round, index, logTerm };
+      return { type, from, to, term, session, commit, compactionLimit, round, index, logTerm };
     case 'appendReply': {
       const hintIndex = readU64(head, offset + 88);
       const hintTerm = readU64(head, offset + 96);

@@ -1,7 +1,7 @@
 import { invariant } from './invariant.js';
 import type { HardState, ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
-import type { Persist } from './ready.js';
+import type { PersistMarker } from './ready.js';
 
 /**
  * Tracks a replica's current term and vote, and whether they are durable.
@@ -17,16 +17,16 @@ import type { Persist } from './ready.js';
  *          the term changes before a Ready takes them.
  * Tested:  transcripts/election.txt; rules.test.ts (rule 1); random.test.ts, on every sent message.
  */
-export class Ballot {
+export class HardStateTracker {
   #term: number;
   #vote: ReplicaId;
   #durable = true;
-  #handed: HardState;
+  #lastEmitted: HardState;
 
-  constructor(onDisk: HardState) {
-    this.#term = onDisk.term;
-    this.#vote = onDisk.vote;
-    this.#handed = onDisk;
+  constructor(persisted: HardState) {
+    this.#term = persisted.term;
+    this.#vote = persisted.vote;
+    this.#lastEmitted = persisted;
   }
 
   get term(): number {
@@ -43,8 +43,8 @@ export class Ballot {
   }
 
   /** Whether the term or vote has changed since the last hard state that was emitted in a Ready. */
-  get changed(): boolean {
-    return this.#handed.term !== this.#term || this.#handed.vote !== this.#vote;
+  get hasUnemittedChange(): boolean {
+    return this.#lastEmitted.term !== this.#term || this.#lastEmitted.vote !== this.#vote;
   }
 
   /**
@@ -52,7 +52,7 @@ export class Ballot {
    *
    * @param leader - The leader of this replica's current term, or zero if none is known.
    */
-  isFreeFor(candidate: ReplicaId, term: number, leader: ReplicaId): boolean {
+  canVoteFor(candidate: ReplicaId, term: number, leader: ReplicaId): boolean {
     return term > this.#term || this.#vote === candidate || (this.#vote === 0 && leader === 0);
   }
 
@@ -90,15 +90,15 @@ export class Ballot {
    * Returns the hard state for the next Ready, or null if no write is needed. A new commit index alone does not justify
    * a write, so it is included only if the Ready also has entries.
    */
-  take(appends: boolean, applicable: number): HardState | null {
-    const commit = Math.max(this.#handed.commit, applicable);
-    if (!this.changed && !(appends && commit > this.#handed.commit)) return null;
-    this.#handed = { term: this.#term, vote: this.#vote, commit };
-    return this.#handed;
+  takeHardState(hasEntries: boolean, applicable: number): HardState | null {
+    const commit = Math.max(this.#lastEmitted.commit, applicable);
+    if (!this.hasUnemittedChange && !(hasEntries && commit > this.#lastEmitted.commit)) return null;
+    this.#lastEmitted = { term: this.#term, vote: this.#vote, commit };
+    return this.#lastEmitted;
   }
 
   /** Returns the marker that identifies the current term, vote and end of the log in a durability notification. */
-  persist({ epoch, last, lastTerm }: RaftLog): Persist {
+  persistMarker({ epoch, last, lastTerm }: RaftLog): PersistMarker {
     return { epoch, term: this.#term, vote: this.#vote, lastIndex: last, lastTerm };
   }
 }

@@ -9,8 +9,8 @@ const SLOTS_MIN = 8;
  *
  * Invariant: for each i in [compacted, last], slot (i % length) holds the total bytes of all entries up to i.
  */
-export class ByteTotals {
-  #slots = new Float64Array(SLOTS_MIN);
+export class EntrySizes {
+  #totals = new Float64Array(SLOTS_MIN);
   #compacted: number;
   #last: number;
 
@@ -22,10 +22,10 @@ export class ByteTotals {
   /** Appends the size of the next entry. */
   push(bytes: number): void {
     invariant(Number.isSafeInteger(bytes) && bytes > 0, 'an entry size must be a positive integer: index, bytes', this.#last + 1, bytes);
-    const total = this.#at(this.#last) + bytes;
-    if (this.#last - this.#compacted + 2 > this.#slots.length) this.#resize(this.#slots.length * 2);
+    const total = this.#totalAt(this.#last) + bytes;
+    if (this.#last - this.#compacted + 2 > this.#totals.length) this.#resize(this.#totals.length * 2);
     this.#last += 1;
-    this.#slots[this.#last % this.#slots.length] = total;
+    this.#totals[this.#last % this.#totals.length] = total;
   }
 
   truncateAfter(index: number): void {
@@ -37,7 +37,7 @@ export class ByteTotals {
     const used = this.#last - index + 1;
     // Shrink a ring that grew while a follower was unreachable. Keep it at most half full, to avoid resizing
     // repeatedly.
-    if (this.#slots.length > SLOTS_MIN && used * 8 <= this.#slots.length) this.#resize(this.#slots.length / 4);
+    if (this.#totals.length > SLOTS_MIN && used * 8 <= this.#totals.length) this.#resize(this.#totals.length / 4);
   }
 
   bytesOf(index: number): number {
@@ -46,47 +46,47 @@ export class ByteTotals {
 
   /** Returns the total size of the entries in (from, to]. */
   between(from: number, to: number): number {
-    return this.#at(to) - this.#at(from);
+    return this.#totalAt(to) - this.#totalAt(from);
   }
 
   /**
    * Returns the highest index <= `to` such that the entries in (from, index] fit in `bytesMax`. The range always
    * includes at least one entry, even if that entry is larger.
    */
-  fit(from: number, to: number, bytesMax: number): number {
-    const limit = this.#at(from) + bytesMax;
-    if (this.#at(to) <= limit) return to;
+  lastIndexWithin(from: number, to: number, bytesMax: number): number {
+    const limit = this.#totalAt(from) + bytesMax;
+    if (this.#totalAt(to) <= limit) return to;
     let low = from + 1;
     let high = to;
     while (low < high) {
       const middle = Math.ceil((low + high) / 2);
-      if (this.#at(middle) <= limit) low = middle;
+      if (this.#totalAt(middle) <= limit) low = middle;
       else high = middle - 1;
     }
     return low;
   }
 
   /** Returns the lowest index such that the entries after it total at most `bytesMax`. */
-  startOfLast(bytesMax: number): number {
-    const least = this.#at(this.#last) - bytesMax;
+  suffixStart(bytesMax: number): number {
+    const minTotal = this.#totalAt(this.#last) - bytesMax;
     let low = this.#compacted;
     let high = this.#last;
     while (low < high) {
       const middle = Math.floor((low + high) / 2);
-      if (this.#at(middle) >= least) high = middle;
+      if (this.#totalAt(middle) >= minTotal) high = middle;
       else low = middle + 1;
     }
     return low;
   }
 
-  #at(index: number): number {
+  #totalAt(index: number): number {
     invariant(index >= this.#compacted && index <= this.#last, 'the index must be in the log: index, compacted, last', index, this.#compacted, this.#last);
-    return this.#slots[index % this.#slots.length] as number;
+    return this.#totals[index % this.#totals.length] as number;
   }
 
   #resize(length: number): void {
-    const slots = new Float64Array(Math.max(length, SLOTS_MIN));
-    for (let i = this.#compacted; i <= this.#last; i++) slots[i % slots.length] = this.#at(i);
-    this.#slots = slots;
+    const totals = new Float64Array(Math.max(length, SLOTS_MIN));
+    for (let i = this.#compacted; i <= this.#last; i++) totals[i % totals.length] = this.#totalAt(i);
+    this.#totals = totals;
   }
 }

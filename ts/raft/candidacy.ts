@@ -1,7 +1,7 @@
 import type { RaftConfig } from './config.js';
-import { Tally, voteRequests } from './election.js';
+import { VoteTally, voteRequests } from './election.js';
 import { HEALTH, type Health, type Message, type ReplicaId, type VoteRequest } from './messages.js';
-import type { Verdict } from './quorum.js';
+import type { VoteResult } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
 import type { Role } from './ready.js';
 
@@ -9,32 +9,32 @@ import type { Role } from './ready.js';
  * The election state of a replica: its election timer, its eligibility to campaign, and the votes of its latest
  * campaign. It exists in every role.
  */
-export class Candidacy {
+export class CandidateState {
   /** This replica's disk health, which sets its election priority: the worse the health, the later it campaigns. */
   health: Health = 'well';
   /** False if the replica may have lost a vote that it cast. It must then neither vote nor campaign. */
-  allowed = true;
+  votingEnabled = true;
   readonly #config: RaftConfig;
   readonly #log: RaftLog;
-  #tally: Tally;
-  #elapsed = 0; // Ticks since the last leader message, granted vote or role change.
-  #timeout = 0;
-  #unheard: VoteRequest | null = null; // The latest pre-vote request that was ignored because the leader seemed alive.
+  #votes: VoteTally;
+  #electionElapsed = 0; // Ticks since the last leader message, granted vote or role change.
+  #randomizedTimeout = 0;
+  #ignoredPreVote: VoteRequest | null = null; // The latest pre-vote request that was ignored because the leader seemed alive.
 
   constructor(config: RaftConfig, log: RaftLog) {
     this.#config = config;
     this.#log = log;
-    this.#tally = new Tally(log.confs.current);
-    this.restart();
+    this.#votes = new VoteTally(log.confs.current);
+    this.resetElectionTimer();
   }
 
   tick(): void {
-    this.#elapsed += 1;
+    this.#electionElapsed += 1;
   }
 
   /** Called when a message from the leader arrives. */
-  rewind(): void {
-    this.#elapsed = 0;
+  resetElapsed(): void {
+    this.#electionElapsed = 0;
   }
 
   // SAFETY: a follower starts an election as soon as its connection to the leader breaks.
@@ -52,13 +52,13 @@ export class Candidacy {
    * @returns The pre-vote request that was last ignored, if its sender's log is at least as up to date as the local
    *   log. That sender noticed the failure first, and should now get a response. Otherwise null.
    */
-  leaderGone(): VoteRequest | null {
+  onLeaderDisconnected(): VoteRequest | null {
     const { electionTicks, heartbeatTicks } = this.#config;
-    const unfit = HEALTH.indexOf(this.health);
-    this.#elapsed = Math.max(this.#elapsed, this.#timeout + unfit * (electionTicks - heartbeatTicks));
-    const asked = this.#unheard;
-    this.#unheard = null;
-    return asked !== null && this.#log.isCoveredBy(asked.index, asked.logTerm) ? asked : null;
+    const healthRank = HEALTH.indexOf(this.health);
+    this.#electionElapsed = Math.max(this.#electionElapsed, this.#randomizedTimeout + healthRank * (electionTicks - heartbeatTicks));
+    const request = this.#ignoredPreVote;
+    this.#ignoredPreVote = null;
+    return request !== null && this.#log.isUpToDate(request.index, request.logTerm) ? request : null;
   }
 
   /**
@@ -72,32 +72,32 @@ export class Candidacy {
   }
 
   /** Restarts the election timer with a new timeout. The jitter keeps replicas from campaigning simultaneously. */
-  restart(): void {
-    this.#elapsed = 0;
-    this.#timeout = this.#config.electionTicks + this.#config.electionJitter();
+  resetElectionTimer(): void {
+    this.#electionElapsed = 0;
+    this.#randomizedTimeout = this.#config.electionTicks + this.#config.electionJitter();
   }
 
   /**
    * Returns whether the election timeout has expired. Each step down in health adds one election timeout, so that
    * healthier replicas campaign first. A sole voter does not wait.
    */
-  isDue(role: Role): boolean {
-    const { electors } = this.#log.confs.current;
-    if (electors.length === 1 && electors[0] === this.#config.id) return role === 'follower';
-    return this.#elapsed >= this.#timeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
+  isElectionDue(role: Role): boolean {
+    const { allVoters } = this.#log.confs.current;
+    if (allVoters.length === 1 && allVoters[0] === this.#config.id) return role === 'follower';
+    return this.#electionElapsed >= this.#randomizedTimeout + HEALTH.indexOf(this.health) * this.#config.electionTicks;
   }
 
   /**
    * The health that is reported to the leader. A replica that must not campaign reports 'stalled', so that it is not
    * chosen as a transferee.
    */
-  get fitness(): Health {
-    return this.allowed ? this.health : 'stalled';
+  get reportedHealth(): Health {
+    return this.votingEnabled ? this.health : 'stalled';
   }
 
-  get mayStand(): boolean {
-    if (this.#config.needsState === true && this.#log.last === 0) return false;
-    return this.health !== 'stalled' && this.allowed && this.#mayBeNeeded;
+  get canCampaign(): boolean {
+    if (this.#config.needsInitialState === true && this.#log.last === 0) return false;
+    return this.health !== 'stalled' && this.votingEnabled && this.#isEligibleVoter;
   }
 
   // SAFETY: a voter that is being removed may campaign until it learns that its removal is committed (Raft thesis,
@@ -109,24 +109,24 @@ export class Candidacy {
   //          leadership.
   // Assumes: that voter is elected under its latest configuration, in which its own vote does not count.
   // Tested:  transcripts/members-leavers-know-more.txt
-  get #mayBeNeeded(): boolean {
+  get #isEligibleVoter(): boolean {
     const { confs, commit } = this.#log;
     const { id } = this.#config;
-    return confs.current.decides(id) || (confs.index > commit && confs.at(confs.index - 1).decides(id));
+    return confs.current.isVoter(id) || (confs.index > commit && confs.at(confs.index - 1).isVoter(id));
   }
 
   /** Discards the votes of the previous round, and returns a request for each other voter. */
-  ask(type: VoteRequest['type'], term: number, handedOver: boolean): VoteRequest[] {
-    this.#tally = new Tally(this.#log.confs.current);
-    return voteRequests(type, this.#log, this.#config.id, term, handedOver);
+  startVoteRound(type: VoteRequest['type'], term: number, isTransfer: boolean): VoteRequest[] {
+    this.#votes = new VoteTally(this.#log.confs.current);
+    return voteRequests(type, this.#log, this.#config.id, term, isTransfer);
   }
 
-  record(from: ReplicaId, granted: boolean): void {
-    this.#tally.record(from, granted);
+  recordVote(from: ReplicaId, granted: boolean): void {
+    this.#votes.record(from, granted);
   }
 
-  get verdict(): Verdict {
-    return this.#tally.verdict;
+  get voteResult(): VoteResult {
+    return this.#votes.result;
   }
 
   /**
@@ -134,10 +134,10 @@ export class Candidacy {
    * keeps a replica that was partitioned from deposing the leader (Raft thesis, §4.2.3). Requests that result from a
    * leadership transfer are never ignored.
    */
-  shieldsLeaderFrom(m: Message, role: Role, leader: ReplicaId): boolean {
-    if ((m.type !== 'preVote' && m.type !== 'vote') || m.handedOver || this.#config.checkQuorum === false) return false;
-    const shields = role === 'leader' || (leader !== 0 && this.#elapsed < this.#config.electionTicks);
-    if (shields && m.type === 'preVote') this.#unheard = m;
-    return shields;
+  shouldIgnoreVoteRequest(m: Message, role: Role, leader: ReplicaId): boolean {
+    if ((m.type !== 'preVote' && m.type !== 'vote') || m.isTransfer || this.#config.checkQuorum === false) return false;
+    const hasLiveLeader = role === 'leader' || (leader !== 0 && this.#electionElapsed < this.#config.electionTicks);
+    if (hasLiveLeader && m.type === 'preVote') this.#ignoredPreVote = m;
+    return hasLiveLeader;
   }
 }

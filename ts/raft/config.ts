@@ -30,19 +30,19 @@ export interface RaftConfig {
    */
   readonly catchUpBytesPerTick: number;
   /** Returns the number of groups in which the member's node is lagging. They share the catch-up rate. Default: 1. */
-  readonly catchUpGroups?: (member: ReplicaId) => number;
+  readonly laggingGroupCount?: (member: ReplicaId) => number;
   /**
    * Returns whether thrifty replication is enabled, which delays messages to followers that the quorum does not need.
    * If it is, the caller must call `flushDeferred` soon after `hasDeferred` becomes true. Default: disabled.
    */
   readonly isThrifty?: () => boolean;
   /** The record size of the no-op entry that a new leader appends. */
-  readonly blankBytes: number;
+  readonly noopEntryBytes: number;
   /**
    * True if the group started from existing data, as the child of a split does. A replica with neither that data nor
    * any entry must then not campaign. Default: false.
    */
-  readonly needsState?: boolean;
+  readonly needsInitialState?: boolean;
   /** Whether to run a pre-vote before incrementing the term. Default: true. */
   readonly preVote?: boolean;
   /**
@@ -69,12 +69,12 @@ export interface InitialState {
 }
 
 /** Throws `InvariantError` if a setting is invalid. Invalid values are never adjusted silently. */
-export function checkConfig(c: RaftConfig): void {
-  invariant(Number.isSafeInteger(c.id) && c.id > 0, 'id must be a positive integer', c.id);
-  invariant(c.heartbeatTicks >= 1, 'heartbeatTicks >= 1', c.heartbeatTicks);
-  invariant(c.electionTicks > c.heartbeatTicks, 'electionTicks > heartbeatTicks', c.electionTicks, c.heartbeatTicks);
-  invariant(c.inflightMessagesMax >= 1 && c.inflightBytesMax >= 1, 'inflightMessagesMax >= 1 and inflightBytesMax >= 1');
-  invariant(c.appendBytesMax >= 1 && c.uncommittedBytesMax >= 1, 'appendBytesMax >= 1 and uncommittedBytesMax >= 1');
-  invariant(c.catchUpBytesPerTick >= 1, 'catchUpBytesPerTick >= 1', c.catchUpBytesPerTick);
-  invariant(c.catchUpBytesMax >= 0 && c.blankBytes >= 1, 'catchUpBytesMax >= 0 and noopEntryBytes >= 1');
+export function validateRaftConfig(config: RaftConfig): void {
+  invariant(Number.isSafeInteger(config.id) && config.id > 0, 'id must be a positive integer', config.id);
+  invariant(config.heartbeatTicks >= 1, 'heartbeatTicks >= 1', config.heartbeatTicks);
+  invariant(config.electionTicks > config.heartbeatTicks, 'electionTicks > heartbeatTicks', config.electionTicks, config.heartbeatTicks);
+  invariant(config.inflightMessagesMax >= 1 && config.inflightBytesMax >= 1, 'inflightMessagesMax >= 1 and inflightBytesMax >= 1');
+  invariant(config.appendBytesMax >= 1 && config.uncommittedBytesMax >= 1, 'appendBytesMax >= 1 and uncommittedBytesMax >= 1');
+  invariant(config.catchUpBytesPerTick >= 1, 'catchUpBytesPerTick >= 1', config.catchUpBytesPerTick);
+  invariant(config.catchUpBytesMax >= 0 && config.noopEntryBytes >= 1, 'catchUpBytesMax >= 0 and noopEntryBytes >= 1');
 }

@@ -1,6 +1,6 @@
 import { invariant } from './invariant.js';
 import type { ConfState, ReplicaId } from './messages.js';
-import { Majority, type Verdict } from './quorum.js';
+import { Majority, type VoteResult } from './quorum.js';
 
 /** The target of a configuration change. */
 export type Members = Pick<ConfState, 'voters' | 'learners'>;
@@ -21,24 +21,24 @@ export class Configuration implements ConfState {
   readonly outgoing: readonly ReplicaId[];
   readonly learners: readonly ReplicaId[];
   /** The union of the incoming and outgoing voters, in ascending order. */
-  readonly electors: readonly ReplicaId[];
+  readonly allVoters: readonly ReplicaId[];
   readonly #incoming: Majority;
   readonly #outgoing: Majority | null;
 
   constructor({ voters, outgoing, learners }: ConfState) {
-    this.voters = ascending(voters);
-    this.outgoing = ascending(outgoing);
-    this.learners = ascending(learners);
-    this.electors = ascending([...voters, ...outgoing.filter((id) => !voters.includes(id))]);
+    this.voters = sortedIds(voters);
+    this.outgoing = sortedIds(outgoing);
+    this.learners = sortedIds(learners);
+    this.allVoters = sortedIds([...voters, ...outgoing.filter((id) => !voters.includes(id))]);
     this.#incoming = new Majority(this.voters);
     this.#outgoing = outgoing.length === 0 ? null : new Majority(this.outgoing);
-    const all = [...this.electors, ...learners];
+    const members = [...this.allVoters, ...learners];
     invariant(
-      all.every((id) => Number.isSafeInteger(id) && id > 0),
+      members.every((id) => Number.isSafeInteger(id) && id > 0),
       'member ids must be positive integers',
     );
     invariant(new Set(voters).size === voters.length, 'voter ids must be unique: count', voters.length);
-    invariant(new Set(all).size === all.length, 'learner ids must be unique and differ from voter ids: member count', all.length);
+    invariant(new Set(members).size === members.length, 'learner ids must be unique and differ from voter ids: member count', members.length);
   }
 
   get isJoint(): boolean {
@@ -46,48 +46,48 @@ export class Configuration implements ConfState {
   }
 
   /** Returns whether `id` is an incoming or outgoing voter. */
-  decides(id: ReplicaId): boolean {
-    return this.electors.includes(id);
+  isVoter(id: ReplicaId): boolean {
+    return this.allVoters.includes(id);
   }
 
   includes(id: ReplicaId): boolean {
-    return this.decides(id) || this.learners.includes(id);
+    return this.isVoter(id) || this.learners.includes(id);
   }
 
   /** Returns the highest value, such as a match index, that a quorum has reached. */
-  reached(reachedBy: (id: ReplicaId) => number): number {
-    const incoming = this.#incoming.reached(reachedBy);
-    return this.#outgoing === null ? incoming : Math.min(incoming, this.#outgoing.reached(reachedBy));
+  quorumValue(getValue: (id: ReplicaId) => number): number {
+    const incoming = this.#incoming.quorumValue(getValue);
+    return this.#outgoing === null ? incoming : Math.min(incoming, this.#outgoing.quorumValue(getValue));
   }
 
   /**
    * Returns the result of a vote, which is lost as soon as either majority is out of reach. `voteOf` returns undefined
    * for a voter that has not responded.
    */
-  verdict(voteOf: (id: ReplicaId) => boolean | undefined): Verdict {
-    const incoming = this.#incoming.verdict(voteOf);
+  voteResult(voteOf: (id: ReplicaId) => boolean | undefined): VoteResult {
+    const incoming = this.#incoming.voteResult(voteOf);
     if (this.#outgoing === null || incoming === 'lost') return incoming;
-    const outgoing = this.#outgoing.verdict(voteOf);
+    const outgoing = this.#outgoing.voteResult(voteOf);
     return outgoing === 'won' ? incoming : outgoing;
   }
 
   /** Returns the first configuration of a change to the given members. It is joint if the set of voters changes. */
-  towards({ voters, learners }: Members): Configuration {
+  transitionTo({ voters, learners }: Members): Configuration {
     invariant(!this.isJoint, 'a configuration change must not start from a joint configuration');
     invariant(
       learners.every((id) => !this.voters.includes(id)),
       'a voter must not be demoted to a learner',
     );
-    const stays = voters.length === this.voters.length && voters.every((id) => this.voters.includes(id));
-    return new Configuration({ voters, outgoing: stays ? [] : this.voters, learners });
+    const sameVoters = voters.length === this.voters.length && voters.every((id) => this.voters.includes(id));
+    return new Configuration({ voters, outgoing: sameVoters ? [] : this.voters, learners });
   }
 
   /** Returns the configuration that follows this joint one and completes the change. */
-  left(): Configuration {
+  leaveJoint(): Configuration {
     return new Configuration({ voters: this.voters, outgoing: [], learners: this.learners });
   }
 }
 
-function ascending(ids: readonly ReplicaId[]): readonly ReplicaId[] {
+function sortedIds(ids: readonly ReplicaId[]): readonly ReplicaId[] {
   return Object.freeze([...ids].sort((a, b) => a - b));
 }

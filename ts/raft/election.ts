@@ -1,10 +1,10 @@
 import type { Configuration } from './configuration.js';
 import type { Message, ReplicaId, VoteReply, VoteRequest } from './messages.js';
-import type { Verdict } from './quorum.js';
+import type { VoteResult } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
 
 /** The responses to one round of vote requests. Only a voter's first response counts. */
-export class Tally {
+export class VoteTally {
   readonly #conf: Configuration;
   readonly #votes = new Map<ReplicaId, boolean>();
 
@@ -16,8 +16,8 @@ export class Tally {
     if (!this.#votes.has(voter)) this.#votes.set(voter, granted);
   }
 
-  get verdict(): Verdict {
-    return this.#conf.verdict((id) => this.#votes.get(id));
+  get result(): VoteResult {
+    return this.#conf.voteResult((id) => this.#votes.get(id));
   }
 }
 
@@ -27,10 +27,10 @@ export function voteRequests(
   log: RaftLog,
   from: ReplicaId,
   term: number,
-  handedOver: boolean,
+  isTransfer: boolean,
 ): VoteRequest[] {
-  const others = log.confs.current.electors.filter((id) => id !== from);
-  return others.map((to) => ({ type, from, to, term, index: log.last, logTerm: log.lastTerm, handedOver }));
+  const others = log.confs.current.allVoters.filter((id) => id !== from);
+  return others.map((to) => ({ type, from, to, term, index: log.last, logTerm: log.lastTerm, isTransfer }));
 }
 
 export function voteReply(m: VoteRequest, term: number, granted: boolean): VoteReply {
@@ -41,12 +41,12 @@ export function voteReply(m: VoteRequest, term: number, granted: boolean): VoteR
  * Returns whether `m.term` is a term that the candidate has not entered yet, which the receiver must not adopt. That
  * applies to pre-vote requests and grants. A pre-vote rejection carries the voter's actual term.
  */
-export function speaksOfFutureTerm(m: Message): boolean {
+export function hasProspectiveTerm(m: Message): boolean {
   return m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted);
 }
 
 /** Returns the leader of `m.term` if the message type identifies it, and zero otherwise. */
-export function leaderNamedBy(m: Message): ReplicaId {
+export function leaderImpliedBy(m: Message): ReplicaId {
   return m.type === 'append' || m.type === 'heartbeat' || m.type === 'snapshot' ? m.from : 0;
 }
 
@@ -54,7 +54,7 @@ export function leaderNamedBy(m: Message): ReplicaId {
  * Returns the rejection for a message from an earlier term. It carries `term`, so that a stale leader or candidate
  * steps down. Returns null if the message needs no reply.
  */
-export function answerToStale(m: Message, term: number): Message | null {
+export function replyToStaleTerm(m: Message, term: number): Message | null {
   switch (m.type) {
     case 'preVote':
     case 'vote':

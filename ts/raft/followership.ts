@@ -1,5 +1,5 @@
-import { Following } from './following.js';
-import { Installation } from './installation.js';
+import { FollowerTermState } from './following.js';
+import { SnapshotInstall } from './installation.js';
 import type {
   AppendReply,
   ConfState,
@@ -9,57 +9,57 @@ import type {
   ReplicaId,
   TimeoutNow,
 } from './messages.js';
-import { objectionToLeader } from './objections.js';
+import { validateLeaderMessage } from './objections.js';
 import type { RaftLog } from './raft-log.js';
-import type { SnapshotPoint } from './ready.js';
+import type { SnapshotPosition } from './ready.js';
 
 /**
  * The follower side of a replica, across terms. Handles appends, heartbeats and snapshots, and produces the replies.
  * The state that is reset in each term is in `FollowerTermState`.
  */
-export class Followership {
+export class FollowerState {
   readonly #log: RaftLog;
   readonly #id: ReplicaId;
-  readonly #installation = new Installation();
-  #following: Following;
-  #truncatable: number;
+  readonly #snapshotInstall = new SnapshotInstall();
+  #termState: FollowerTermState;
+  #compactionLimit: number;
 
-  constructor(log: RaftLog, id: ReplicaId, term: number, truncatable: number) {
+  constructor(log: RaftLog, id: ReplicaId, term: number, compactionLimit: number) {
     this.#log = log;
     this.#id = id;
-    this.#following = new Following(log, id, term);
-    this.#truncatable = truncatable;
+    this.#termState = new FollowerTermState(log, id, term);
+    this.#compactionLimit = compactionLimit;
   }
 
   /**
    * The highest compaction limit received from a leader, or computed while this replica was leader. Never decreases.
    */
-  get truncatable(): number {
-    return this.#truncatable;
+  get compactionLimit(): number {
+    return this.#compactionLimit;
   }
 
-  raiseTruncatable(index: number): void {
-    this.#truncatable = Math.max(this.#truncatable, index);
+  raiseCompactionLimit(index: number): void {
+    this.#compactionLimit = Math.max(this.#compactionLimit, index);
   }
 
   enterTerm(term: number): void {
-    this.#following = new Following(this.#log, this.#id, term);
+    this.#termState = new FollowerTermState(this.#log, this.#id, term);
   }
 
   /**
    * Checks a leader's message of `currentTerm` or later against the local state. Returns a description of the protocol
    * violation, or '' if there is none.
    */
-  objection(m: LeaderMessage | TimeoutNow, current: number): string {
-    const { leader, proven } = this.#following;
-    const inThisTerm = m.term === current;
+  validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string {
+    const { leader, matchIndex } = this.#termState;
+    const inThisTerm = m.term === currentTerm;
     if (inThisTerm && leader !== 0 && leader !== m.from) return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
-    return m.type === 'timeoutNow' ? '' : objectionToLeader(m, this.#log, inThisTerm ? proven : this.#log.commit);
+    return m.type === 'timeoutNow' ? '' : validateLeaderMessage(m, this.#log, inThisTerm ? matchIndex : this.#log.commit);
   }
 
   /** Called when the connection to `id` breaks. */
   onUnreachable(id: ReplicaId): void {
-    if (id === this.#following.leader) this.#following.forgetSession();
+    if (id === this.#termState.leader) this.#termState.resetSession();
   }
 
   /**
@@ -67,48 +67,48 @@ export class Followership {
    * every message is treated as a heartbeat.
    */
   onLeaderMessage(m: LeaderMessage, health: Health): AppendReply | null {
-    const refusal = this.#take(m, health);
-    this.raiseTruncatable(Math.min(m.truncatable, this.#log.commit));
-    return refusal;
+    const rejection = this.#dispatch(m, health);
+    this.raiseCompactionLimit(Math.min(m.compactionLimit, this.#log.commit));
+    return rejection;
   }
 
   /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
-    return this.#installation.underWay;
+    return this.#snapshotInstall.inProgress;
   }
 
   /** Returns whether the next Ready should request a snapshot installation. */
-  installIsDue(termDurable: boolean): boolean {
-    return this.#installation.isDue(termDurable);
+  hasPendingInstall(termDurable: boolean): boolean {
+    return this.#snapshotInstall.isPending(termDurable);
   }
 
-  takeInstall(termDurable: boolean): SnapshotPoint | null {
-    return this.#installation.take(termDurable);
+  takeInstall(termDurable: boolean): SnapshotPosition | null {
+    return this.#snapshotInstall.take(termDurable);
   }
 
   onInstalled(index: number, conf: ConfState): void {
-    const { term } = this.#installation.end(index);
+    const { term } = this.#snapshotInstall.finish(index);
     this.#log.restore(index, term, conf);
-    this.#following.onRestored(index);
+    this.#termState.onRestored(index);
   }
 
   onInstallFailed(index: number): void {
-    this.#installation.end(index);
+    this.#snapshotInstall.finish(index);
   }
 
   /** Whether `takeReply` would return a reply. */
-  get owes(): boolean {
-    return this.#following.owes;
+  get hasPendingReply(): boolean {
+    return this.#termState.hasPendingReply;
   }
 
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
-    return this.#following.takeReply(health);
+    return this.#termState.takeReply(health);
   }
 
-  #take(m: LeaderMessage, health: Health): AppendReply | null {
-    if (m.type === 'append' && !this.installing) return this.#following.onAppend(m, health);
-    if (m.type !== 'snapshot' || this.installing) this.#following.onHeartbeat(m);
-    else if (this.#following.onSnapshot(m)) this.#installation.begin(m.index, m.logTerm);
+  #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
+    if (m.type === 'append' && !this.installing) return this.#termState.onAppend(m, health);
+    if (m.type !== 'snapshot' || this.installing) this.#termState.onHeartbeat(m);
+    else if (this.#termState.onSnapshot(m)) this.#snapshotInstall.begin(m.index, m.logTerm);
     return null;
   }
 }

@@ -16,23 +16,23 @@ import type { RaftLog } from './raft-log.js';
  * Replies are built together with the Ready, so all appends of a turn share one acknowledgement. Entries that are still
  * being written are acknowledged after their durability notification arrives.
  */
-export class Following {
+export class FollowerTermState {
   readonly #log: RaftLog;
   readonly #id: ReplicaId;
   readonly #term: number;
   #leader: ReplicaId = 0;
   #session = 0;
-  #proven: number;
-  #acked = -1; // The last index acknowledged in this session, or -1 if none.
-  #ackOwed = false;
-  #echoOwed = false;
-  #round = 0;
+  #matchIndex: number;
+  #lastAcked = -1; // The last index acknowledged in this session, or -1 if none.
+  #ackPending = false;
+  #heartbeatReplyPending = false;
+  #readRound = 0;
 
   constructor(log: RaftLog, id: ReplicaId, term: number) {
     this.#log = log;
     this.#id = id;
     this.#term = term;
-    this.#proven = log.commit;
+    this.#matchIndex = log.commit;
   }
 
   // SAFETY: an acknowledgement covers only entries that are durable and match the leader's log (safety rule 2).
@@ -45,13 +45,13 @@ export class Following {
   // Assumes: each term gets a new `FollowerTermState`, and truncating the log lowers its durable index.
   // Tested:  transcripts/follower-disk-slow.txt; rules.test.ts (rule 2); random.test.ts, on every successful append
   //          reply.
-  #promised(): number {
-    return Math.min(this.#log.durable, this.#proven);
+  #ackIndex(): number {
+    return Math.min(this.#log.durable, this.#matchIndex);
   }
 
   /** The highest index up to which the log is known to match the leader of this term. */
-  get proven(): number {
-    return this.#proven;
+  get matchIndex(): number {
+    return this.#matchIndex;
   }
 
   get leader(): ReplicaId {
@@ -62,21 +62,21 @@ export class Following {
    * Resets the session and read round that replies echo, after the connection to the leader broke. If an impostor had
    * sent numbers that the leader never issued, the leader would otherwise discard every reply until the next term.
    */
-  forgetSession(): void {
+  resetSession(): void {
     this.#session = 0;
-    this.#round = 0;
-    this.#acked = -1;
+    this.#readRound = 0;
+    this.#lastAcked = -1;
   }
 
   /**
    * Appends the entries of `m`. Returns a rejection if the log lacks the entry that precedes them, and null otherwise.
    */
   onAppend(m: Append, health: Health): AppendReply | null {
-    this.#listen(m);
+    this.#recordLeader(m);
     const log = this.#log;
     // Committed entries match every leader's log, so they need no comparison, even if they are compacted locally.
-    const matches = m.index <= log.commit || log.holds(m.index, m.logTerm);
-    if (!matches) return this.#refusal(m, health);
+    const matches = m.index <= log.commit || log.matchesTerm(m.index, m.logTerm);
+    if (!matches) return this.#reject(m, health);
     invariant(
       m.last === m.index + m.entries.length,
       'an append must contain the entries in its index range: index, last, count',
@@ -84,11 +84,11 @@ export class Following {
       m.last,
       m.entries.length,
     );
-    log.merge(m.entries, this.#proven);
-    this.#proven = Math.max(this.#proven, m.last);
-    log.commitTo(Math.min(m.commit, this.#proven));
-    this.#ackOwed = true;
-    this.#echo(m);
+    log.appendFromLeader(m.entries, this.#matchIndex);
+    this.#matchIndex = Math.max(this.#matchIndex, m.last);
+    log.commitTo(Math.min(m.commit, this.#matchIndex));
+    this.#ackPending = true;
+    this.#recordReadRound(m);
     return null;
   }
 
@@ -103,21 +103,21 @@ export class Following {
   // Tested:  transcripts/snapshot-old.txt, snapshot-matching-log.txt, snapshot-conflict.txt; snapshots.test.ts.
   /** Returns true if the snapshot must be installed. Otherwise the log already covers it, and it is acknowledged. */
   onSnapshot(m: SnapshotMessage): boolean {
-    this.#listen(m);
-    this.#echo(m);
+    this.#recordLeader(m);
+    this.#recordReadRound(m);
     const log = this.#log;
-    if (m.index > log.commit && !log.holds(m.index, m.logTerm)) {
+    if (m.index > log.commit && !log.matchesTerm(m.index, m.logTerm)) {
       invariant(
-        this.#proven < m.index,
+        this.#matchIndex < m.index,
         'a snapshot must not conflict with matched entries: match index, snapshot index',
-        this.#proven,
+        this.#matchIndex,
         m.index,
       );
       return true;
     }
-    this.#proven = Math.max(this.#proven, m.index);
+    this.#matchIndex = Math.max(this.#matchIndex, m.index);
     log.commitTo(m.index);
-    this.#ackOwed = true;
+    this.#ackPending = true;
     return false;
   }
 
@@ -126,63 +126,63 @@ export class Following {
    * leader's log.
    */
   onRestored(index: number): void {
-    this.#proven = Math.max(this.#proven, index);
-    this.#ackOwed = this.#leader !== 0;
+    this.#matchIndex = Math.max(this.#matchIndex, index);
+    this.#ackPending = this.#leader !== 0;
   }
 
   /** Handles a heartbeat, which always gets a reply and is never rejected. */
   onHeartbeat(m: LeaderMessage): void {
-    this.#listen(m);
-    this.#log.commitTo(Math.min(m.commit, this.#proven));
-    this.#echoOwed = true;
-    this.#round = Math.max(this.#round, m.round);
+    this.#recordLeader(m);
+    this.#log.commitTo(Math.min(m.commit, this.#matchIndex));
+    this.#heartbeatReplyPending = true;
+    this.#readRound = Math.max(this.#readRound, m.round);
   }
 
   /** Whether `takeReply` would return a reply. */
-  get owes(): boolean {
-    return this.#echoOwed || this.#canAcknowledge();
+  get hasPendingReply(): boolean {
+    return this.#heartbeatReplyPending || this.#canAcknowledge();
   }
 
   /**
    * Returns the pending reply to the leader, or null. A read round is echoed without waiting for entries to be durable.
    */
   takeReply(health: Health): AppendReply | HeartbeatReply | null {
-    if (!this.owes) return null;
-    const acknowledges = this.#canAcknowledge();
-    const [from, to, term, session, round] = [this.#id, this.#leader, this.#term, this.#session, this.#round];
-    const index = this.#promised();
-    this.#echoOwed = false;
-    if (!acknowledges) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
-    this.#ackOwed = this.#log.durable < this.#proven;
-    this.#acked = index;
+    if (!this.hasPendingReply) return null;
+    const isAck = this.#canAcknowledge();
+    const [from, to, term, session, round] = [this.#id, this.#leader, this.#term, this.#session, this.#readRound];
+    const index = this.#ackIndex();
+    this.#heartbeatReplyPending = false;
+    if (!isAck) return { type: 'heartbeatReply', from, to, term, session, index, round, health };
+    this.#ackPending = this.#log.durable < this.#matchIndex;
+    this.#lastAcked = index;
     const granted = true; // A successful reply has no conflict hint.
     return { type: 'appendReply', from, to, term, session, granted, index, hintIndex: 0, hintTerm: 0, round, health };
   }
 
   #canAcknowledge(): boolean {
-    return this.#ackOwed && (this.#log.durable >= this.#proven || this.#promised() > this.#acked);
+    return this.#ackPending && (this.#log.durable >= this.#matchIndex || this.#ackIndex() > this.#lastAcked);
   }
 
   /** Schedules an immediate reply if `m` carries a new read round. */
-  #echo(m: LeaderMessage): void {
-    this.#echoOwed ||= m.round > this.#round;
-    this.#round = Math.max(this.#round, m.round);
+  #recordReadRound(m: LeaderMessage): void {
+    this.#heartbeatReplyPending ||= m.round > this.#readRound;
+    this.#readRound = Math.max(this.#readRound, m.round);
   }
 
-  #listen(m: LeaderMessage): void {
+  #recordLeader(m: LeaderMessage): void {
     invariant(this.#leader === 0 || this.#leader === m.from, 'at most one leader per term: known leader, sender, term', this.#leader, m.from, m.term);
     this.#leader = m.from;
     if (m.session <= this.#session) return;
     this.#session = m.session;
-    this.#acked = -1;
+    this.#lastAcked = -1;
   }
 
   /**
    * Builds a rejection with a hint of where the logs may match, so that the leader need not back up one entry at a time
    * (Raft paper, end of §5.3).
    */
-  #refusal(m: Append, health: Health): AppendReply {
-    const hintIndex = this.#log.lastAtMost(m.index, m.logTerm);
+  #reject(m: Append, health: Health): AppendReply {
+    const hintIndex = this.#log.findConflictByTerm(m.index, m.logTerm);
     invariant(hintIndex >= this.#log.commit, 'committed entries must match the leader: hint index, commit', hintIndex, this.#log.commit);
     return {
       type: 'appendReply',
@@ -194,7 +194,7 @@ export class Following {
       index: m.index,
       hintIndex,
       hintTerm: this.#log.termAt(hintIndex),
-      round: Math.max(this.#round, m.round),
+      round: Math.max(this.#readRound, m.round),
       health,
     };
   }

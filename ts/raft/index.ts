@@ -21,7 +21,7 @@
 export type { InitialState, RaftConfig } from './config.js';
 export { Configuration, type Members } from './configuration.js';
 export { InvariantError } from './invariant.js';
-export type { ChangeRefusal } from './member-change.js';
+export type { ConfChangeRejection } from './member-change.js';
 export type {
   Append,
   AppendReply,
@@ -41,4 +41,4 @@ export type {
 export { type ConfState, HEALTH } from './messages.js';
 export type { ProgressState, ProgressStatus } from './progress.js';
 export { RaftNode } from './raft-node.js';
-export type { Persist, Proposed, ReadState, Ready, Role, SnapshotPoint } from './ready.js';
+export type { PersistMarker, ProposeResult, ReadState, Ready, Role, SnapshotPosition } from './ready.js';

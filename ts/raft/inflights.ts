@@ -8,7 +8,7 @@ import { invariant } from './invariant.js';
 export class Inflights {
   readonly #messagesMax: number;
   readonly #bytesMax: number;
-  #lasts = new Float64Array(8); // Ring buffer: the last entry index of each message.
+  #lastIndexes = new Float64Array(8); // Ring buffer: the last entry index of each message.
   #sizes = new Float64Array(8); // Ring buffer: the log bytes of each message.
   #head = 0;
   #count = 0;
@@ -34,19 +34,19 @@ export class Inflights {
   /** Records a sent append whose last entry has index `last`. */
   add(last: number, bytes: number): void {
     invariant(!this.full, 'the in-flight window must not be full when sending: messages, bytes', this.#count, this.#bytes);
-    if (this.#count === this.#lasts.length) this.#grow();
-    const slot = (this.#head + this.#count) % this.#lasts.length;
-    this.#lasts[slot] = last;
+    if (this.#count === this.#lastIndexes.length) this.#grow();
+    const slot = (this.#head + this.#count) % this.#lastIndexes.length;
+    this.#lastIndexes[slot] = last;
     this.#sizes[slot] = bytes;
     this.#count += 1;
     this.#bytes += bytes;
   }
 
   /** Removes the appends that an acknowledgement of `index` covers. */
-  free(index: number): void {
-    while (this.#count > 0 && (this.#lasts[this.#head] as number) <= index) {
+  freeUpTo(index: number): void {
+    while (this.#count > 0 && (this.#lastIndexes[this.#head] as number) <= index) {
       this.#bytes -= this.#sizes[this.#head] as number;
-      this.#head = (this.#head + 1) % this.#lasts.length;
+      this.#head = (this.#head + 1) % this.#lastIndexes.length;
       this.#count -= 1;
     }
   }
@@ -58,13 +58,13 @@ export class Inflights {
   }
 
   #grow(): void {
-    this.#lasts = unrolled(this.#lasts, this.#head);
-    this.#sizes = unrolled(this.#sizes, this.#head);
+    this.#lastIndexes = growRing(this.#lastIndexes, this.#head);
+    this.#sizes = growRing(this.#sizes, this.#head);
     this.#head = 0;
   }
 }
 
-function unrolled(ring: Float64Array<ArrayBuffer>, head: number): Float64Array<ArrayBuffer> {
+function growRing(ring: Float64Array<ArrayBuffer>, head: number): Float64Array<ArrayBuffer> {
   const larger = new Float64Array(ring.length * 2);
   larger.set(ring.subarray(head), 0);
   larger.set(ring.subarray(0, head), ring.length - head);

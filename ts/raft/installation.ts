@@ -1,5 +1,5 @@
 import { invariant } from './invariant.js';
-import type { SnapshotPoint } from './ready.js';
+import type { SnapshotPosition } from './ready.js';
 
 // SAFETY: messages keep arriving while a snapshot replaces the log and the state machine.
 // Claim:   whether a crash leaves the old state or the new one, no vote or acknowledgement becomes false and no
@@ -15,38 +15,38 @@ import type { SnapshotPoint } from './ready.js';
 //          on disk.
 // Tested:  transcripts/snapshot-*.txt; snapshots.test.ts; random.test.ts, after every step.
 /** Tracks the snapshot that a follower is installing, if any. */
-export class Installation {
-  #point: SnapshotPoint | null = null;
-  #handed = false;
+export class SnapshotInstall {
+  #snapshot: SnapshotPosition | null = null;
+  #emitted = false;
 
-  get underWay(): boolean {
-    return this.#point !== null;
+  get inProgress(): boolean {
+    return this.#snapshot !== null;
   }
 
   /** Returns whether the next Ready should request the installation. */
-  isDue(termDurable: boolean): boolean {
-    return this.#point !== null && !this.#handed && termDurable;
+  isPending(termDurable: boolean): boolean {
+    return this.#snapshot !== null && !this.#emitted && termDurable;
   }
 
   begin(index: number, term: number): void {
-    invariant(this.#point === null, 'at most one snapshot installation at a time: index', index);
-    this.#point = Object.freeze({ index, term });
-    this.#handed = false;
+    invariant(this.#snapshot === null, 'at most one snapshot installation at a time: index', index);
+    this.#snapshot = Object.freeze({ index, term });
+    this.#emitted = false;
   }
 
   /** Returns the snapshot to install the first time that it is pending, and null otherwise. */
-  take(termDurable: boolean): SnapshotPoint | null {
-    if (!this.isDue(termDurable)) return null;
-    this.#handed = true;
-    return this.#point;
+  take(termDurable: boolean): SnapshotPosition | null {
+    if (!this.isPending(termDurable)) return null;
+    this.#emitted = true;
+    return this.#snapshot;
   }
 
   /** Ends the installation, whether it succeeded or failed, and returns its snapshot. */
-  end(index: number): SnapshotPoint {
-    const point = this.#point;
-    invariant(point !== null && this.#handed, 'a finished installation must have been requested: index', index);
-    invariant(point.index === index, 'the finished snapshot must be the requested one: finished, requested', index, point.index);
-    this.#point = null;
-    return point;
+  finish(index: number): SnapshotPosition {
+    const snapshot = this.#snapshot;
+    invariant(snapshot !== null && this.#emitted, 'a finished installation must have been requested: index', index);
+    invariant(snapshot.index === index, 'the finished snapshot must be the requested one: finished, requested', index, snapshot.index);
+    this.#snapshot = null;
+    return snapshot;
   }
 }

@@ -14,13 +14,13 @@ export class InvariantError extends Error {
  * @param claim - The expected condition, followed by the names of the values in order.
  * @throws {@link InvariantError} with the claim and the values.
  */
-export function invariant(holds: boolean, claim: string, a?: number, b?: number, c?: number): asserts holds {
-  if (!holds) fail(claim, a, b, c);
+export function invariant(condition: boolean, claim: string, a?: number, b?: number, c?: number): asserts condition {
+  if (!condition) fail(claim, a, b, c);
 }
 
 function fail(claim: string, ...numbers: (number | undefined)[]): never {
-  const told = numbers.filter((n) => n !== undefined).join(', ');
-  throw new InvariantError(told === '' ? `invariant violated: ${claim}` : `invariant violated: ${claim} (${told})`);
+  const values = numbers.filter((n) => n !== undefined).join(', ');
+  throw new InvariantError(values === '' ? `invariant violated: ${claim}` : `invariant violated: ${claim} (${values})`);
 }
 
 /** Exhaustiveness check for the `default` branch of a switch: a missing case fails to compile. */

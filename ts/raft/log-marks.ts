@@ -40,12 +40,12 @@ export class LogMarks {
   }
 
   /** Returns the lowest index such that the entries after it total at most `bytes`. */
-  startOfLast(bytes: number): number {
-    return this.#log.startOfLast(bytes);
+  suffixStart(bytes: number): number {
+    return this.#log.suffixStart(bytes);
   }
 
   /** Returns the term of an entry in the log or of the last compacted entry, and zero for any other index. */
   termAt(index: number): number {
-    return this.#log.knows(index) ? this.#log.termAt(index) : 0;
+    return this.#log.hasTermAt(index) ? this.#log.termAt(index) : 0;
   }
 }

@@ -1,7 +1,7 @@
 import type { Configuration, Members } from './configuration.js';
-import type { Followers } from './followers.js';
+import type { ProgressTracker } from './followers.js';
 import type { ReplicaId } from './messages.js';
-import type { Pace } from './pacing.js';
+import type { CatchUpLimiter } from './pacing.js';
 import type { Progress } from './progress.js';
 import { Majority } from './quorum.js';
 import type { RaftLog } from './raft-log.js';
@@ -13,16 +13,16 @@ import type { RaftLog } from './raft-log.js';
  * - behind: a new voter is not a learner yet, or has not caught up. Retry later.
  * - no-majority: fewer than a majority of the target voters are reachable.
  */
-export type ChangeRefusal = 'pending' | 'behind' | 'no-majority';
+export type ConfChangeRejection = 'pending' | 'behind' | 'no-majority';
 
 /** The leader state that determines whether a configuration change may start. */
-export interface ChangeView {
+export interface ConfChangeContext {
   readonly id: ReplicaId;
   readonly log: RaftLog;
-  readonly followers: Followers;
-  readonly pace: Pace;
+  readonly followers: ProgressTracker;
+  readonly catchUpLimiter: CatchUpLimiter;
   /** Whether an entry of the leader's term is committed. */
-  readonly commitIsCurrent: boolean;
+  readonly hasCommittedInTerm: boolean;
 }
 
 // SAFETY: a leader starts a change only if no other is in progress, and only after it has committed an entry in its own
@@ -33,31 +33,31 @@ export interface ChangeView {
 //          latest configuration in its log is committed and not joint, no newer one can be committed elsewhere.
 // Tested:  transcripts/members-rules.txt, members-new-leader.txt; test/kv/members.test.ts
 /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
-export function beginChange(view: ChangeView, wanted: Members): Configuration | ChangeRefusal {
-  const { id, log, followers, pace, commitIsCurrent } = view;
+export function beginConfChange(context: ConfChangeContext, target: Members): Configuration | ConfChangeRejection {
+  const { id, log, followers, catchUpLimiter, hasCommittedInTerm } = context;
   const { confs, commit } = log;
-  if (!commitIsCurrent || confs.index > commit || confs.current.isJoint) return 'pending';
-  const newcomers = wanted.voters.filter((voter) => !confs.current.voters.includes(voter));
-  if (!newcomers.every((voter) => keepsUp(followers.get(voter), pace))) return 'behind';
+  if (!hasCommittedInTerm || confs.index > commit || confs.current.isJoint) return 'pending';
+  const newVoters = target.voters.filter((voter) => !confs.current.voters.includes(voter));
+  if (!newVoters.every((voter) => isCaughtUp(followers.get(voter), catchUpLimiter))) return 'behind';
   // `reachable` is initially true, so also require that the follower has responded to this leader.
-  const isThere = (voter: ReplicaId) => {
+  const isReachable = (voter: ReplicaId) => {
     const follower = followers.get(voter);
-    return voter === id || (follower?.reachable === true && follower.settled);
+    return voter === id || (follower?.reachable === true && follower.positionKnown);
   };
-  if (new Majority(wanted.voters).verdict(isThere) !== 'won') return 'no-majority';
-  return confs.current.towards(wanted);
+  if (new Majority(target.voters).voteResult(isReachable) !== 'won') return 'no-majority';
+  return confs.current.transitionTo(target);
 }
 
-export function keepsUp(follower: Progress | undefined, pace: Pace): boolean {
-  return follower?.state === 'replicate' && follower.reachable && !pace.isFarBehind(follower.match);
+export function isCaughtUp(follower: Progress | undefined, catchUpLimiter: CatchUpLimiter): boolean {
+  return follower?.state === 'replicate' && follower.reachable && !catchUpLimiter.isFarBehind(follower.match);
 }
 
 /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
-export function endChange({ confs, commit }: RaftLog): Configuration | null {
-  return confs.current.isJoint && confs.index <= commit ? confs.current.left() : null;
+export function endConfChange({ confs, commit }: RaftLog): Configuration | null {
+  return confs.current.isJoint && confs.index <= commit ? confs.current.leaveJoint() : null;
 }
 
 /** Returns whether the latest configuration is committed and does not have `id` as a voter. */
-export function hasLeft({ confs, commit }: RaftLog, id: ReplicaId): boolean {
-  return confs.index <= commit && !confs.current.decides(id);
+export function isRemoved({ confs, commit }: RaftLog, id: ReplicaId): boolean {
+  return confs.index <= commit && !confs.current.isVoter(id);
 }

@@ -54,7 +54,7 @@ export interface VoteRequest extends Envelope {
   readonly index: number;
   readonly logTerm: number;
   /** True if a leadership transfer caused this election. Voters then respond even though the leader is alive. */
-  readonly handedOver: boolean;
+  readonly isTransfer: boolean;
 }
 
 export interface VoteReply extends Envelope {
@@ -71,7 +71,7 @@ interface LeaderEnvelope extends Envelope {
   readonly session: number;
   readonly commit: number;
   /** The index up to which the follower may compact its log, because no member needs those entries from it. */
-  readonly truncatable: number;
+  readonly compactionLimit: number;
   /**
    * The latest ReadIndex round. A reply that echoes it confirms leadership for the reads of this and earlier rounds.
    */

@@ -21,30 +21,30 @@ const INDEX_MAX = 2 ** 50;
  *
  * @param matchIndex - The index up to which the log is known to match this leader's.
  */
-export function objectionToLeader(m: LeaderMessage, log: RaftLog, proven: number): string {
+export function validateLeaderMessage(m: LeaderMessage, log: RaftLog, matchIndex: number): string {
   if (m.type === 'heartbeat') return '';
   if (m.index > INDEX_MAX) return `entry index ${m.index} exceeds the limit of 2^50`;
   if (m.logTerm > m.term) return `entry ${m.index} has term ${m.logTerm}, which is higher than the message's term ${m.term}`;
   // Up to `matchIndex`, both logs must be identical. After the commit index, no entry may have a lower term than the
   // last committed entry.
-  const known = m.index <= proven && log.knows(m.index) ? log.termAt(m.index) : m.logTerm;
-  if (known !== m.logTerm) return contradiction(m.index, m.logTerm, known);
-  const committed = log.termAt(log.commit);
-  if (m.index > log.commit && m.logTerm < committed) return contradiction(m.index, m.logTerm, committed);
-  return m.type === 'append' ? objectionToEntries(m, log, proven) : '';
+  const localTerm = m.index <= matchIndex && log.hasTermAt(m.index) ? log.termAt(m.index) : m.logTerm;
+  if (localTerm !== m.logTerm) return describeConflict(m.index, m.logTerm, localTerm);
+  const committedTerm = log.termAt(log.commit);
+  if (m.index > log.commit && m.logTerm < committedTerm) return describeConflict(m.index, m.logTerm, committedTerm);
+  return m.type === 'append' ? validateEntries(m, log, matchIndex) : '';
 }
 
-function objectionToEntries({ index, entries }: Append, log: RaftLog, proven: number): string {
-  if (index >= proven) return ''; // The usual case: only resent entries overlap the matched prefix.
+function validateEntries({ index, entries }: Append, log: RaftLog, matchIndex: number): string {
+  if (index >= matchIndex) return ''; // The usual case: only resent entries overlap the matched prefix.
   for (const entry of entries) {
-    if (entry.index > proven) break;
-    if (!log.knows(entry.index)) continue;
+    if (entry.index > matchIndex) break;
+    if (!log.hasTermAt(entry.index)) continue;
     const term = log.termAt(entry.index);
-    if (term !== entry.term) return contradiction(entry.index, entry.term, term);
+    if (term !== entry.term) return describeConflict(entry.index, entry.term, term);
   }
   return '';
 }
 
-function contradiction(index: number, theirs: number, ours: number): string {
-  return `entry ${index} has term ${theirs}, which conflicts with term ${ours} in the local log`;
+function describeConflict(index: number, messageTerm: number, localTerm: number): string {
+  return `entry ${index} has term ${messageTerm}, which conflicts with term ${localTerm} in the local log`;
 }

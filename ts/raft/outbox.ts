@@ -1,8 +1,8 @@
 import type { Message } from './messages.js';
 
-const NONE: readonly never[] = Object.freeze([]);
+const EMPTY: readonly never[] = Object.freeze([]);
 /** The maximum number of held messages. Further ones are dropped, so that repeated requests cannot exhaust memory. */
-const PROMISES_MAX = 1_024;
+const HELD_MESSAGES_MAX = 1_024;
 
 /**
  * The messages that are queued for the next Ready.
@@ -11,34 +11,34 @@ const PROMISES_MAX = 1_024;
  * message is emitted, it is dropped, which is safe because the network may drop messages too.
  */
 export class Outbox {
-  #now: Message[] = [];
-  #promises: Message[] = [];
+  #immediate: Message[] = [];
+  #held: Message[] = [];
 
-  get empty(): boolean {
-    return this.#now.length === 0 && this.#promises.length === 0;
+  get isEmpty(): boolean {
+    return this.#immediate.length === 0 && this.#held.length === 0;
   }
 
   /** Queues a message that remains valid even if the pending hard state is lost in a crash. */
-  post(m: Message): void {
-    this.#now.push(m);
+  sendNow(m: Message): void {
+    this.#immediate.push(m);
   }
 
   /** Queues a message that must not be sent before the current term and vote are durable. */
-  promise(m: Message): void {
-    if (this.#promises.length < PROMISES_MAX) this.#promises.push(m);
+  sendWhenDurable(m: Message): void {
+    if (this.#held.length < HELD_MESSAGES_MAX) this.#held.push(m);
   }
 
-  dropPromises(): void {
-    if (this.#promises.length > 0) this.#promises = [];
+  dropHeld(): void {
+    if (this.#held.length > 0) this.#held = [];
   }
 
   /** Removes all messages, and splits them into those that can be sent now and those that must wait for the disk. */
   take(hardStateDurable: boolean): { now: readonly Message[]; whenDurable: readonly Message[] } {
-    if (hardStateDurable) for (const m of this.#promises) this.#now.push(m);
-    const now = this.#now.length === 0 ? NONE : this.#now;
-    const whenDurable = hardStateDurable || this.#promises.length === 0 ? NONE : this.#promises;
-    if (this.#now.length > 0) this.#now = [];
-    if (this.#promises.length > 0) this.#promises = [];
+    if (hardStateDurable) for (const m of this.#held) this.#immediate.push(m);
+    const now = this.#immediate.length === 0 ? EMPTY : this.#immediate;
+    const whenDurable = hardStateDurable || this.#held.length === 0 ? EMPTY : this.#held;
+    if (this.#immediate.length > 0) this.#immediate = [];
+    if (this.#held.length > 0) this.#held = [];
     return { now, whenDurable };
   }
 }

@@ -2,7 +2,7 @@ import type { Inflights } from './inflights.js';
 import { invariant } from './invariant.js';
 import type { Health, ReplicaId } from './messages.js';
 import type { RaftLog } from './raft-log.js';
-import type { SnapshotPoint } from './ready.js';
+import type { SnapshotPosition } from './ready.js';
 
 /**
  * The replication state of a follower.
@@ -26,17 +26,17 @@ export interface ProgressStatus {
   /**
    * Whether the log is no longer retained for the member: it lags by more than `catchUpBytesMax`, or needs a snapshot.
    */
-  readonly outrun: boolean;
+  readonly beyondRetention: boolean;
   /** The last index of the snapshot that the member's node has received, or zero if there is none. */
-  readonly offered: number;
+  readonly snapshotIndex: number;
   readonly inflightMessages: number;
   readonly inflightBytes: number;
 }
 
 /** Returns the status of the leader itself. */
-export function ownStatus(id: ReplicaId, { durable, last }: RaftLog): ProgressStatus {
-  const nothing = { outrun: false, offered: 0, inflightMessages: 0, inflightBytes: 0 };
-  return { id, state: 'replicate', match: durable, next: last + 1, active: true, ...nothing };
+export function leaderProgressStatus(id: ReplicaId, { durable, last }: RaftLog): ProgressStatus {
+  const defaults = { beyondRetention: false, snapshotIndex: 0, inflightMessages: 0, inflightBytes: 0 };
+  return { id, state: 'replicate', match: durable, next: last + 1, active: true, ...defaults };
 }
 
 /**
@@ -50,7 +50,7 @@ export class Progress {
   readonly session: number;
   readonly inflights: Inflights;
   /** The latest read round that was sent to the follower. */
-  toldRound = 0;
+  sentRound = 0;
   /** The latest read round that the follower has echoed. */
   ackedRound = 0;
   heartbeatDue = false;
@@ -58,33 +58,33 @@ export class Progress {
    * Whether entries and read rounds may be deferred, as the follower was not in the last quorum. See
    * `ThriftyReplication`.
    */
-  isSparedEntries = false;
-  isSparedRounds = false;
+  deferEntries = false;
+  deferRounds = false;
   /** The level of this follower's leaky bucket in `CatchUpLimiter`. */
-  pacedBytes = 0;
+  catchUpBytes = 0;
   /** The health that the follower last reported. */
   health: Health = 'well';
-  #toldCommit = 0; // The commit index that the follower will have once all messages in flight arrive.
+  #sentCommit = 0; // The commit index that the follower will have once all messages in flight arrive.
   #state: ProgressState = 'probe';
   #match = 0;
   #next: number;
   #active = false; // Responded in the current check-quorum window.
-  #absent = false; // Did not respond during the entire previous window.
-  #settled = false;
-  #probing = false; // Probe state only. The next two fields are the last index and size of that probe.
+  #inactiveLastWindow = false; // Did not respond during the entire previous window.
+  #positionKnown = false;
+  #probeInFlight = false; // Probe state only. The next two fields are the last index and size of that probe.
   #probeLast = 0;
   #probeBytes = 0;
-  #probesEmpty = false; // Probe state: the last probe was rejected or lost, so send no entries with the next.
+  #nextProbeEmpty = false; // Probe state: the last probe was rejected or lost, so send no entries with the next.
   // A periodic heartbeat is unanswered. Its reply triggers a check for lost appends, which compares the progress with
   // the next two fields: `match` and `next - 1` at the previous check.
-  #checking = false;
-  #matchThen = 0;
-  #sentThen = 0;
-  #nudge = false; // Replicate state: appends made no progress between two checks.
+  #lossCheckPending = false;
+  #matchAtLastCheck = 0;
+  #sentAtLastCheck = 0;
+  #lossSuspected = false; // Replicate state: appends made no progress between two checks.
   // Snapshot state: when to list the follower in `Ready.needSnapshot`.
-  #need: 'none' | 'when-active' | 'now' | 'requested' = 'none';
-  #offered: SnapshotPoint | null = null; // Snapshot state: the snapshot that the follower's node has received.
-  #offerDue = false;
+  #snapshotRequest: 'none' | 'when-active' | 'now' | 'requested' = 'none';
+  #offeredSnapshot: SnapshotPosition | null = null; // Snapshot state: the snapshot that the follower's node has received.
+  #snapshotMessageDue = false;
 
   constructor(id: ReplicaId, session: number, next: number, inflights: Inflights) {
     this.id = id;
@@ -109,53 +109,53 @@ export class Progress {
     return this.#active;
   }
 
-  get absent(): boolean {
-    return this.#absent;
+  get inactiveLastWindow(): boolean {
+    return this.#inactiveLastWindow;
   }
 
   /** Whether the follower has responded recently. Initially true, until a whole window passes without a response. */
   get reachable(): boolean {
-    return this.#active || !this.#absent;
+    return this.#active || !this.#inactiveLastWindow;
   }
 
   /**
    * Whether the follower's position was established in this term. Until then `match` is only a lower bound, and an
    * up-to-date follower of a new leader can appear to be far behind.
    */
-  get settled(): boolean {
-    return this.#settled;
+  get positionKnown(): boolean {
+    return this.#positionKnown;
   }
 
   /** Whether the next append must carry no entries. */
-  get asksOnly(): boolean {
-    return this.#state === 'probe' ? this.#probesEmpty : this.#nudge && this.inflights.full;
+  get sendsEmptyAppend(): boolean {
+    return this.#state === 'probe' ? this.#nextProbeEmpty : this.#lossSuspected && this.inflights.full;
   }
 
   /**
    * Whether the appends in flight may be lost. The leader then sends another append, even an empty one, which the
    * follower rejects if they are.
    */
-  get nudged(): boolean {
-    return this.#nudge;
+  get lossSuspected(): boolean {
+    return this.#lossSuspected;
   }
 
   /** Returns whether an append should be sent now, given the last index of the leader's log. */
-  wants(last: number): boolean {
+  shouldSendAppend(last: number): boolean {
     switch (this.#state) {
       case 'probe':
-        return !this.#probing;
+        return !this.#probeInFlight;
       case 'replicate':
-        return this.#nudge || (this.#next <= last && !this.inflights.full);
+        return this.#lossSuspected || (this.#next <= last && !this.inflights.full);
       case 'snapshot':
         return false;
     }
   }
 
   /** Records a sent append with the entries [next, last]. For an empty append, `last` is `next - 1`. */
-  sent(last: number, bytes: number): void {
-    this.#nudge = false;
+  onAppendSent(last: number, bytes: number): void {
+    this.#lossSuspected = false;
     if (this.#state === 'probe') {
-      this.#probing = true;
+      this.#probeInFlight = true;
       this.#probeLast = last;
       this.#probeBytes = bytes;
     } else if (last >= this.#next) {
@@ -168,26 +168,26 @@ export class Progress {
    * Returns whether the commit index needs a message of its own. That is never the case while appends are in flight:
    * the next append carries it, and otherwise the last acknowledgement triggers this check again.
    */
-  missesCommit(commit: number): boolean {
+  needsCommitUpdate(commit: number): boolean {
     return (
-      this.#state === 'replicate' && this.inflights.count === 0 && Math.min(commit, this.#match) > this.#toldCommit
+      this.#state === 'replicate' && this.inflights.count === 0 && Math.min(commit, this.#match) > this.#sentCommit
     );
   }
 
   /** Records that `commit` was sent. The follower can commit only up to the entries that it was sent. */
-  toldCommit(commit: number): void {
-    this.#toldCommit = Math.max(this.#toldCommit, Math.min(commit, this.#next - 1));
+  onCommitSent(commit: number): void {
+    this.#sentCommit = Math.max(this.#sentCommit, Math.min(commit, this.#next - 1));
   }
 
   /** Called for every reply from the follower. */
-  heard(): void {
+  markActive(): void {
     this.#active = true;
-    this.#absent = false;
+    this.#inactiveLastWindow = false;
   }
 
   /** Called at the end of each check-quorum window. */
   endWindow(): void {
-    this.#absent = !this.#active;
+    this.#inactiveLastWindow = !this.#active;
     this.#active = false;
   }
 
@@ -198,15 +198,15 @@ export class Progress {
       this.#match = index;
       this.#next = Math.max(this.#next, index + 1);
     }
-    if (this.#state === 'replicate') this.inflights.free(index);
+    if (this.#state === 'replicate') this.inflights.freeUpTo(index);
     return advanced;
   }
 
   /**
    * Called after `acknowledge` for an accepted append. Switches to the replicate state if the reply confirms the probe.
    */
-  appendGranted(): void {
-    if (this.#state === 'probe' && this.#match >= this.#next - 1) this.#replicate();
+  onAppendAccepted(): void {
+    if (this.#state === 'probe' && this.#match >= this.#next - 1) this.#becomeReplicate();
   }
 
   /**
@@ -215,118 +215,118 @@ export class Progress {
    *
    * Returns false if the rejection is stale, which happens when messages are reordered.
    */
-  refuse(rejected: number, guess: number): boolean {
-    if (this.#state === 'snapshot' || rejected <= this.#match) return false;
-    if (this.#state === 'probe' && rejected !== this.#next - 1) return false;
-    this.probe();
-    this.#next = Math.max(this.#match + 1, Math.min(guess + 1, rejected));
-    this.#probesEmpty = this.#next - 1 > this.#match;
+  onAppendRejected(rejectedIndex: number, matchHint: number): boolean {
+    if (this.#state === 'snapshot' || rejectedIndex <= this.#match) return false;
+    if (this.#state === 'probe' && rejectedIndex !== this.#next - 1) return false;
+    this.becomeProbe();
+    this.#next = Math.max(this.#match + 1, Math.min(matchHint + 1, rejectedIndex));
+    this.#nextProbeEmpty = this.#next - 1 > this.#match;
     return true;
   }
 
   /** Called when a periodic heartbeat is sent. */
-  heartbeatLeft(): void {
+  onHeartbeatSent(): void {
     this.heartbeatDue = false;
-    this.#checking = true;
+    this.#lossCheckPending = true;
   }
 
   /**
    * Called after `acknowledge` for a heartbeat reply. Once per periodic heartbeat, treats a probe, append or snapshot
    * message that has made no progress as possibly lost, and schedules a retry.
    */
-  heartbeatAnswered(): void {
-    if (!this.#checking) return;
-    this.#checking = false;
+  onHeartbeatReply(): void {
+    if (!this.#lossCheckPending) return;
+    this.#lossCheckPending = false;
     if (this.#state === 'probe') {
-      if (this.#probing) this.#probesEmpty = true;
-      this.#probing = false;
+      if (this.#probeInFlight) this.#nextProbeEmpty = true;
+      this.#probeInFlight = false;
     } else if (this.#state === 'replicate') {
-      this.#nudge = this.#match === this.#matchThen && this.#match < this.#sentThen;
+      this.#lossSuspected = this.#match === this.#matchAtLastCheck && this.#match < this.#sentAtLastCheck;
     } else {
-      if (this.#need === 'when-active') this.#need = 'now';
-      this.#offerDue = this.#offered !== null;
+      if (this.#snapshotRequest === 'when-active') this.#snapshotRequest = 'now';
+      this.#snapshotMessageDue = this.#offeredSnapshot !== null;
     }
-    this.#matchThen = this.#match;
-    this.#sentThen = this.#next - 1;
+    this.#matchAtLastCheck = this.#match;
+    this.#sentAtLastCheck = this.#next - 1;
   }
 
   /** Abandons the messages in flight, and resumes probing at `match + 1`. */
-  probe(): void {
-    this.#enter('probe');
+  becomeProbe(): void {
+    this.#resetState('probe');
     this.#next = this.#match + 1;
   }
 
   /** Enters the snapshot state. For an inactive follower, the snapshot is requested only after it responds again. */
-  lack(): void {
-    this.#enter('snapshot');
-    this.#settled = true;
-    this.#need = this.#active ? 'now' : 'when-active';
+  becomeSnapshot(): void {
+    this.#resetState('snapshot');
+    this.#positionKnown = true;
+    this.#snapshotRequest = this.#active ? 'now' : 'when-active';
   }
 
   /** Returns true once when a snapshot should be requested for this follower. */
-  takeNeed(): boolean {
-    if (this.#need !== 'now') return false;
-    this.#need = 'requested';
+  takeSnapshotRequest(): boolean {
+    if (this.#snapshotRequest !== 'now') return false;
+    this.#snapshotRequest = 'requested';
     return true;
   }
 
-  status(outrun: boolean): ProgressStatus {
+  status(beyondRetention: boolean): ProgressStatus {
     const { id, match, next, reachable: active, inflights } = this;
-    const offered = this.#offered?.index ?? 0;
+    const offeredSnapshot = this.#offeredSnapshot?.index ?? 0;
     const inflight = { inflightMessages: inflights.count, inflightBytes: inflights.bytes };
-    return { id, state: this.#state, match, next, active, outrun, offered, ...inflight };
+    return { id, state: this.#state, match, next, active, beyondRetention, snapshotIndex: offeredSnapshot, ...inflight };
   }
 
-  get offered(): SnapshotPoint | null {
-    return this.#offered;
+  get offeredSnapshot(): SnapshotPosition | null {
+    return this.#offeredSnapshot;
   }
 
   /** Records that the follower's node has received the snapshot file, and schedules the snapshot message. */
-  offer(point: SnapshotPoint): void {
-    this.#offered = point;
-    this.#offerDue = true;
+  offerSnapshot(snapshot: SnapshotPosition): void {
+    this.#offeredSnapshot = snapshot;
+    this.#snapshotMessageDue = true;
   }
 
   /**
    * Returns the snapshot to announce, or null. It is announced when it is offered, and again after each periodic
    * heartbeat until the follower acknowledges it.
    */
-  takeOffer(): SnapshotPoint | null {
-    if (!this.#offerDue) return null;
-    this.#offerDue = false;
-    return this.#offered;
+  takeSnapshotToSend(): SnapshotPosition | null {
+    if (!this.#snapshotMessageDue) return null;
+    this.#snapshotMessageDue = false;
+    return this.#offeredSnapshot;
   }
 
   /** Discards the failed snapshot. Another one is requested after the follower's next heartbeat reply. */
-  snapshotFailed(): void {
-    this.#offered = null;
-    this.#offerDue = false;
-    this.#need = 'when-active';
+  onSnapshotFailed(): void {
+    this.#offeredSnapshot = null;
+    this.#snapshotMessageDue = false;
+    this.#snapshotRequest = 'when-active';
   }
 
-  #replicate(): void {
+  #becomeReplicate(): void {
     const last = this.#probeLast;
     const bytes = this.#probeBytes;
-    this.#enter('replicate');
-    this.#settled = true;
+    this.#resetState('replicate');
+    this.#positionKnown = true;
     if (last < this.#next) return;
     // The probe's entries follow an entry that matched, so count them as in flight instead of resending them.
     this.inflights.add(last, bytes);
     this.#next = last + 1;
   }
 
-  #enter(state: ProgressState): void {
+  #resetState(state: ProgressState): void {
     this.#state = state;
     this.inflights.reset();
-    this.#probing = false;
+    this.#probeInFlight = false;
     this.#probeLast = 0;
     this.#probeBytes = 0;
-    this.#probesEmpty = false;
-    this.#nudge = false;
-    this.#need = 'none';
-    this.#offered = null;
-    this.#offerDue = false;
-    this.#toldCommit = Math.min(this.#toldCommit, this.#match);
+    this.#nextProbeEmpty = false;
+    this.#lossSuspected = false;
+    this.#snapshotRequest = 'none';
+    this.#offeredSnapshot = null;
+    this.#snapshotMessageDue = false;
+    this.#sentCommit = Math.min(this.#sentCommit, this.#match);
     invariant(this.#match < this.#next, 'match < next', this.#match, this.#next);
   }
 }

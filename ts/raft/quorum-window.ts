@@ -8,22 +8,22 @@
 // Assumes: each timer callback causes one tick, and missed ticks are not replayed (safety rule 8).
 // Tested:  transcripts/paused-process.txt, often-paused-leader.txt; rules.test.ts (rule 8).
 /** Times the check-quorum window, within which a leader must receive responses from a quorum. */
-export class QuorumWindow {
-  readonly #ticks: number;
+export class CheckQuorumTimer {
+  readonly #windowTicks: number;
   #elapsed = 0;
-  #sincePause = 0;
+  #ticksSincePause = 0;
 
-  constructor(ticks: number) {
-    this.#ticks = ticks;
+  constructor(windowTicks: number) {
+    this.#windowTicks = windowTicks;
   }
 
   /** Returns true if this tick ends the window and starts the next one. */
   tick(afterPause: boolean): boolean {
     this.#elapsed += 1;
-    this.#sincePause = afterPause ? 0 : this.#sincePause + 1;
-    if (this.#sincePause < this.#ticks && this.#elapsed < 2 * this.#ticks) return false;
+    this.#ticksSincePause = afterPause ? 0 : this.#ticksSincePause + 1;
+    if (this.#ticksSincePause < this.#windowTicks && this.#elapsed < 2 * this.#windowTicks) return false;
     this.#elapsed = 0;
-    this.#sincePause = 0;
+    this.#ticksSincePause = 0;
     return true;
   }
 }

@@ -1,6 +1,6 @@
-import { ByteTotals } from './byte-totals.js';
+import { EntrySizes } from './byte-totals.js';
 import type { InitialState } from './config.js';
-import { Configurations } from './configurations.js';
+import { ConfigurationHistory } from './configurations.js';
 import { invariant } from './invariant.js';
 import type { ConfState, Entry } from './messages.js';
 import { TermRuns } from './term-runs.js';
@@ -19,23 +19,23 @@ const NO_ENTRIES: readonly Entry[] = Object.freeze([]);
  * - emitted: the last entry that was included in a Ready to be written.
  */
 export class RaftLog {
-  readonly confs: Configurations;
+  readonly confs: ConfigurationHistory;
   #terms: TermRuns;
-  #totals: ByteTotals;
+  #sizes: EntrySizes;
   #compacted: number;
   #applied: number;
   #commit: number;
   #durable: number;
-  #handed: number;
+  #emitted: number;
   #last: number;
   #epoch = 0;
 
   /** Builds the log from the recovered state. All its entries are durable. */
   constructor(initial: InitialState) {
     const { compactedIndex, compactedTerm, hardState, appliedIndex, sizes, termRuns } = initial;
-    this.confs = new Configurations(initial.confs);
+    this.confs = new ConfigurationHistory(initial.confs);
     this.#terms = new TermRuns(compactedIndex, compactedTerm);
-    this.#totals = new ByteTotals(compactedIndex);
+    this.#sizes = new EntrySizes(compactedIndex);
     this.#compacted = compactedIndex;
     this.#last = compactedIndex;
     let run = 0;
@@ -45,7 +45,7 @@ export class RaftLog {
       invariant(first <= this.#last + 1, 'every entry must belong to a term run: index, first index of the run', this.#last + 1, first);
       this.#push(term, sizes[i] as number);
     }
-    this.#handed = this.#last;
+    this.#emitted = this.#last;
     this.#durable = this.#last;
     this.#commit = Math.max(hardState.commit, appliedIndex);
     this.#applied = appliedIndex;
@@ -71,8 +71,8 @@ export class RaftLog {
     return this.#durable;
   }
 
-  get handed(): number {
-    return this.#handed;
+  get emitted(): number {
+    return this.#emitted;
   }
 
   get last(): number {
@@ -100,11 +100,11 @@ export class RaftLog {
   }
 
   get uncommittedBytes(): number {
-    return this.#totals.between(this.#commit, this.#last);
+    return this.#sizes.between(this.#commit, this.#last);
   }
 
   /** Returns whether `index` is in the log or is the last compacted index. */
-  knows(index: number): boolean {
+  hasTermAt(index: number): boolean {
     return index >= this.#compacted && index <= this.#last;
   }
 
@@ -114,38 +114,38 @@ export class RaftLog {
   }
 
   /** Returns whether the entry at `index` has `term`. False below the compacted index, where terms are unknown. */
-  holds(index: number, term: number): boolean {
-    return this.knows(index) && this.#terms.at(index) === term;
+  matchesTerm(index: number, term: number): boolean {
+    return this.hasTermAt(index) && this.#terms.at(index) === term;
   }
 
   /**
    * Returns whether a log that ends with (`index`, `term`) is at least as up to date as this one (Raft paper, §5.4.1).
    */
-  isCoveredBy(index: number, term: number): boolean {
+  isUpToDate(index: number, term: number): boolean {
     return term > this.lastTerm || (term === this.lastTerm && index >= this.#last);
   }
 
   /** Returns the highest index <= `index` whose term is <= `term`, or `compacted - 1` if there is none. */
-  lastAtMost(index: number, term: number): number {
+  findConflictByTerm(index: number, term: number): number {
     if (index < this.#compacted) return this.#compacted - 1;
-    return this.#terms.lastAtMost(Math.min(index, this.#last), term);
+    return this.#terms.findConflictByTerm(Math.min(index, this.#last), term);
   }
 
   /** Returns the total size of the entries in (from, to]. Compacted entries count as zero. */
   bytesBetween(from: number, to: number): number {
-    return this.#totals.between(Math.max(from, this.#compacted), to);
+    return this.#sizes.between(Math.max(from, this.#compacted), to);
   }
 
   /** Returns the lowest index such that the entries after it total at most `bytes`. */
-  startOfLast(bytes: number): number {
-    return this.#totals.startOfLast(bytes);
+  suffixStart(bytes: number): number {
+    return this.#sizes.suffixStart(bytes);
   }
 
   /**
    * Returns the last index of an append that starts after `from` and carries at most `bytesMax`, or one larger entry.
    */
-  fit(from: number, bytesMax: number): number {
-    return from >= this.#last ? from : this.#totals.fit(from, this.#last, bytesMax);
+  lastIndexWithin(from: number, bytesMax: number): number {
+    return from >= this.#last ? from : this.#sizes.lastIndexWithin(from, this.#last, bytesMax);
   }
 
   /** Appends an entry on the leader, and returns its index. */
@@ -163,16 +163,16 @@ export class RaftLog {
    * @param matchIndex - The index up to which the log is known to match this leader's. A conflict at or below it
    *   violates Raft.
    */
-  merge(entries: readonly Entry[], proven: number): void {
+  appendFromLeader(entries: readonly Entry[], matchIndex: number): void {
     for (const { index, term, bytes, conf } of entries) {
       if (index < this.#compacted) continue;
       if (index <= this.#last) {
         if (this.#terms.at(index) === term) continue;
         invariant(
-          index > proven,
+          index > matchIndex,
           'a leader must not overwrite matched entries: index, match index, term',
           index,
-          proven,
+          matchIndex,
           term,
         );
         this.#truncateAfter(index - 1);
@@ -183,16 +183,16 @@ export class RaftLog {
   }
 
   /** Returns the entries that have not been in a Ready yet, and marks them as emitted. */
-  handOut(): readonly Entry[] {
-    if (this.#handed === this.#last) return NO_ENTRIES;
+  takeUnemitted(): readonly Entry[] {
+    if (this.#emitted === this.#last) return NO_ENTRIES;
     const entries: Entry[] = [];
-    const confsFrom = this.confs.index;
-    for (let index = this.#handed + 1; index <= this.#last; index++) {
-      const entry = { index, term: this.#terms.at(index), bytes: this.#totals.bytesOf(index) };
-      const conf = index > confsFrom ? undefined : this.confs.recordedAt(index);
+    const lastConfIndex = this.confs.index;
+    for (let index = this.#emitted + 1; index <= this.#last; index++) {
+      const entry = { index, term: this.#terms.at(index), bytes: this.#sizes.bytesOf(index) };
+      const conf = index > lastConfIndex ? undefined : this.confs.recordedAt(index);
       entries.push(conf === undefined ? entry : { ...entry, conf });
     }
-    this.#handed = this.#last;
+    this.#emitted = this.#last;
     return entries;
   }
 
@@ -207,8 +207,8 @@ export class RaftLog {
   // Tested:  transcripts/async-storage-aba.txt; rules.test.ts (rule 3).
   markDurable(index: number, term: number, epoch: number): boolean {
     if (epoch !== this.#epoch || index <= this.#durable) return false;
-    invariant(index <= this.#handed, 'durable <= handed', index, this.#handed);
-    invariant(this.holds(index, term), 'an entry must not change within an epoch: index, term', index, term);
+    invariant(index <= this.#emitted, 'durable <= handed', index, this.#emitted);
+    invariant(this.matchesTerm(index, term), 'an entry must not change within an epoch: index, term', index, term);
     this.#durable = index;
     return true;
   }
@@ -231,7 +231,7 @@ export class RaftLog {
     if (index <= this.#compacted) return;
     invariant(index <= this.#applied, 'compacted <= applied', index, this.#applied);
     this.#terms.compactTo(index);
-    this.#totals.compactTo(index);
+    this.#sizes.compactTo(index);
     this.confs.compactTo(index);
     this.#compacted = index;
   }
@@ -248,26 +248,26 @@ export class RaftLog {
       this.#commit,
     );
     invariant(
-      !this.holds(index, term),
+      !this.matchesTerm(index, term),
       'a snapshot must not replace a log that contains its last entry: index, term',
       index,
       term,
     );
     this.#terms = new TermRuns(index, term);
-    this.#totals = new ByteTotals(index);
+    this.#sizes = new EntrySizes(index);
     this.confs.restore(index, conf);
     this.#compacted = index;
     this.#applied = index;
     this.#commit = index;
     this.#durable = index;
-    this.#handed = index;
+    this.#emitted = index;
     this.#last = index;
     this.#epoch += 1;
   }
 
   #push(term: number, bytes: number, conf?: ConfState): void {
     this.#terms.append(this.#last + 1, term);
-    this.#totals.push(bytes);
+    this.#sizes.push(bytes);
     this.#last += 1;
     if (conf !== undefined) this.confs.append(this.#last, conf);
   }
@@ -275,10 +275,10 @@ export class RaftLog {
   #truncateAfter(index: number): void {
     invariant(index >= this.#commit, 'committed entries must not be truncated: index, commit', index, this.#commit);
     this.#terms.truncateAfter(index);
-    this.#totals.truncateAfter(index);
+    this.#sizes.truncateAfter(index);
     this.confs.truncateAfter(index);
     this.#last = index;
-    this.#handed = Math.min(this.#handed, index);
+    this.#emitted = Math.min(this.#emitted, index);
     this.#durable = Math.min(this.#durable, index);
     this.#epoch += 1;
   }

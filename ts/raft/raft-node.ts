@@ -1,17 +1,17 @@
-import { Ballot } from './ballot.js';
-import { Candidacy } from './candidacy.js';
-import { checkConfig, type InitialState, type RaftConfig } from './config.js';
-import { answerToStale, leaderNamedBy, speaksOfFutureTerm, voteReply } from './election.js';
-import { Followership } from './followership.js';
-import { Handout } from './handout.js';
+import { HardStateTracker } from './ballot.js';
+import { CandidateState } from './candidacy.js';
+import { validateRaftConfig, type InitialState, type RaftConfig } from './config.js';
+import { replyToStaleTerm, leaderImpliedBy, hasProspectiveTerm, voteReply } from './election.js';
+import { FollowerState } from './followership.js';
+import { ReadyBuilder } from './handout.js';
 import { invariant, unreachable } from './invariant.js';
 import { LeaderView } from './leader-view.js';
-import { Leadership } from './leadership.js';
+import { LeaderState } from './leadership.js';
 import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
 import { Outbox } from './outbox.js';
 import { RaftLog } from './raft-log.js';
-import { ReadOnly } from './read-only.js';
-import type { Persist, Ready, Role } from './ready.js';
+import { ReadIndexQueue } from './read-only.js';
+import type { PersistMarker, Ready, Role } from './ready.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`.
@@ -22,32 +22,32 @@ import type { Persist, Ready, Role } from './ready.js';
 export class RaftNode extends LeaderView {
   readonly id: ReplicaId;
   readonly #config: RaftConfig;
-  readonly #ballot: Ballot;
-  readonly #followership: Followership;
-  readonly #reads = new ReadOnly();
+  readonly #hardState: HardStateTracker;
+  readonly #followerState: FollowerState;
+  readonly #reads = new ReadIndexQueue();
   readonly #outbox = new Outbox();
-  readonly #handout: Handout;
+  readonly #readyBuilder: ReadyBuilder;
   #role: Role = 'follower';
   #leader: ReplicaId = 0;
-  #ledTerm = 0; // The last term in which this replica was the leader.
+  #lastLeaderTerm = 0; // The last term in which this replica was the leader.
 
   /** @throws {@link InvariantError} if the settings are invalid or the recovered state is inconsistent. */
   constructor(config: RaftConfig, initial: InitialState) {
-    checkConfig(config);
+    validateRaftConfig(config);
     const log = new RaftLog(initial);
-    super(log, new Candidacy(config, log));
+    super(log, new CandidateState(config, log));
     this.id = config.id;
     this.#config = config;
-    this.#ballot = new Ballot(initial.hardState);
-    this.#followership = new Followership(this.log, this.id, this.term, initial.compactedIndex);
-    const parts = {
+    this.#hardState = new HardStateTracker(initial.hardState);
+    this.#followerState = new FollowerState(this.log, this.id, this.term, initial.compactedIndex);
+    const deps = {
       log,
-      ballot: this.#ballot,
-      followership: this.#followership,
+      hardStateTracker: this.#hardState,
+      followerState: this.#followerState,
       reads: this.#reads,
       outbox: this.#outbox,
     };
-    this.#handout = new Handout(parts, initial.appliedIndex);
+    this.#readyBuilder = new ReadyBuilder(deps, initial.appliedIndex);
   }
 
   get role(): Role {
@@ -55,7 +55,7 @@ export class RaftNode extends LeaderView {
   }
 
   get term(): number {
-    return this.#ballot.term;
+    return this.#hardState.term;
   }
 
   /** The leader of the current term, or zero if no leader is known. */
@@ -67,31 +67,31 @@ export class RaftNode extends LeaderView {
    * The highest index that can be compacted without forcing a snapshot on a tracked follower. On the leader, it
    * decreases when a follower that was excluded from retention needs the log again.
    */
-  get truncatable(): number {
-    return this.leadership?.compactable ?? this.#followership.truncatable;
+  get compactionLimit(): number {
+    return this.leaderState?.localCompactionLimit ?? this.#followerState.compactionLimit;
   }
 
   /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
-    return this.#followership.installing;
+    return this.#followerState.installing;
   }
 
   /**
    * Checks a received message against the local state. Returns a description of the protocol violation, or '' if there
    * is none. Every message from the network must pass this check before it is passed to `step`.
    */
-  objection(m: Message): string {
+  validateMessage(m: Message): string {
     if (m.term < this.term) return '';
     switch (m.type) {
       case 'append':
       case 'heartbeat':
       case 'snapshot':
       case 'timeoutNow':
-        if (m.term === this.#ledTerm) return `the sender claims to lead term ${m.term}, but this replica was the leader of that term`;
-        return this.#followership.objection(m, this.term);
+        if (m.term === this.#lastLeaderTerm) return `the sender claims to lead term ${m.term}, but this replica was the leader of that term`;
+        return this.#followerState.validateMessage(m, this.term);
       case 'appendReply':
       case 'heartbeatReply':
-        return m.term === this.term ? (this.leadership?.objection(m) ?? '') : '';
+        return m.term === this.term ? (this.leaderState?.validateReply(m) ?? '') : '';
       default:
         return '';
     }
@@ -101,11 +101,11 @@ export class RaftNode extends LeaderView {
   step(m: Message): void {
     invariant(m.to === this.id, 'a message must be addressed to this replica: recipient, id', m.to, this.id);
     if (m.term > this.term) {
-      if (this.candidacy.shieldsLeaderFrom(m, this.#role, this.#leader)) return;
-      if (!speaksOfFutureTerm(m)) this.#becomeFollower(m.term, leaderNamedBy(m));
+      if (this.candidateState.shouldIgnoreVoteRequest(m, this.#role, this.#leader)) return;
+      if (!hasProspectiveTerm(m)) this.#becomeFollower(m.term, leaderImpliedBy(m));
     }
-    const answer = m.term < this.term ? answerToStale(m, this.term) : null;
-    if (answer !== null) this.#outbox.promise(answer);
+    const reply = m.term < this.term ? replyToStaleTerm(m, this.term) : null;
+    if (reply !== null) this.#outbox.sendWhenDurable(reply);
     if (m.term >= this.term) this.#dispatch(m);
   }
 
@@ -120,13 +120,13 @@ export class RaftNode extends LeaderView {
   // Tested:  transcripts/paused-process.txt; rules.test.ts (rule 8).
   /** Advances the logical clock by one tick. `afterPause` is true if the process was paused since the previous tick. */
   tick(afterPause = false): void {
-    if (this.leadership !== null) {
-      if (!this.leadership.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
-      this.#yieldIfUnfit();
+    if (this.leaderState !== null) {
+      if (!this.leaderState.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
+      this.#stepDownIfUnhealthy();
       return;
     }
-    this.candidacy.tick();
-    if (!afterPause && this.candidacy.isDue(this.#role)) this.campaign();
+    this.candidateState.tick();
+    if (!afterPause && this.candidateState.isElectionDue(this.#role)) this.campaign();
   }
 
   /**
@@ -139,9 +139,9 @@ export class RaftNode extends LeaderView {
    * @returns False if this replica is not the leader, in which case no result follows.
    */
   readIndex(context: number): boolean {
-    if (this.leadership === null) return false;
-    this.#reads.ask(context);
-    this.leadership.readAsked();
+    if (this.leaderState === null) return false;
+    this.#reads.enqueue(context);
+    this.leaderState.onReadRequested();
     return true;
   }
 
@@ -149,12 +149,12 @@ export class RaftNode extends LeaderView {
    * Reports that the writes of a Ready, and of all earlier ones, are durable. Notifications may be reordered, and any
    * that a later one covers may be omitted.
    */
-  onDurable(p: Persist): void {
+  onDurable(marker: PersistMarker): void {
     // A notification from an older term can be ignored (safety rule 3): entering a term causes another write, whose
     // notification covers the whole log.
-    if (p.term !== this.term) return;
-    if (this.log.markDurable(p.lastIndex, p.lastTerm, p.epoch)) this.leadership?.logChanged();
-    if (this.#ballot.markDurable(p.vote) && this.#role === 'candidate') this.#countVote(this.id, true);
+    if (marker.term !== this.term) return;
+    if (this.log.markDurable(marker.lastIndex, marker.lastTerm, marker.epoch)) this.leaderState?.onLogChanged();
+    if (this.#hardState.markDurable(marker.vote) && this.#role === 'candidate') this.#countVote(this.id, true);
   }
 
   /** Reports that the state machine has applied all entries up to `index`. */
@@ -165,40 +165,40 @@ export class RaftNode extends LeaderView {
   /** Reports that the entries up to `index`, which must all be applied, were removed from the log. */
   onCompacted(index: number): void {
     this.log.compactTo(index);
-    this.leadership?.logChanged();
+    this.leaderState?.onLogChanged();
   }
 
   /** Reports that the snapshot in `Ready.install` was installed durably. `conf` is the snapshot's configuration. */
   onInstalled(index: number, conf: ConfState): void {
-    this.#followership.onInstalled(index, conf);
-    this.#handout.applied(index);
+    this.#followerState.onInstalled(index, conf);
+    this.#readyBuilder.onSnapshotInstalled(index);
   }
 
   /**
    * Reports that the snapshot in `Ready.install` was not installed, and that the log and state machine are unchanged.
    */
   onInstallFailed(index: number): void {
-    this.#followership.onInstallFailed(index);
+    this.#followerState.onInstallFailed(index);
   }
 
   /**
    * Reports that the connection to `id` broke and the messages in flight are lost. `lostLog` is true if that replica
    * has also lost entries that it had acknowledged.
    */
-  onUnreachable(id: ReplicaId, forgot = false): void {
-    this.#followership.onUnreachable(id);
-    if (forgot) this.leadership?.onForgot(id);
-    else this.leadership?.onUnreachable(id);
-    if (id !== this.#leader || forgot) return;
-    const asked = this.candidacy.leaderGone();
-    if (asked !== null) this.step(asked);
-    else if (this.candidacy.isDue(this.#role)) this.campaign();
+  onUnreachable(id: ReplicaId, lostLog = false): void {
+    this.#followerState.onUnreachable(id);
+    if (lostLog) this.leaderState?.onFollowerLostLog(id);
+    else this.leaderState?.onUnreachable(id);
+    if (id !== this.#leader || lostLog) return;
+    const ignoredPreVote = this.candidateState.onLeaderDisconnected();
+    if (ignoredPreVote !== null) this.step(ignoredPreVote);
+    else if (this.candidateState.isElectionDue(this.#role)) this.campaign();
   }
 
   /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
   setHealth(health: Health): void {
-    this.candidacy.health = health;
-    this.#yieldIfUnfit();
+    this.candidateState.health = health;
+    this.#stepDownIfUnhealthy();
   }
 
   /**
@@ -210,13 +210,13 @@ export class RaftNode extends LeaderView {
    *
    * @param minTerm - The highest term known from peers. The replica advances to it if its own term is lower.
    */
-  mayCampaign(allowed: boolean, term = 0): void {
-    if (term > this.term) this.#becomeFollower(term, 0);
-    const candidacy = this.candidacy;
-    if (allowed && !candidacy.allowed && this.#leader !== 0 && this.#ballot.vote === 0)
-      this.#ballot.voteFor(this.#leader);
-    candidacy.allowed = allowed;
-    if (!allowed && (this.#leader === 0 || this.role === 'leader')) this.#becomeFollower(this.term, 0);
+  setVotingEnabled(enabled: boolean, minTerm = 0): void {
+    if (minTerm > this.term) this.#becomeFollower(minTerm, 0);
+    const candidateState = this.candidateState;
+    if (enabled && !candidateState.votingEnabled && this.#leader !== 0 && this.#hardState.vote === 0)
+      this.#hardState.voteFor(this.#leader);
+    candidateState.votingEnabled = enabled;
+    if (!enabled && (this.#leader === 0 || this.role === 'leader')) this.#becomeFollower(this.term, 0);
   }
 
   /**
@@ -225,21 +225,21 @@ export class RaftNode extends LeaderView {
    */
   campaign(): void {
     if (this.#role === 'leader' || this.installing) return;
-    const { mayStand } = this.candidacy;
-    if (!mayStand && this.#leader !== 0) this.#becomeFollower(this.term, 0);
-    else if (mayStand && (this.#config.preVote ?? true)) this.#becomePreCandidate();
-    else if (mayStand) this.#becomeCandidate(false);
+    const { canCampaign } = this.candidateState;
+    if (!canCampaign && this.#leader !== 0) this.#becomeFollower(this.term, 0);
+    else if (canCampaign && (this.#config.preVote ?? true)) this.#becomePreCandidate();
+    else if (canCampaign) this.#becomeCandidate(false);
   }
 
   /** Returns whether `ready()` may have work for the caller. This check is cheap. */
   hasReady(): boolean {
-    return this.#handout.isDue(this.leadership);
+    return this.#readyBuilder.hasReady(this.leaderState);
   }
 
   /** Returns the pending work. Replication messages are built here, so that all inputs of a turn share them. */
   ready(): Ready {
-    this.#leaveIfOut();
-    return this.#handout.take(this.leadership, this.candidacy.fitness);
+    this.#stepDownIfRemoved();
+    return this.#readyBuilder.build(this.leaderState, this.candidateState.reportedHealth);
   }
 
   // ---- Message dispatch
@@ -265,11 +265,11 @@ export class RaftNode extends LeaderView {
         break;
       case 'timeoutNow':
         // A leadership transfer skips the pre-vote: the leader has verified that this log is up to date.
-        if (m.from === this.#leader && this.candidacy.mayStand && !this.installing) this.#becomeCandidate(true);
+        if (m.from === this.#leader && this.candidateState.canCampaign && !this.installing) this.#becomeCandidate(true);
         break;
       case 'appendReply':
       case 'heartbeatReply':
-        this.leadership?.onReply(m);
+        this.leaderState?.onReply(m);
         break;
       default:
         unreachable(m);
@@ -278,110 +278,110 @@ export class RaftNode extends LeaderView {
 
   #onLeaderMessage(m: LeaderMessage): void {
     invariant(this.#role !== 'leader', 'at most one leader per term: term, this replica, sender', this.term, this.id, m.from);
-    if (this.#role === 'follower') this.candidacy.rewind();
+    if (this.#role === 'follower') this.candidateState.resetElapsed();
     else this.#becomeFollower(this.term, m.from);
     this.#leader = m.from;
-    const refusal = this.#followership.onLeaderMessage(m, this.candidacy.fitness);
-    if (refusal !== null) this.#outbox.promise(refusal);
+    const rejection = this.#followerState.onLeaderMessage(m, this.candidateState.reportedHealth);
+    if (rejection !== null) this.#outbox.sendWhenDurable(rejection);
   }
 
   // ---- Role transitions
 
   #becomeFollower(term: number, leader: ReplicaId): void {
     if (term > this.term) this.#enterTerm(term, 0);
-    this.#takeRole('follower', leader);
+    this.#setRole('follower', leader);
   }
 
   /** Starts a pre-vote, which changes no persistent state on any replica (Raft thesis, §9.6). */
   #becomePreCandidate(): void {
-    this.#takeRole('preCandidate', 0);
-    for (const m of this.candidacy.ask('preVote', this.term + 1, false)) this.#outbox.post(m);
+    this.#setRole('preCandidate', 0);
+    for (const m of this.candidateState.startVoteRound('preVote', this.term + 1, false)) this.#outbox.sendNow(m);
     this.#countVote(this.id, true);
   }
 
   /** Starts an election. Requests are sent and votes are counted only once the new term is durable (hard-state.ts). */
-  #becomeCandidate(handedOver: boolean): void {
+  #becomeCandidate(isTransfer: boolean): void {
     this.#enterTerm(this.term + 1, this.id);
-    this.#takeRole('candidate', 0);
-    for (const m of this.candidacy.ask('vote', this.term, handedOver)) this.#outbox.promise(m);
+    this.#setRole('candidate', 0);
+    for (const m of this.candidateState.startVoteRound('vote', this.term, isTransfer)) this.#outbox.sendWhenDurable(m);
   }
 
   #becomeLeader(): void {
-    invariant(this.#role === 'candidate' && this.#ballot.durable, 'only a candidate with a durable term may become leader: term', this.term);
-    this.#takeRole('leader', this.id);
-    const { term, truncatable } = this;
-    this.#ledTerm = term;
-    this.leadership = new Leadership(this.#config, this.log, this.#reads, term, truncatable);
+    invariant(this.#role === 'candidate' && this.#hardState.durable, 'only a candidate with a durable term may become leader: term', this.term);
+    this.#setRole('leader', this.id);
+    const { term, compactionLimit } = this;
+    this.#lastLeaderTerm = term;
+    this.leaderState = new LeaderState(this.#config, this.log, this.#reads, term, compactionLimit);
     // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
     // (Raft paper, §5.4.2 and §8).
-    const bytes = this.#config.blankBytes;
-    this.#handout.blank = { index: this.log.append(term, bytes), term, bytes };
-    this.leadership.logChanged();
+    const bytes = this.#config.noopEntryBytes;
+    this.#readyBuilder.noopEntry = { index: this.log.append(term, bytes), term, bytes };
+    this.leaderState.onLogChanged();
   }
 
-  #takeRole(role: Role, leader: ReplicaId): void {
-    if (this.leadership !== null) {
-      this.#followership.raiseTruncatable(this.leadership.truncatable);
-      this.endLeadership(this.leadership);
-      this.leadership = null;
-      this.#reads.lose();
+  #setRole(role: Role, leader: ReplicaId): void {
+    if (this.leaderState !== null) {
+      this.#followerState.raiseCompactionLimit(this.leaderState.compactionLimit);
+      this.recordTransfer(this.leaderState);
+      this.leaderState = null;
+      this.#reads.abortAll();
     }
     this.#role = role;
     this.#leader = leader;
-    this.candidacy.restart();
+    this.candidateState.resetElectionTimer();
   }
 
   /**
    * Tries to transfer leadership if the disk is full or stalled. A stalled replica that cannot start a transfer becomes
    * a follower immediately.
    */
-  #yieldIfUnfit(): void {
-    const { health } = this.candidacy;
-    if (health === 'full') this.leadership?.handOver('doubtful', health);
+  #stepDownIfUnhealthy(): void {
+    const { health } = this.candidateState;
+    if (health === 'full') this.leaderState?.transferLeadership('doubtful', health);
     if (health !== 'stalled' || this.#role === 'follower') return;
-    if (!this.leadership?.handOver('full', health)) this.#becomeFollower(this.term, 0);
+    if (!this.leaderState?.transferLeadership('full', health)) this.#becomeFollower(this.term, 0);
   }
 
   /** Transfers leadership once this leader's removal is committed, or steps down if no transfer can start. */
-  #leaveIfOut(): void {
-    const { leadership } = this;
-    if (leadership?.hasLeft === true && !leadership.handOver('full', this.candidacy.health))
+  #stepDownIfRemoved(): void {
+    const { leaderState } = this;
+    if (leaderState?.isRemoved === true && !leaderState.transferLeadership('full', this.candidateState.health))
       this.#becomeFollower(this.term, 0);
   }
 
   #enterTerm(term: number, vote: ReplicaId): void {
-    this.#ballot.enterTerm(term, vote);
-    this.#outbox.dropPromises();
-    this.#followership.enterTerm(term);
+    this.#hardState.enterTerm(term, vote);
+    this.#outbox.dropHeld();
+    this.#followerState.enterTerm(term);
   }
 
   // ---- Elections
 
   #onVoteRequest(m: VoteRequest): void {
     // Grant at most one vote per term, and only to a candidate whose log is up to date (Raft paper, §5.2 and §5.4.1).
-    const free = this.#ballot.isFreeFor(m.from, m.term, this.#leader);
-    const granted = free && this.candidacy.allowed && this.log.isCoveredBy(m.index, m.logTerm);
+    const canVote = this.#hardState.canVoteFor(m.from, m.term, this.#leader);
+    const granted = canVote && this.candidateState.votingEnabled && this.log.isUpToDate(m.index, m.logTerm);
     if (granted && m.type === 'preVote') {
       // A pre-vote grant is not binding, so it need not wait for the disk. It carries the candidate's term.
-      this.#outbox.post(voteReply(m, m.term, true));
-      if (this.#role === 'preCandidate' && this.candidacy.yieldsTo(m)) this.#becomeFollower(this.term, 0);
+      this.#outbox.sendNow(voteReply(m, m.term, true));
+      if (this.#role === 'preCandidate' && this.candidateState.yieldsTo(m)) this.#becomeFollower(this.term, 0);
       return;
     }
     if (granted) {
-      this.#ballot.voteFor(m.from);
+      this.#hardState.voteFor(m.from);
       // Reset the election timer, unless this is a duplicate request from a candidate that has since become leader.
       if (this.#leader === 0) this.#becomeFollower(this.term, 0);
     }
-    this.#outbox.promise(voteReply(m, this.term, granted));
+    this.#outbox.sendWhenDurable(voteReply(m, this.term, granted));
   }
 
   #countVote(from: ReplicaId, granted: boolean): void {
-    this.candidacy.record(from, granted);
+    this.candidateState.recordVote(from, granted);
     // The vote is recorded, but counted only once the term is durable (safety rule 1).
-    if (this.#role === 'candidate' && !this.#ballot.durable) return;
-    const { verdict } = this.candidacy;
-    if (verdict === 'lost') this.#becomeFollower(this.term, 0);
-    if (verdict !== 'won') return;
+    if (this.#role === 'candidate' && !this.#hardState.durable) return;
+    const { voteResult } = this.candidateState;
+    if (voteResult === 'lost') this.#becomeFollower(this.term, 0);
+    if (voteResult !== 'won') return;
     if (this.#role === 'preCandidate') this.#becomeCandidate(false);
     else this.#becomeLeader();
   }

@@ -1,12 +1,12 @@
 import type { ReadState } from './ready.js';
 
-interface Round {
+interface ReadRound {
   readonly round: number;
   readonly index: number;
   readonly contexts: readonly number[];
 }
 
-const NONE: readonly never[] = Object.freeze([]);
+const EMPTY: readonly never[] = Object.freeze([]);
 
 /**
  * The linearizable reads that are waiting for ReadIndex confirmation (Raft thesis, §6.4). If a quorum confirms the
@@ -15,11 +15,11 @@ const NONE: readonly never[] = Object.freeze([]);
  * All reads of one turn share a round. Round numbers are not reused, even in later terms, so a delayed reply cannot
  * confirm a newer round.
  */
-export class ReadOnly {
+export class ReadIndexQueue {
   #round = 0;
-  #asked: number[] = [];
-  #open: Round[] = []; // Oldest first.
-  #answered: ReadState[] = [];
+  #queued: number[] = [];
+  #pendingRounds: ReadRound[] = []; // Oldest first.
+  #confirmed: ReadState[] = [];
   #lost: number[] = [];
 
   /** The latest round number. Every append, heartbeat and snapshot message carries it. */
@@ -28,30 +28,30 @@ export class ReadOnly {
   }
 
   /** Whether any reads are waiting for a round to start. */
-  get asking(): boolean {
-    return this.#asked.length > 0;
+  get hasQueued(): boolean {
+    return this.#queued.length > 0;
   }
 
   /** Whether a round is waiting for a quorum. */
-  get isOpen(): boolean {
-    return this.#open.length > 0;
+  get hasPendingRound(): boolean {
+    return this.#pendingRounds.length > 0;
   }
 
   /** Whether there are confirmed or lost reads for the next Ready. */
-  get concluded(): boolean {
-    return this.#answered.length > 0 || this.#lost.length > 0;
+  get hasResults(): boolean {
+    return this.#confirmed.length > 0 || this.#lost.length > 0;
   }
 
-  ask(context: number): void {
-    this.#asked.push(context);
+  enqueue(context: number): void {
+    this.#queued.push(context);
   }
 
   /** Starts a round for all queued reads, with `index` as their read index. */
-  open(index: number): void {
-    if (this.#asked.length === 0) return;
+  startRound(index: number): void {
+    if (this.#queued.length === 0) return;
     this.#round += 1;
-    this.#open.push({ round: this.#round, index, contexts: this.#asked });
-    this.#asked = [];
+    this.#pendingRounds.push({ round: this.#round, index, contexts: this.#queued });
+    this.#queued = [];
   }
 
   /**
@@ -60,33 +60,33 @@ export class ReadOnly {
    */
   confirm(round: number): boolean {
     let count = 0;
-    for (const open of this.#open) {
-      if (open.round > round) break;
-      for (const context of open.contexts) this.#answered.push({ context, index: open.index });
+    for (const pending of this.#pendingRounds) {
+      if (pending.round > round) break;
+      for (const context of pending.contexts) this.#confirmed.push({ context, index: pending.index });
       count += 1;
     }
-    if (count > 0) this.#open.splice(0, count);
+    if (count > 0) this.#pendingRounds.splice(0, count);
     return count > 0;
   }
 
   /** Marks all unconfirmed reads as lost. Called when the replica stops being the leader. */
-  lose(): void {
-    for (const open of this.#open) this.#lost.push(...open.contexts);
-    this.#lost.push(...this.#asked);
+  abortAll(): void {
+    for (const pending of this.#pendingRounds) this.#lost.push(...pending.contexts);
+    this.#lost.push(...this.#queued);
     // Confirmed reads remain valid, because this replica was the leader when the quorum confirmed them.
-    this.#open = [];
-    this.#asked = [];
+    this.#pendingRounds = [];
+    this.#queued = [];
   }
 
-  takeAnswered(): readonly ReadState[] {
-    if (this.#answered.length === 0) return NONE;
-    const answered = this.#answered;
-    this.#answered = [];
-    return answered;
+  takeConfirmed(): readonly ReadState[] {
+    if (this.#confirmed.length === 0) return EMPTY;
+    const confirmed = this.#confirmed;
+    this.#confirmed = [];
+    return confirmed;
   }
 
   takeLost(): readonly number[] {
-    if (this.#lost.length === 0) return NONE;
+    if (this.#lost.length === 0) return EMPTY;
     const lost = this.#lost;
     this.#lost = [];
     return lost;

@@ -6,7 +6,7 @@ import type { Entry, HardState, Message, ReplicaId } from './messages.js';
  * `epoch` is the log epoch. It lets the core ignore a notification for entries that have since been overwritten (the
  * ABA problem).
  */
-export interface Persist {
+export interface PersistMarker {
   readonly epoch: number;
   /** The term and vote at the time of the Ready. */
   readonly term: number;
@@ -23,7 +23,7 @@ export interface ReadState {
 }
 
 /** The index and term of the last entry that a snapshot covers. */
-export interface SnapshotPoint {
+export interface SnapshotPosition {
   readonly index: number;
   readonly term: number;
 }
@@ -37,9 +37,9 @@ export interface Ready {
   /**
    * A new leader's no-op entry, which is also in `append`. The caller must encode its record. Null if there is none.
    */
-  readonly blank: Entry | null;
+  readonly noopEntry: Entry | null;
   /** The marker to pass to `onDurable` once `hardState` and `append` are on disk. Null if there is nothing to write. */
-  readonly persist: Persist | null;
+  readonly persist: PersistMarker | null;
   /** Messages that may be sent without waiting for any write. */
   readonly sendNow: readonly Message[];
   /** Messages that may be sent only after the writes of this Ready and all earlier ones are durable. */
@@ -60,9 +60,9 @@ export interface Ready {
    * log, and then call `onInstalled`; or call `onInstallFailed` if it changed nothing. It must not apply further
    * entries until then.
    */
-  readonly install: SnapshotPoint | null;
+  readonly install: SnapshotPosition | null;
 }
 
 export type Role = 'follower' | 'preCandidate' | 'candidate' | 'leader';
 
-export type Proposed = { readonly index: number } | { readonly refused: 'not-leader' | 'uncommitted-limit' };
+export type ProposeResult = { readonly index: number } | { readonly rejected: 'not-leader' | 'uncommitted-limit' };

@@ -1,24 +1,24 @@
 import type { Append, Heartbeat, Message, ReplicaId, SnapshotMessage } from './messages.js';
-import type { Pace } from './pacing.js';
+import type { CatchUpLimiter } from './pacing.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
-import type { ReadOnly } from './read-only.js';
-import type { SnapshotPoint } from './ready.js';
+import type { ReadIndexQueue } from './read-only.js';
+import type { SnapshotPosition } from './ready.js';
 
 /** Builds a leader's append, snapshot and heartbeat messages from each follower's progress. */
-export class Telling {
+export class ReplicationSender {
   readonly #id: ReplicaId;
   readonly #term: number;
   readonly #log: RaftLog;
-  readonly #reads: ReadOnly;
-  readonly #pace: Pace;
+  readonly #reads: ReadIndexQueue;
+  readonly #catchUpLimiter: CatchUpLimiter;
 
-  constructor(id: ReplicaId, term: number, log: RaftLog, reads: ReadOnly, pace: Pace) {
+  constructor(id: ReplicaId, term: number, log: RaftLog, reads: ReadIndexQueue, catchUpLimiter: CatchUpLimiter) {
     this.#id = id;
     this.#term = term;
     this.#log = log;
     this.#reads = reads;
-    this.#pace = pace;
+    this.#catchUpLimiter = catchUpLimiter;
   }
 
   /**
@@ -26,49 +26,49 @@ export class Telling {
    *
    * @param compactionLimit - See `LeaderState.compactionLimit`.
    */
-  tell(follower: Progress, truncatable: number, send: (m: Message) => void): boolean {
+  sendTo(follower: Progress, compactionLimit: number, send: (m: Message) => void): boolean {
     const log = this.#log;
-    if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.lack();
-    const needsSnapshot = follower.takeNeed();
-    const offered = follower.takeOffer();
-    if (offered !== null) send(this.#snapshot(follower, truncatable, offered));
-    while (follower.wants(log.last)) {
-      const bytesMax = this.#pace.admits(follower);
+    if (follower.state !== 'snapshot' && follower.next - 1 < log.compacted) follower.becomeSnapshot();
+    const needsSnapshot = follower.takeSnapshotRequest();
+    const snapshot = follower.takeSnapshotToSend();
+    if (snapshot !== null) send(this.#buildSnapshot(follower, compactionLimit, snapshot));
+    while (follower.shouldSendAppend(log.last)) {
+      const bytesMax = this.#catchUpLimiter.allowedBytes(follower);
       if (bytesMax === 0) break;
-      send(this.#append(follower, truncatable, bytesMax));
+      send(this.#buildAppend(follower, compactionLimit, bytesMax));
     }
-    const missesRound = this.#reads.round > follower.toldRound;
-    if (follower.heartbeatDue || missesRound || follower.missesCommit(log.commit)) {
-      if (follower.heartbeatDue) follower.heartbeatLeft();
-      send(this.#heartbeat(follower, truncatable));
+    const needsRound = this.#reads.round > follower.sentRound;
+    if (follower.heartbeatDue || needsRound || follower.needsCommitUpdate(log.commit)) {
+      if (follower.heartbeatDue) follower.onHeartbeatSent();
+      send(this.#buildHeartbeat(follower, compactionLimit));
     }
     return needsSnapshot;
   }
 
-  #append(follower: Progress, truncatable: number, bytesMax: number): Append {
+  #buildAppend(follower: Progress, compactionLimit: number, bytesMax: number): Append {
     const index = follower.next - 1;
-    const last = follower.asksOnly ? index : this.#log.fit(index, bytesMax);
+    const last = follower.sendsEmptyAppend ? index : this.#log.lastIndexWithin(index, bytesMax);
     const logTerm = this.#log.termAt(index);
     const bytes = this.#log.bytesBetween(index, last);
-    this.#pace.sent(follower, index, bytes);
-    follower.sent(last, bytes);
-    const { from, to, term, session, commit, round } = this.#heartbeat(follower, truncatable);
-    return { type: 'append', from, to, term, session, commit, truncatable, round, index, logTerm, entries: [], last };
+    this.#catchUpLimiter.onSent(follower, index, bytes);
+    follower.onAppendSent(last, bytes);
+    const { from, to, term, session, commit, round } = this.#buildHeartbeat(follower, compactionLimit);
+    return { type: 'append', from, to, term, session, commit, compactionLimit, round, index, logTerm, entries: [], last };
   }
 
-  #snapshot(follower: Progress, truncatable: number, point: SnapshotPoint): SnapshotMessage {
-    const { from, to, term, session, commit, round } = this.#heartbeat(follower, truncatable);
-    const { index, term: logTerm } = point;
-    return { type: 'snapshot', from, to, term, session, commit, truncatable, round, index, logTerm };
+  #buildSnapshot(follower: Progress, compactionLimit: number, snapshot: SnapshotPosition): SnapshotMessage {
+    const { from, to, term, session, commit, round } = this.#buildHeartbeat(follower, compactionLimit);
+    const { index, term: logTerm } = snapshot;
+    return { type: 'snapshot', from, to, term, session, commit, compactionLimit, round, index, logTerm };
   }
 
   /** Builds a heartbeat, whose fields the other messages reuse, and records its commit index and round as sent. */
-  #heartbeat(follower: Progress, truncatable: number): Heartbeat {
+  #buildHeartbeat(follower: Progress, compactionLimit: number): Heartbeat {
     const { commit } = this.#log;
     const { round } = this.#reads;
     const { id: to, session } = follower;
-    follower.toldCommit(commit);
-    follower.toldRound = round;
-    return { type: 'heartbeat', from: this.#id, to, term: this.#term, session, commit, truncatable, round };
+    follower.onCommitSent(commit);
+    follower.sentRound = round;
+    return { type: 'heartbeat', from: this.#id, to, term: this.#term, session, commit, compactionLimit, round };
   }
 }

@@ -1,10 +1,10 @@
-import type { Followers } from './followers.js';
+import type { ProgressTracker } from './followers.js';
 import type { Progress } from './progress.js';
 import type { RaftLog } from './raft-log.js';
-import type { ReadOnly } from './read-only.js';
+import type { ReadIndexQueue } from './read-only.js';
 
 /** Entries are no longer deferred once they reach this size, which justifies a message, a wake-up and an fsync. */
-const WORTH_BYTES = 64 * 1024;
+const DEFERRED_BYTES_MAX = 64 * 1024;
 
 // SAFETY: thrifty replication (Moraru, Andersen and Kaminsky, 2013) delays messages to some followers.
 // Claim:   it affects only when messages are sent, and delays no request beyond the next call to `flushDeferred`.
@@ -19,15 +19,15 @@ const WORTH_BYTES = 64 * 1024;
  * immediately. The others later receive many entries in one append, or many read rounds in one heartbeat. This saves
  * them most wake-ups and fsyncs, and reduces the number of messages that the leader sends.
  */
-export class Thrift {
+export class ThriftyReplication {
   /** Whether messages to some follower are currently deferred. */
-  withholds = false;
+  hasDeferred = false;
   readonly #log: RaftLog;
-  readonly #reads: ReadOnly;
-  readonly #followers: Followers;
-  #isReleased = false;
+  readonly #reads: ReadIndexQueue;
+  readonly #followers: ProgressTracker;
+  #flushRequested = false;
 
-  constructor(log: RaftLog, reads: ReadOnly, followers: Followers) {
+  constructor(log: RaftLog, reads: ReadIndexQueue, followers: ProgressTracker) {
     this.#log = log;
     this.#reads = reads;
     this.#followers = followers;
@@ -36,48 +36,48 @@ export class Thrift {
   /** Called when `index` is committed. The followers in that quorum are preferred for both entries and read rounds. */
   onCommitted(index: number): void {
     for (const follower of this.#followers) {
-      follower.isSparedEntries = follower.match < index;
-      follower.isSparedRounds = follower.isSparedEntries;
+      follower.deferEntries = follower.match < index;
+      follower.deferRounds = follower.deferEntries;
     }
   }
 
   /** Called when a quorum has echoed `round`. */
   onConfirmed(round: number): void {
-    for (const follower of this.#followers) follower.isSparedRounds = follower.ackedRound < round;
+    for (const follower of this.#followers) follower.deferRounds = follower.ackedRound < round;
   }
 
   /** Stops deferring until the next quorum shows which followers are currently the fastest. */
-  reopen(): void {
+  resetDeferrals(): void {
     for (const follower of this.#followers) {
-      follower.isSparedEntries = false;
-      follower.isSparedRounds = false;
+      follower.deferEntries = false;
+      follower.deferRounds = false;
     }
   }
 
   /** Disables deferral for the next Ready. */
-  release(): void {
-    this.#isReleased = true;
+  requestFlush(): void {
+    this.#flushRequested = true;
   }
 
   /** Called before the leader builds the messages of a Ready. Returns whether deferral is allowed. */
-  begin(): boolean {
-    const isReleased = this.#isReleased;
-    this.#isReleased = false;
-    this.withholds = false;
-    return !isReleased;
+  beginSend(): boolean {
+    const flushRequested = this.#flushRequested;
+    this.#flushRequested = false;
+    this.hasDeferred = false;
+    return !flushRequested;
   }
 
   /** Returns true, and sets `hasDeferred`, if the follower has pending messages and all of them can wait. */
-  spares(follower: Progress): boolean {
+  tryDefer(follower: Progress): boolean {
     const { last, compacted } = this.#log;
-    const told = follower.next - 1;
-    const lacksEntries = told < last;
-    const lacksRound = follower.toldRound < this.#reads.round;
-    if (!lacksEntries && !lacksRound) return false;
-    if ((lacksEntries && !follower.isSparedEntries) || (lacksRound && !follower.isSparedRounds)) return false;
-    if (follower.state !== 'replicate' || follower.heartbeatDue || follower.nudged) return false;
-    if (told < compacted || this.#log.bytesBetween(told, last) >= WORTH_BYTES) return false;
-    this.withholds = true;
+    const lastSent = follower.next - 1;
+    const hasUnsentEntries = lastSent < last;
+    const hasUnsentRound = follower.sentRound < this.#reads.round;
+    if (!hasUnsentEntries && !hasUnsentRound) return false;
+    if ((hasUnsentEntries && !follower.deferEntries) || (hasUnsentRound && !follower.deferRounds)) return false;
+    if (follower.state !== 'replicate' || follower.heartbeatDue || follower.lossSuspected) return false;
+    if (lastSent < compacted || this.#log.bytesBetween(lastSent, last) >= DEFERRED_BYTES_MAX) return false;
+    this.hasDeferred = true;
     return true;
   }
 }

@@ -17,70 +17,70 @@ import type { RaftLog } from './raft-log.js';
 // If the transferee does not take over within an election timeout, the leader aborts the transfer and resumes. Because
 // each attempt delays requests, the backoff doubles after every failure.
 /** The maximum backoff, as a multiple of the transfer timeout. */
-const REST_MAX = 32;
+const BACKOFF_TIMEOUTS_MAX = 32;
 
 /** The state of a leader's transfer attempts: the transferee, the timeout and the retry backoff. */
-export class Transfer {
-  readonly #ticks: number;
-  #rest: number; // The wait after the last failed attempt.
-  #to: ReplicaId = 0;
-  #tried: ReplicaId = 0;
-  #hurry = false;
+export class LeadershipTransfer {
+  readonly #timeoutTicks: number;
+  #backoffTicks: number; // The wait after the last failed attempt.
+  #transferee: ReplicaId = 0;
+  #lastFailedTransferee: ReplicaId = 0;
+  #diskStalled = false;
   #elapsed = 0; // Ticks since the last attempt started or was aborted.
-  #callDue = false;
-  #called = false;
+  #timeoutNowDue = false;
+  #sentTimeoutNow = false;
 
   /** @param timeoutTicks - The time limit of one attempt, and also the backoff after the first failure. */
-  constructor(ticks: number) {
-    this.#ticks = ticks;
-    this.#rest = ticks / 2;
-    this.#elapsed = ticks;
+  constructor(timeoutTicks: number) {
+    this.#timeoutTicks = timeoutTicks;
+    this.#backoffTicks = timeoutTicks / 2;
+    this.#elapsed = timeoutTicks;
   }
 
   /** The target of the transfer in progress, or zero if there is none. */
-  get to(): ReplicaId {
-    return this.#to;
+  get transferee(): ReplicaId {
+    return this.#transferee;
   }
 
-  get called(): boolean {
-    return this.#called;
+  get sentTimeoutNow(): boolean {
+    return this.#sentTimeoutNow;
   }
 
-  get rested(): boolean {
-    return this.#elapsed >= this.#rest;
+  get backoffElapsed(): boolean {
+    return this.#elapsed >= this.#backoffTicks;
   }
 
   /** @param diskStalled - If true, the transfer does not wait for entries to become durable on the leader. */
-  begin(to: ReplicaId, hurry: boolean): void {
-    this.#to = to;
-    this.#hurry = hurry;
+  begin(transferee: ReplicaId, diskStalled: boolean): void {
+    this.#transferee = transferee;
+    this.#diskStalled = diskStalled;
     this.#elapsed = 0;
-    this.#called = false;
-    this.#callDue = true;
+    this.#sentTimeoutNow = false;
+    this.#timeoutNowDue = true;
   }
 
   /** Ends a failed attempt, and doubles the backoff. */
-  giveUp(): void {
-    this.#tried = this.#to;
-    this.#to = 0;
-    this.#called = false;
+  abort(): void {
+    this.#lastFailedTransferee = this.#transferee;
+    this.#transferee = 0;
+    this.#sentTimeoutNow = false;
     this.#elapsed = 0;
-    this.#rest = Math.min(2 * this.#rest, REST_MAX * this.#ticks);
+    this.#backoffTicks = Math.min(2 * this.#backoffTicks, BACKOFF_TIMEOUTS_MAX * this.#timeoutTicks);
   }
 
   tick(): void {
     this.#elapsed += 1;
-    this.#callDue = true; // Resend `timeoutNow` on every tick, in case it was lost.
-    if (this.#to !== 0 && this.#elapsed >= this.#ticks) this.giveUp();
+    this.#timeoutNowDue = true; // Resend `timeoutNow` on every tick, in case it was lost.
+    if (this.#transferee !== 0 && this.#elapsed >= this.#timeoutTicks) this.abort();
   }
 
   /** Returns whether `timeoutNow` should be sent now, and if so records it as sent. True at most once per tick. */
-  takeCall(successor: Progress, log: RaftLog): boolean {
-    if (!this.#callDue || successor.match < log.last) return false;
-    const patient = !this.#hurry && 2 * this.#elapsed < this.#ticks;
-    if (Math.min(log.commit, patient ? log.durable : log.last) < log.last) return false;
-    this.#callDue = false;
-    this.#called = true;
+  takeTimeoutNow(transferee: Progress, log: RaftLog): boolean {
+    if (!this.#timeoutNowDue || transferee.match < log.last) return false;
+    const waitForLocalDisk = !this.#diskStalled && 2 * this.#elapsed < this.#timeoutTicks;
+    if (Math.min(log.commit, waitForLocalDisk ? log.durable : log.last) < log.last) return false;
+    this.#timeoutNowDue = false;
+    this.#sentTimeoutNow = true;
     return true;
   }
 
@@ -90,18 +90,18 @@ export class Transfer {
    *
    * @param minHealth - The worst health that the transferee may have.
    */
-  choose(followers: Iterable<Progress>, worst: Health, keepsUp: (follower: Progress) => boolean): ReplicaId {
+  choose(followers: Iterable<Progress>, minHealth: Health, isEligible: (follower: Progress) => boolean): ReplicaId {
     let best: Progress | null = null;
     for (const follower of followers) {
-      if (HEALTH.indexOf(follower.health) > HEALTH.indexOf(worst) || !keepsUp(follower)) continue;
+      if (HEALTH.indexOf(follower.health) > HEALTH.indexOf(minHealth) || !isEligible(follower)) continue;
       if (best === null || this.#isBetter(follower, best)) best = follower;
     }
     return best?.id ?? 0;
   }
 
   #isBetter(a: Progress, b: Progress): boolean {
-    if (a.id === this.#tried || b.id === this.#tried) return b.id === this.#tried;
-    const fitter = HEALTH.indexOf(b.health) - HEALTH.indexOf(a.health);
-    return fitter === 0 ? a.match > b.match : fitter > 0;
+    if (a.id === this.#lastFailedTransferee || b.id === this.#lastFailedTransferee) return b.id === this.#lastFailedTransferee;
+    const healthAdvantage = HEALTH.indexOf(b.health) - HEALTH.indexOf(a.health);
+    return healthAdvantage === 0 ? a.match > b.match : healthAdvantage > 0;
   }
 }

@@ -45,10 +45,10 @@ const FRAME_BYTES_MAX = 40;
 const TAIL_BYTES = 64;
 const FORWARD = { request: 1, deadlineMs: 2 };
 const OFFER = { transfer: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunks: 6, bytes: 7 };
-const SAID = { from: 1, to: 2, term: 3, session: 4, commit: 5, truncatable: 1, round: 6, index: 7, logTerm: 2 };
+const SAID = { from: 1, to: 2, term: 3, session: 4, commit: 5, compactionLimit: 1, round: 6, index: 7, logTerm: 2 };
 const APPEND: Message = { ...SAID, type: 'append', entries: [], last: 8 };
 const OTHERS: Message[] = [
-  { ...SAID, type: 'vote', handedOver: true },
+  { ...SAID, type: 'vote', isTransfer: true },
   { ...SAID, type: 'snapshot' },
 ];
 const WORDS: ControlMessage[] = [

@@ -115,7 +115,7 @@ test('a cross-shard snapshot is retried if a leader writes after its pin during 
   await store.pass(10);
   deafen(store, 1);
   const group = groupAt(store.sim, 2, shard);
-  assert.ok(group?.raft.handOverTo(replicaOnNode(group.conf, 1)));
+  assert.ok(group?.raft.transferLeadershipTo(replicaOnNode(group.conf, 1)));
   group?.schedule();
   await store.wait(put);
   await store.wait(kv.put('3', 'effect'));

@@ -126,8 +126,8 @@ export const strand: Fault = (stage) => {
 /** Starts a leadership transfer, and sometimes crashes the leader or isolates one of the two nodes during it. */
 export const handOver: Fault = (stage) => {
   const leader = newestLeader(stage, META_GROUP);
-  if (leader?.raft?.handOver() !== true) return null;
-  const to = leader.raft.successor;
+  if (leader?.raft?.transferLeadership() !== true) return null;
+  const to = leader.raft.transferee;
   leader.host?.requestTurn();
   const { chance, options } = stage;
   const soon = options.latencyMs * chance.between(0, 6);

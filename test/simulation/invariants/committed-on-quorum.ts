@@ -52,7 +52,7 @@ export class CommittedOnQuorum implements Invariant {
   #isEnough({ raft }: Holding, holders: readonly number[]): boolean {
     const conf = raft?.conf;
     if (conf !== undefined && conf !== this.#confs.at(-1)) this.#confs.push(conf);
-    return this.#confs.slice(-CONFS_MAX).some((each) => each.verdict((id) => holders.includes(id)) === 'won');
+    return this.#confs.slice(-CONFS_MAX).some((each) => each.voteResult((id) => holders.includes(id)) === 'won');
   }
 
   #checkNew(holding: Holding, entry: Head): void {

@@ -12,7 +12,7 @@ export class LogUsage {
 
 /** The inputs of the log retention policy for one replica. */
 export interface RetentionInput {
-  readonly raft: Pick<RaftNode, 'truncatable' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'startOfLast'>;
+  readonly raft: Pick<RaftNode, 'compactionLimit' | 'firstIndex' | 'lastIndex' | 'logBytes' | 'suffixStart'>;
   readonly total: Pick<LogUsage, 'groupCount' | 'bytes' | 'entries'>;
   readonly limits: Pick<NodeLimits, 'maxLogBytes' | 'maxLogEntries' | 'trailingLogBytes'>;
   /** The last applied index that the store has flushed to disk. */
@@ -39,16 +39,16 @@ export interface RetentionInput {
  * Tested:  test/host/log-keeping.test.ts, test/kv/snapshots.test.ts, test/scenarios/shards/space.test.ts
  */
 export function compactionIndex({ raft, total, limits, flushed, retainAfterIndex, logLimitFactor, requested }: RetentionInput): number {
-  const { truncatable, lastIndex, logBytes } = raft;
+  const { compactionLimit, lastIndex, logBytes } = raft;
   const { maxLogBytes, maxLogEntries, trailingLogBytes } = limits;
   const entries = lastIndex - raft.firstIndex + 1;
-  let target = truncatable;
+  let target = compactionLimit;
   if (requested || exceedsLogLimits(total.bytes, total.entries, limits)) {
     // Keep at most half of the limit, so that the next compaction is not due immediately.
     const bytes = maxLogBytes < 0 ? trailingLogBytes : Math.min(trailingLogBytes, Math.floor(maxLogBytes / 2));
     const byEntries =
       maxLogEntries < 0 ? 0 : lastIndex - groupShare(maxLogEntries / 2, entries, total.entries, total.groupCount);
-    target = Math.max(target, raft.startOfLast(groupShare(bytes, logBytes, total.bytes, total.groupCount)), byEntries);
+    target = Math.max(target, raft.suffixStart(groupShare(bytes, logBytes, total.bytes, total.groupCount)), byEntries);
   }
   const exceedsExtendedLimit = exceeds(total.bytes, logLimitFactor * maxLogBytes) || exceeds(total.entries, logLimitFactor * maxLogEntries);
   if (!exceedsExtendedLimit) target = Math.min(target, retainAfterIndex);

@@ -58,7 +58,7 @@ export class LeaderEntries {
     if (next === null) return;
     const record = proposals.internalRecord(next.payload);
     const proposed = raft.proposeConf(sizeOf(record), next.configuration);
-    if ('refused' in proposed) return;
+    if ('rejected' in proposed) return;
     this.#confEntries.onProposed(proposed.index);
     this.#seal(proposed.index, RECORD_KINDS.conf, record);
   }
@@ -74,7 +74,7 @@ export class LeaderEntries {
     const conf = encodeGroupConf(childConf(this.#membership.conf, this.#group.id, origin));
     const record = proposals.internalRecord(encodeSplit({ group: id, key, conf }));
     const proposed = raft.propose(sizeOf(record));
-    if ('refused' in proposed) return 'too many log entries are waiting for a quorum';
+    if ('rejected' in proposed) return 'too many log entries are waiting for a quorum';
     this.#seal(proposed.index, RECORD_KINDS.split, record);
     splits.onSplitAppended(proposed.index);
     return '';

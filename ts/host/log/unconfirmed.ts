@@ -1,11 +1,11 @@
 import type { Message } from '../../raft/messages.js';
-import type { Persist } from '../../raft/ready.js';
+import type { PersistMarker } from '../../raft/ready.js';
 
 /** A WAL write, with what to report to the Raft core and what to send once it is durable. */
 export interface PendingWrite {
   readonly walSeq: number;
   /** Null if this item writes nothing, and its messages only wait for earlier writes. */
-  readonly persist: Persist | null;
+  readonly persist: PersistMarker | null;
   readonly messages: readonly Message[];
   readonly submittedAt: number;
 }

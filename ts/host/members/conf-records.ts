@@ -112,13 +112,13 @@ export class ConfEntries {
   nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
     if (!mayChange || this.#mustWait(raft)) return null;
     const { membership, changes, levelMaxOf } = this.#options;
-    const leaveJoint = raft.endChange();
+    const leaveJoint = raft.endConfChange();
     if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
-    const mayBegin = (conf: GroupConf) => typeof raft.beginChange(confStateOf(conf)) !== 'string';
+    const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
     // Publishing comes first, because no node can join until the directory ids of the initial cluster are recorded.
     const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#view, mayBegin);
     if (wanted === null) return null;
-    const configuration = raft.beginChange(confStateOf(wanted));
+    const configuration = raft.beginConfChange(confStateOf(wanted));
     return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
   }
 
@@ -135,8 +135,8 @@ export class ConfEntries {
    * Returns true unless this replica is the leader, is not transferring leadership, and has no uncommitted no-op or
    * configuration.
    */
-  #mustWait({ role, successor, commit }: RaftNode): boolean {
-    return role !== 'leader' || successor !== 0 || commit < this.#barrierIndex || this.#pending.length > 0;
+  #mustWait({ role, transferee, commit }: RaftNode): boolean {
+    return role !== 'leader' || transferee !== 0 || commit < this.#barrierIndex || this.#pending.length > 0;
   }
 
   onProposed(index: number): void {

@@ -107,14 +107,14 @@ export class LogRepair {
         return false;
       case 'asking':
         if (!(this.#damage?.known === false ? this.#recoveryQuorum.allResponded : this.#recoveryQuorum.quorumResponded)) return false;
-        raft.mayCampaign(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
+        raft.setVotingEnabled(false, Math.max(this.#damage?.maybeTerm ?? 0, this.#recoveryQuorum.highestTerm));
         this.#startCommit = raft.commit;
         this.#hasFreshConf = false;
         this.#phase = 'filling';
         return true;
       case 'filling':
         if (!this.#hasFreshConf || !this.#hasCaughtUp(raft)) return false;
-        raft.mayCampaign(true);
+        raft.setVotingEnabled(true);
         this.#phase = 'noting';
         return true;
       case 'noting':

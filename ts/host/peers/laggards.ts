@@ -1,6 +1,6 @@
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import { pacedBytesOf } from '../../raft/pacing.js';
+import { catchUpAppendBytes } from '../../raft/pacing.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 
 /**
@@ -11,7 +11,7 @@ export class LaggingFollowers {
   readonly #lagBytesMin: number;
 
   constructor(appendBytesMax: number) {
-    this.#lagBytesMin = pacedBytesOf(appendBytesMax);
+    this.#lagBytesMin = catchUpAppendBytes(appendBytesMax);
   }
 
   /** Returns the count for the node that hosts `replica`, and at least 1. */
@@ -24,9 +24,9 @@ export class LaggingFollowers {
   }
 
   #add(leader: RaftNode): void {
-    const recentIndex = Math.min(leader.commit, leader.startOfLast(this.#lagBytesMin));
-    for (const member of [...leader.conf.electors, ...leader.conf.learners]) {
-      if (member === leader.id || leader.isHeldBy(member, recentIndex) || leader.wantsSnapshot(member)) continue;
+    const recentIndex = Math.min(leader.commit, leader.suffixStart(this.#lagBytesMin));
+    for (const member of [...leader.conf.allVoters, ...leader.conf.learners]) {
+      if (member === leader.id || leader.hasAcknowledged(member, recentIndex) || leader.needsSnapshot(member)) continue;
       this.#groupCountByNode.set(nodeOf(member), (this.#groupCountByNode.get(nodeOf(member)) ?? 0) + 1);
     }
   }

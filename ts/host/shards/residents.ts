@@ -205,8 +205,8 @@ export class ReplicaLifecycle<Waiter> {
     for (const { group } of activeReplicas) {
       const shard = this.#shards.get(group.id);
       if (shard === undefined) continue;
-      const { role, successor } = group.raft;
-      if (shard.members.isRemoved && role !== 'leader' && successor === 0) this.#remove(shard);
+      const { role, transferee } = group.raft;
+      if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
       else this.#checkMembership(shard);
     }
   }
@@ -237,7 +237,7 @@ export class ReplicaLifecycle<Waiter> {
     const range = this.#options.storage.stateMachine.keyRange(group);
     const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
     if ((raft.role !== 'leader' && !isLeaderlessChild) || replica === 0 || range === null) return;
-    const isVoter = raft.conf.decides(replica);
+    const isVoter = raft.conf.isVoter(replica);
     if (!isVoter) localReplica.onPeerLostLog(node);
     const bytes = Buffer.from(encodeGroupConf(conf)).toString('base64');
     const start = toLatin1(range.start);
@@ -307,7 +307,7 @@ export class ReplicaLifecycle<Waiter> {
       confForSnapshot: (saved) => saved,
       onSnapshotConfSaved: (snapshotIndex, saved) => members.adoptSnapshotConf(saved, snapshotIndex),
     });
-    localReplica.group.raft.mayCampaign(this.#options.isParticipating());
+    localReplica.group.raft.setVotingEnabled(this.#options.isParticipating());
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
     this.#options.onReplicaAdded(localReplica);

@@ -179,7 +179,7 @@ export class Quiescence<Waiter> {
     const pendingNodes = new Set(peers.filter((peer) => this.#options.isConnected(peer)));
     const isReachable = (id: number): boolean => id === raft.id || pendingNodes.has(nodeOf(id));
     // Without a reachable quorum, stay active so that check-quorum makes the leader step down.
-    if (raft.conf.verdict(isReachable) !== 'won') return;
+    if (raft.conf.voteResult(isReachable) !== 'won') return;
     this.#requests.set(replica, { index, term, pendingNodes });
     for (const peer of pendingNodes) this.#options.controlMessages.send(peer, { type: 'rest', group, term, index });
     if (pendingNodes.size === 0) this.#quiesce(replica);

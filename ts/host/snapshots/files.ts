@@ -1,8 +1,8 @@
 import type { EraftError } from '../../base/errors.js';
-import type { SnapshotPoint } from '../../raft/ready.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
 
 /** The description of a snapshot that the sender offers before the transfer. */
-export interface OfferedSnapshot extends SnapshotPoint {
+export interface OfferedSnapshot extends SnapshotPosition {
   /** 32 random hexadecimal digits that identify the snapshot. */
   readonly id: string;
   /** The number of chunks, including the header and the trailer. */
@@ -59,5 +59,5 @@ export interface SnapshotFiles {
   /**
    * Replaces the state machine and the log with a complete snapshot, and saves `conf` with it. Safe against crashes.
    */
-  install(point: SnapshotPoint, conf: Uint8Array, done: Callback<true>): void;
+  install(point: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void;
 }

@@ -1,5 +1,5 @@
 import { EraftError, errorCodeOf } from '../../base/errors.js';
-import type { SnapshotPoint } from '../../raft/ready.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../tags.js';
 import type { OfferedSnapshot, Callback, SnapshotFiles, SnapshotInfo } from './files.js';
@@ -66,7 +66,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     this.#store.receiveChunk(this.#group, chunk, bytes, 0, bytes.length, this.#register(done, readU32));
   }
 
-  install({ index, term }: SnapshotPoint, conf: Uint8Array, done: Callback<true>): void {
+  install({ index, term }: SnapshotPosition, conf: Uint8Array, done: Callback<true>): void {
     const tag = this.#register(done, () => true as const);
     this.#store.install(this.#group, index, term, tag, { index, bytes: conf });
   }

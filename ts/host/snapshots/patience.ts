@@ -53,10 +53,10 @@ export class SnapshotLogRetention {
   }
 
   /** Stops tracking followers that have left the group, or that are within `trailingLogBytes` of the end of the log. */
-  update(raft: Pick<RaftNode, 'role' | 'progress' | 'startOfLast'>, trailingLogBytes: number): void {
+  update(raft: Pick<RaftNode, 'role' | 'progress' | 'suffixStart'>, trailingLogBytes: number): void {
     if (this.#followers.size === 0) return;
     if (raft.role !== 'leader') this.#followers.clear();
-    const caughtUpIndex = raft.startOfLast(trailingLogBytes);
+    const caughtUpIndex = raft.suffixStart(trailingLogBytes);
     const progress = raft.progress();
     for (const id of this.#followers.keys()) if (!progress.some((member) => member.id === id)) this.#followers.delete(id);
     for (const { id, match } of progress) {

@@ -5,7 +5,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import { encodeSnapshotAck, type SnapshotChunk, type SnapshotOffer } from '../../proto/snapshot-frames.js';
 import type { SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { SnapshotPoint } from '../../raft/ready.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
 import type { SnapshotTraffic } from './traffic.js';
@@ -102,7 +102,7 @@ export class SnapshotReceiver {
   }
 
   /** Returns the complete local snapshot at the given index and term, or null if there is none. */
-  findComplete({ index, term }: SnapshotPoint): SnapshotInfo | null {
+  findComplete({ index, term }: SnapshotPosition): SnapshotInfo | null {
     for (const info of [this.#pinned, this.#options.files.latest()]) {
       if (info !== null && info.index === index && info.term === term) return info;
     }

@@ -25,7 +25,7 @@ export interface SnapshotSenderOptions {
   readonly group: number;
   readonly raft: Pick<
     RaftNode,
-    'term' | 'role' | 'firstIndex' | 'progress' | 'startOfLast' | 'wantsSnapshot' | 'offerSnapshot' | 'snapshotFailed'
+    'term' | 'role' | 'firstIndex' | 'progress' | 'suffixStart' | 'needsSnapshot' | 'offerSnapshot' | 'onSnapshotFailed'
   >;
   readonly files: SnapshotFiles;
   readonly network: Network;
@@ -157,7 +157,7 @@ export class SnapshotSender {
     this.logRetention.update(this.#options.raft, this.#options.limits.trailingLogBytes);
     if (this.#transfers.size === 0) return;
     for (const transfer of [...this.#transfers.values()]) {
-      if (!this.#options.raft.wantsSnapshot(transfer.to)) this.#end(transfer);
+      if (!this.#options.raft.needsSnapshot(transfer.to)) this.#end(transfer);
       else this.#advance(transfer);
     }
   }
@@ -189,7 +189,7 @@ export class SnapshotSender {
     // which would then conclude that it is not a member.
     if (latest === null || latest.index < Math.max(raft.firstIndex - 1, this.#options.confIndex())) {
       this.#unpin(transfer);
-      this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.startOfLast(limits.trailingLogBytes));
+      this.logRetention.onAwaitingSnapshot(transfer.to, latest?.index ?? 0, raft.suffixStart(limits.trailingLogBytes));
       requestSnapshot();
       return;
     }
@@ -262,7 +262,7 @@ export class SnapshotSender {
     this.#end(transfer);
     this.#retryAt.set(transfer.to, this.#options.clock.now() + RETRY_MS);
     this.#options.logger.warn('a snapshot transfer failed', { ...this.#logFields(transfer.to), reason });
-    this.#options.raft.snapshotFailed(transfer.to);
+    this.#options.raft.onSnapshotFailed(transfer.to);
   }
 
   #logFields(to: ReplicaId): Readonly<Record<string, number>> {

@@ -4,7 +4,7 @@ import type { Logger } from '../../base/logger.js';
 import type { SnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { SnapshotMessage } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
-import type { SnapshotPoint } from '../../raft/ready.js';
+import type { SnapshotPosition } from '../../raft/ready.js';
 import type { Network } from '../../transport/network.js';
 import type { Applier } from '../log/applier.js';
 import type { NodeLimits } from '../options.js';
@@ -81,7 +81,7 @@ export class SnapshotManager {
   #creatingFromIndex = Number.POSITIVE_INFINITY; // a lower bound for the index of the snapshot being created
   #createRetryAt = Number.NEGATIVE_INFINITY;
   #createRequests: CreateRequest[] = [];
-  #pendingInstall: SnapshotPoint | null = null; // waits for the running apply batches to finish
+  #pendingInstall: SnapshotPosition | null = null; // waits for the running apply batches to finish
   #stopped = false;
 
   constructor(options: SnapshotManagerOptions) {
@@ -157,7 +157,7 @@ export class SnapshotManager {
    * Assumes: the storage engine also blocks applies (native/core/src/engine/snapshots/install.rs).
    * Tested:  test/host/snapshots.test.ts
    */
-  install(point: SnapshotPoint): void {
+  install(point: SnapshotPosition): void {
     this.#options.applier.pause();
     this.#pendingInstall = point;
   }
@@ -179,7 +179,7 @@ export class SnapshotManager {
     this.sender.stop();
   }
 
-  #startInstall(point: SnapshotPoint): void {
+  #startInstall(point: SnapshotPosition): void {
     const info = this.receiver.findComplete(point);
     if (info === null) {
       this.#onInstallFailed(point, new EraftError('ERAFT_SNAPSHOT_LOST', 'the received snapshot no longer exists'));
@@ -204,7 +204,7 @@ export class SnapshotManager {
     });
   }
 
-  #onInstallFailed(point: SnapshotPoint, error: EraftError): void {
+  #onInstallFailed(point: SnapshotPosition, error: EraftError): void {
     if (!RECOVERABLE_ERRORS.has(error.code)) {
       this.#options.fail(error);
       return;

@@ -16,5 +16,5 @@ export interface TxnDeps {
 
 /** Returns whether the replica leads in `term` and may append to its log. */
 export function canPropose({ raft, isStopped }: RaftDriver<PendingRequest>, term = raft.term): boolean {
-  return raft.role === 'leader' && raft.term === term && raft.successor === 0 && !isStopped;
+  return raft.role === 'leader' && raft.term === term && raft.transferee === 0 && !isStopped;
 }

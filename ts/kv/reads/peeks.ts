@@ -93,8 +93,8 @@ export class CachedReads {
 function canSkipReadIndex({ replica, expiry }: Shard): boolean {
   return (
     replica.isEstablishedLeader &&
-    replica.raft.conf.electors.length === 1 &&
-    replica.raft.conf.decides(replica.raft.id) &&
+    replica.raft.conf.allVoters.length === 1 &&
+    replica.raft.conf.isVoter(replica.raft.id) &&
     !expiry.shouldDelayReads()
   );
 }

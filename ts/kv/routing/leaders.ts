@@ -80,7 +80,7 @@ export class LeaderTracker {
   /** Recomputes the shard's leader hint and endpoints. */
   refreshHints({ replica, leaderHints }: Shard): void {
     const { membership, membershipState } = this.#options.multiRaft;
-    const transferee = nodeOf(replica.raft.heir);
+    const transferee = nodeOf(replica.raft.lastTransferee);
     const leader = nodeOf(replica.raft.leader);
     const membersWithAddress = membership.ids.filter((member) => this.addressOf(member) !== '');
     const shouldRedirect = leader === 0 && membershipState === 'removed';

@@ -24,9 +24,9 @@ export function explainNoLeader(
   if (leader !== 0) return undefined;
   if (multiRaft.problem !== '') return `this node has no leader: ${multiRaft.problem}`;
   const isReachable = (id: ReplicaId): boolean => nodeOf(id) === nodeId || network.connected(nodeOf(id));
-  const unreachable = conf.electors.filter((id) => !isReachable(id)).map(nodeOf);
+  const unreachable = conf.allVoters.filter((id) => !isReachable(id)).map(nodeOf);
   const unreachableList = unreachable.map((id) => describeUnreachableNode(id, nodeView)).join(' and ');
-  if (conf.verdict(isReachable) !== 'won') {
+  if (conf.voteResult(isReachable) !== 'won') {
     const { length } = conf.voters;
     const quorum = Math.floor(length / 2) + 1;
     const isMetaGroup = group === multiRaft.group.id;

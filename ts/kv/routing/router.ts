@@ -147,8 +147,8 @@ export class Router {
 
   /** Routes the requests that were waiting for a leader, if the shard now has one. */
   releaseWaiting({ replica, leaderWaitQueue }: Shard): void {
-    const { leader, successor } = replica.raft;
-    if (leaderWaitQueue.isEmpty || leader === 0 || successor !== 0) return;
+    const { leader, transferee } = replica.raft;
+    if (leaderWaitQueue.isEmpty || leader === 0 || transferee !== 0) return;
     leaderWaitQueue.release((frame, pending) => this.#route(frame, readFrameHeader(frame), pending));
   }
 

@@ -31,7 +31,7 @@ export class LeaderDispatcher {
     const { raft } = replica;
     const isLeaderOnly = pending.isLeaderOnly;
     const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
-    if (mustQueue || raft.successor !== 0) leaderWaitQueue.enqueue(frame, pending);
+    if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
     else if (raft.role === 'leader') handleLocally();
     else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending)) this.#context.rejectNotLeader(pending);
     else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
@@ -44,7 +44,7 @@ export class LeaderDispatcher {
    * node instead of waiting here.
    */
   #canReachTransferee({ raft }: RaftDriver<PendingRequest>): boolean {
-    return raft.hasHandedOver && this.#context.network.connected(nodeOf(raft.leader || raft.heir));
+    return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
   }
 }
 

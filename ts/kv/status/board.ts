@@ -160,7 +160,7 @@ export class StatusCollector {
           connected: network.connected(id),
           uid: multiRaft.membership.uidOf(id) ?? null,
           ...(peerError === null ? {} : peerErrorFields(peerError)),
-          ...(peerProgress === undefined ? {} : { match: peerProgress.match, replicationState: peerProgress.state, beyondRetention: peerProgress.outrun }),
+          ...(peerProgress === undefined ? {} : { match: peerProgress.match, replicationState: peerProgress.state, beyondRetention: peerProgress.beyondRetention }),
         };
       });
   }
