@@ -1,7 +1,7 @@
 // Charts of the last hour. Each chart shows its latest values above it, or the values under the pointer.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { amount, duration } from '../ts/base/words.js';
+import { formatBytes, formatDuration } from '../ts/base/words.js';
 import { SAMPLE_INTERVAL_MS, type TrendPoint } from '../ts/doctor/trend.js';
 
 interface ChartSpec {
@@ -13,7 +13,7 @@ interface ChartSpec {
 }
 
 const formatCompact = new Intl.NumberFormat('en', { notation: 'compact', maximumSignificantDigits: 3 }).format;
-const BYTE_AXIS = { format: amount, tickIncrements: Array.from({ length: 50 }, (_, i) => 2 ** i) };
+const BYTE_AXIS = { format: formatBytes, tickIncrements: Array.from({ length: 50 }, (_, i) => 2 ** i) };
 const CHARTS: readonly ChartSpec[] = [
   {
     title: 'Throughput',
@@ -29,7 +29,7 @@ const CHARTS: readonly ChartSpec[] = [
       ['writeMsP50', 'median'],
       ['writeMsP99', 'p99'],
     ],
-    format: duration,
+    format: formatDuration,
   },
   { title: 'Log', lines: [['logBytes', 'largest node']], ...BYTE_AXIS },
   { title: 'Store', lines: [['storeBytes', 'largest node']], ...BYTE_AXIS },

@@ -1,5 +1,5 @@
 // The health summary and the list of checks. The findings are the same as those of `eraft doctor`.
-import { counted } from '../ts/base/words.js';
+import { formatCount } from '../ts/base/words.js';
 import type { Diagnosis } from '../ts/doctor/diagnose.js';
 import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
@@ -83,7 +83,7 @@ function NodeRing({ status: { nodes }, leader }: { status: ClusterStatus; leader
       class="ring"
       viewBox="-76 -76 152 152"
       role="img"
-      aria-label={`${counted(nodes.length, 'node')} and their links`}
+      aria-label={`${formatCount(nodes.length, 'node')} and their links`}
     >
       {links}
       {positions.map(({ node, x, y }) => (

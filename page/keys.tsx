@@ -1,7 +1,7 @@
 // The Keys view: browses, watches and edits keys by prefix.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
-import { amount, counted } from '../ts/base/words.js';
+import { formatBytes, formatCount } from '../ts/base/words.js';
 import type { Rights } from '../ts/proto/users.js';
 import { errorMessage, poll, httpStatusOf } from './api.js';
 import { preview, escapeBytes } from './bytes.js';
@@ -153,7 +153,7 @@ function EntryTable({ listing, onOpen }: { listing: Listing; onOpen: (entry: Ent
               </button>
             </th>
             <td class="data muted">{preview(entry.value)}</td>
-            <td>{amount(entry.bytes)}</td>
+            <td>{formatBytes(entry.bytes)}</td>
             <td>{entry.revision}</td>
           </tr>
         ))}
@@ -166,7 +166,7 @@ function ChangeList({ watchState: { statusText, changes } }: { watchState: Watch
   return (
     // biome-ignore lint/a11y/noNoninteractiveTabindex: it scrolls, also by keyboard
     <section class="card changes" aria-label="Changes" tabIndex={0}>
-      <h2>{counted(changes[0]?.sequence ?? 0, 'change')}</h2>
+      <h2>{formatCount(changes[0]?.sequence ?? 0, 'change')}</h2>
       <p class="muted">{statusText}</p>
       <ul>
         {changes.map(({ sequence, time, key, value }) => (

@@ -1,5 +1,5 @@
 // The table of nodes in the Overview.
-import { amount, counted, duration } from '../ts/base/words.js';
+import { formatBytes, formatCount, formatDuration } from '../ts/base/words.js';
 import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
 import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
 import type { ClusterStatus, NodeStatus } from '../ts/proto/status.js';
@@ -9,10 +9,10 @@ import { TableHead } from './parts.js';
 
 const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undefined>> = {
   Shards: ({ shardsHeld, shardsLed }) => `${shardsHeld}, leads ${shardsLed}`,
-  Log: ({ logBytes }) => amount(logBytes),
-  Store: ({ storeBytes }) => amount(storeBytes),
-  'Disk sync': ({ vitals }) => vitals && duration(vitals.syncMs),
-  'Uptime': ({ vitals }) => vitals && duration(vitals.uptimeMs),
+  Log: ({ logBytes }) => formatBytes(logBytes),
+  Store: ({ storeBytes }) => formatBytes(storeBytes),
+  'Disk sync': ({ vitals }) => vitals && formatDuration(vitals.syncMs),
+  'Uptime': ({ vitals }) => vitals && formatDuration(vitals.uptimeMs),
   Version: ({ version }) => version,
 };
 
@@ -78,7 +78,7 @@ export function LagBadge({ lags }: { lags: readonly FollowerLag[] }) {
   const entries = Math.max(0, ...lags.map((lag) => lag.entries));
   return (
     <span class={entries > LAG_ENTRIES_MAX ? 'badge warning' : 'lag'}>
-      {entries === 0 ? 'none' : counted(entries, 'entry', 'entries')}
+      {entries === 0 ? 'none' : formatCount(entries, 'entry', 'entries')}
     </span>
   );
 }

@@ -1,6 +1,6 @@
 // The Shards view: a table of all shards with their replicas, health and actions.
 import { useState } from 'preact/hooks';
-import { amount, counted, named } from '../ts/base/words.js';
+import { formatBytes, formatCount, formatIdList } from '../ts/base/words.js';
 import { idsOf } from '../ts/doctor/finding.js';
 import { formatShardOrigin, blockedTransactionWarnings, unsplitShardWarnings } from '../ts/doctor/splits.js';
 import { type GroupHealth, assessGroups } from '../ts/doctor/standing.js';
@@ -32,7 +32,7 @@ export function ShardsView({ status, startAction }: { status: ClusterStatus; sta
   return (
     <section aria-label="Shards">
       <div class="row title">
-        <h1>{counted(count, 'shard')}</h1>
+        <h1>{formatCount(count, 'shard')}</h1>
         <label class="checkbox">
           <input type="checkbox" onChange={({ currentTarget }) => setFiltered(currentTarget.checked)} />
           Only moving or unhealthy
@@ -110,10 +110,10 @@ function ShardRow({ shard, status, startAction }: { shard: GroupHealth; status: 
       </td>
       <td data-name="State">
         <span class={`badge ${tone}`}>{name}</span>{' '}
-        {status.shards && learners.length > 0 && <span class="badge note">moving to {named('node', learners)}</span>}
+        {status.shards && learners.length > 0 && <span class="badge note">moving to {formatIdList('node', learners)}</span>}
       </td>
       <td data-name="Lag">{leader !== null && <LagBadge lags={lags} />}</td>
-      <td data-name="Size">{bytes > 0 && amount(bytes)}</td>
+      <td data-name="Size">{bytes > 0 && formatBytes(bytes)}</td>
       <td data-name="Split">{origin && formatShardOrigin(origin)}</td>
       {startAction && (
         <td class="actions">

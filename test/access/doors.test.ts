@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
-import { infoOf } from '../../ts/base/feature-level.js';
+import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import { askToJoin } from '../../ts/embed/joining.js';
 import { CHANGE, encodeChangeRequest } from '../../ts/proto/change-frames.js';
@@ -122,7 +122,7 @@ for (const server of FRONTS) {
 
 guardedTest('a join request needs an admin token, on both the client port and the peer port', async (node, open, dir) => {
   const { good, bad } = await keysOf(node);
-  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...infoOf(BUILD) };
+  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
   const attempts = [node.address, node.peerAddress].flatMap((at) => [
     ...bad.map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), UNKNOWN)),
     ...[good.writer, good.monitor].map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), FORBIDDEN)),

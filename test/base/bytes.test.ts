@@ -6,11 +6,11 @@ import {
   byteLength,
   compareBytes,
   copyBytes,
-  demandBytes,
+  assertBytes,
   equalBytes,
   isWellFormed,
   prefixEnd,
-  successor,
+  nextKey,
 } from '../../ts/base/bytes.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
@@ -25,7 +25,7 @@ test('a string with a lone surrogate is rejected', () => {
   for (const good of ['', 'ü', '\u{1f600}', '\ufeff', '\u0000']) assert.equal(isWellFormed(good), true);
   for (const bad of ['\ud800', 'a\udc00b', '\udc00\ud800', '\u{1f600}\ud83d']) {
     assert.equal(isWellFormed(bad), false);
-    assert.throws(() => demandBytes(bad, 'key'), goldenError('lone surrogate', TypeError, { mentions: ['key'] }));
+    assert.throws(() => assertBytes(bad, 'key'), goldenError('lone surrogate', TypeError, { mentions: ['key'] }));
   }
 });
 
@@ -37,13 +37,13 @@ test('a value that is not a string or Uint8Array throws a TypeError that names i
     [new ArrayBuffer(1), 'ArrayBuffer'],
     [new Uint16Array(1), 'Uint16Array'],
   ] as const) {
-    assert.throws(() => demandBytes(value, 'value'), {
+    assert.throws(() => assertBytes(value, 'value'), {
       name: 'TypeError',
       message: new RegExp(`\\bvalue\\b.*\\b${name}\\b`),
     });
   }
-  demandBytes(Buffer.from('x'), 'value');
-  demandBytes(runInNewContext('new Uint8Array(1)'), 'value');
+  assertBytes(Buffer.from('x'), 'value');
+  assertBytes(runInNewContext('new Uint8Array(1)'), 'value');
 });
 
 test('copyBytes returns a plain Uint8Array with its own buffer for any input type', () => {
@@ -80,7 +80,7 @@ test('a key is in the range from a prefix to its prefixEnd exactly if it has tha
 test('no key within the length limit sorts between a key and its successor', () => {
   fc.assert(
     fc.property(small, small, (key, other) => {
-      const next = successor(key, 4);
+      const next = nextKey(key, 4);
       if (next === undefined) assert.ok(compareBytes(other, key) <= 0);
       else {
         assert.ok(next.length <= 4 && compareBytes(next, key) > 0);

@@ -5,7 +5,7 @@ import { tmpdir, totalmem } from 'node:os';
 import { join } from 'node:path';
 import { after, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { nearest } from '../../ts/base/nearest.js';
+import { closestMatch } from '../../ts/base/nearest.js';
 import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../../ts/cli/config/load.js';
 import { flagName, OPTIONS, environmentVariableName } from '../../ts/cli/config/options.js';
 import { buildServeConfig } from '../../ts/cli/config/replica.js';
@@ -187,7 +187,7 @@ test('the printed configuration shows every option with its value and source', (
 });
 
 test('a misspelled name matches the closest candidate, and an unrelated name matches none', () => {
-  assert.equal(nearest('dataDri', ['listen', 'dataDir']), 'dataDir');
-  assert.equal(nearest('memtablebytes', ['memtableBytes', 'tailBytes']), 'memtableBytes');
-  assert.equal(nearest('entirelyDifferent', ['id', 'listen']), undefined);
+  assert.equal(closestMatch('dataDri', ['listen', 'dataDir']), 'dataDir');
+  assert.equal(closestMatch('memtablebytes', ['memtableBytes', 'tailBytes']), 'memtableBytes');
+  assert.equal(closestMatch('entirelyDifferent', ['id', 'listen']), undefined);
 });

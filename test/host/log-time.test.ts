@@ -1,7 +1,7 @@
 // The log time of a new leader's first record, which is derived from the recovered log.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { RaftDriver } from '../../ts/host/group.js';
 import type { RaftDriverOptions } from '../../ts/host/group-options.js';
@@ -51,7 +51,7 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     outbox: { add: () => undefined },
     bufferPool: new BufferPool(),
     clock: new ProcessClock(new VirtualTime()),
-    logger: SILENT,
+    logger: SILENT_LOGGER,
     limits: DEFAULT_NODE_LIMITS,
     tickMs: 50,
     electionTicks: 10,

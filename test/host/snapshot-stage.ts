@@ -1,6 +1,6 @@
 // A harness for snapshot transfers: a leader's sender and its followers' receivers, with a network and disks that the
 // test controls.
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
 import { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
 import { SnapshotSender } from '../../ts/host/snapshots/sender.js';
@@ -71,7 +71,7 @@ export class Stage {
       network: this.network(1),
       clock: this.clock,
       random: () => 0,
-      logger: SILENT,
+      logger: SILENT_LOGGER,
       limits: this.limits,
       snapshotTraffic: this.traffic,
       requestSnapshot: () => this.wants++,
@@ -92,7 +92,7 @@ export class Stage {
       installing: false,
       termAt: () => 0,
     };
-    const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT };
+    const options = { group: 1, raft, files, network: this.network(id), clock: this.clock, logger: SILENT_LOGGER };
     const receiver = new SnapshotReceiver({ ...options, snapshotTraffic: this.traffic, requestNetworkFlush: () => undefined });
     this.receivers.set(id, receiver);
     this.disks.set(id, files);

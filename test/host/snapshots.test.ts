@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { Applier } from '../../ts/host/log/applier.js';
 import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
 import { SnapshotManager } from '../../ts/host/snapshots/snapshots.js';
@@ -47,7 +47,7 @@ class Fixture {
       network: network as unknown as Network,
       clock: this.clock,
       random: () => 0,
-      logger: SILENT,
+      logger: SILENT_LOGGER,
       limits: DEFAULT_NODE_LIMITS,
       snapshotTraffic: new SnapshotTraffic(1_000, this.clock.now()),
       requestNetworkFlush: () => undefined,

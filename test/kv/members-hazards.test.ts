@@ -2,7 +2,7 @@
 // cluster permanently unavailable.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { infoOf } from '../../ts/base/feature-level.js';
+import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { RaftNode } from '../../ts/raft/raft-node.js';
 import { parseRot } from '../simulation/disk.js';
@@ -165,7 +165,7 @@ test('a join request with an invalid address is rejected', async () => {
   const asker = new Asker(sim);
   const uid = '0123456789abcdef';
   for (const address of ['abc', 'host:0', 'host:x', ':1', 'a b:1']) {
-    const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', uid, address, ...infoOf(BUILD) }, 3_000));
+    const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', uid, address, ...toBuildInfo(BUILD) }, 3_000));
     assert.equal(codeOf(answer), 'ERAFT_BAD_REQUEST', address);
   }
 });

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../ts/base/limits.js';
-import type { Room } from '../../ts/base/room.js';
+import type { SendCapacity } from '../../ts/base/room.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
@@ -32,7 +32,7 @@ class Client {
     this.#to = to;
   }
 
-  get sendCapacity(): Room {
+  get sendCapacity(): SendCapacity {
     if (this.bytes >= this.patience) return 'none';
     return this.squeezed ? 'small' : 'any';
   }

@@ -2,7 +2,7 @@
 // afterwards.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Build, highestOf, infoOf } from '../../ts/base/feature-level.js';
+import { type Build, highestLevel, toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
@@ -13,7 +13,7 @@ import { checkMarks, MarkClient } from './marks.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const OLD = highestOf(BUILD.levels).number;
+const OLD = highestLevel(BUILD.levels).number;
 const NEW = OLD + 1;
 const NEXT: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW, since: '99.0.0' }] };
 
@@ -70,7 +70,7 @@ test('after the feature level rises, the old version is rejected at startup, whe
   const refused = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
   await assert.rejects(restart(sim, 1, BUILD), refused);
   const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-  const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', ...newcomer, ...infoOf(BUILD) }));
+  const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', ...newcomer, ...toBuildInfo(BUILD) }));
   assert.ok(answer.kind === 'error');
   assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
@@ -95,7 +95,7 @@ test('a version that requires a higher feature level than the active one is reje
   await assert.rejects(restart(sim, 1, far), refused);
   const answer = new Asker(sim).ask(
     sim.untilLeader(),
-    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...infoOf(far) }),
+    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(far) }),
   );
   assert.equal(codeOf(answer), 'ERAFT_VERSION');
 });
@@ -124,7 +124,7 @@ for (let seed = 611; seed < 619; seed++) {
     await restart(sim, 3, NEXT);
     sim.run(12 * sim.random());
     const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-    const request = { type: 'join', ...newcomer, ...infoOf(BUILD) } as const;
+    const request = { type: 'join', ...newcomer, ...toBuildInfo(BUILD) } as const;
     const answer = asker.ask(sim.untilLeader(), membersFrame(request, 10_000));
     sim.run(3_000);
     assert.equal(level(sim), answer.kind === 'members' ? OLD : NEW, codeOf(answer));
@@ -149,7 +149,7 @@ for (let seed = 621; seed < 627; seed++) {
         for (const client of clients) client.step();
         for (const id of sim.ids) {
           const { host, build } = sim.process(id);
-          if (host !== null) assert.ok(host.group.level.number <= highestOf(build.levels).number, `node ${id}`);
+          if (host !== null) assert.ok(host.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
         }
       }
     };

@@ -91,7 +91,7 @@ test('an idle watch outlives the change log retention, while an expired cursor g
   const kv = store.text;
   const cursor = await cursorOf(store, kv.watch({ key: 'k' }));
   const quiet = listen(kv.watch({ key: 'k' }));
-  for (let ms = 0; ms < 2.2 * LIMITS.historyMs; ms += 5_000) {
+  for (let ms = 0; ms < 2.2 * LIMITS.changeLogRetentionMs; ms += 5_000) {
     await store.wait(kv.put('other', ''));
     store.sim.run(5_000);
   }

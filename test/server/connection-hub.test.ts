@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { KiB, MiB } from '../../ts/base/limits.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 import { ConnectionHub } from '../../ts/server/connection-hub.js';
@@ -22,7 +22,7 @@ test('responses of the same turn share one socket write, and those of the next t
     close: () => undefined,
     terminate: () => undefined,
   };
-  const hub = new ConnectionHub(SERVER_LIMITS, SILENT);
+  const hub = new ConnectionHub(SERVER_LIMITS, SILENT_LOGGER);
   const replica = new FakeReplica();
   hub.serve(replica);
   const connection = hub.open(front);
@@ -38,7 +38,7 @@ test('responses of the same turn share one socket write, and those of the next t
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
-  const hub = new ConnectionHub({ ...SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT);
+  const hub = new ConnectionHub({ ...SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT_LOGGER);
   const replica = new FakeReplica();
   hub.serve(replica);
   const connect = () => {

@@ -3,7 +3,7 @@
 import { systemClock } from '../../ts/base/clock.js';
 import { EraftError } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/access/access.js';
 import { AuditLog } from '../../ts/kv/access/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/control-frames.js';
@@ -22,7 +22,7 @@ export interface HeldFrame {
 const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
 export class FakeReplica implements ServedReplica, ServedService {
-  readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT, systemClock({ keepAlive: false })));
+  readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER;
   readonly nodeId = 7;
   leader: ServedLeader = { id: 7, address: '127.0.0.1:2460' };

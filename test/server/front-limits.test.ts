@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { Front, FrontOptions, FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
 import { HttpProblem } from '../../ts/server/http/problem.js';
@@ -32,7 +32,7 @@ for (const kind of FRONTS) {
   ): Promise<void> => {
     const open = () => ({ frame: () => undefined, drained: () => undefined, closed: () => undefined });
     const handlers = { request, refusal: () => undefined, open };
-    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, handlers, SILENT);
+    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, handlers, SILENT_LOGGER);
     try {
       await body(front);
     } finally {

@@ -1,7 +1,7 @@
 // Tests that both HTTP backends implement the same WebSocket contract.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { ConnectionEvents, Front, FrontConnection } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
 import { TEST_MS } from '../support/directories.js';
@@ -168,14 +168,14 @@ for (const kind of FRONTS) {
 
     test('closing the backend ends every connection, is idempotent and frees the port', async () => {
       const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-      const front = await openFront(kind, FRONT_OPTIONS, handlers, SILENT);
+      const front = await openFront(kind, FRONT_OPTIONS, handlers, SILENT_LOGGER);
       const client = await Messages.open(front.port);
       const { port } = front;
       front.stopListening();
       await front.close();
       await front.close();
       await client.closed();
-      const again = await openFront(kind, { ...FRONT_OPTIONS, port }, handlers, SILENT);
+      const again = await openFront(kind, { ...FRONT_OPTIONS, port }, handlers, SILENT_LOGGER);
       await again.close();
     });
   });

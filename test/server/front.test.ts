@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { request as httpRequest } from 'node:http';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
 import { openFront } from '../../ts/server/fronts/fronts.js';
 import { TEST_MS } from '../support/directories.js';
@@ -12,7 +12,7 @@ import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from '..
 
 test('auto selects uWebSockets.js when it can be loaded', async () => {
   const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-  const front = await openFront('auto', FRONT_OPTIONS, handlers, SILENT);
+  const front = await openFront('auto', FRONT_OPTIONS, handlers, SILENT_LOGGER);
   assert.equal(front.kind, 'uws');
   await front.close();
 });
@@ -204,7 +204,7 @@ for (const kind of FRONTS) {
       await withFront({}, async (front) => {
         for (const other of FRONTS) {
           const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-          await assert.rejects(openFront(other, { ...FRONT_OPTIONS, port: front.port }, handlers, SILENT), (error) => {
+          await assert.rejects(openFront(other, { ...FRONT_OPTIONS, port: front.port }, handlers, SILENT_LOGGER), (error) => {
             assert.ok(EraftError.is(error));
             assert.equal(error.code, 'ERAFT_PORT_IN_USE');
             assert.match(error.message, /why:.*\n.*do:/);
@@ -217,7 +217,7 @@ for (const kind of FRONTS) {
     test('listening on an address of another machine fails with ERAFT_IO', async () => {
       const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
       const options = { ...FRONT_OPTIONS, host: '192.0.2.1' };
-      await assert.rejects(openFront(kind, options, handlers, SILENT), { code: 'ERAFT_IO' });
+      await assert.rejects(openFront(kind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
     });
   });
 }

@@ -1,6 +1,6 @@
 // Connects a simulated node to its clients through the real connection layer and the real HTTP API.
 import type { Clock, Random } from '../../ts/base/clock.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { KeyValueClient } from '../../ts/client/linked-key-value.js';
 import { type FrameService, LocalTransport } from '../../ts/client/local-link.js';
 import type { KvService } from '../../ts/kv/service.js';
@@ -35,11 +35,11 @@ export class Doors {
     const soon = (run: () => void): void => {
       if (this.#soon.push(run) === 1) clock.endOfTurn(() => this.#flush());
     };
-    this.hub = new ConnectionHub(limits, SILENT, { clock, soon });
+    this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, soon });
     this.hub.serve(service);
     const { unread } = this.hub;
     unread.onRead = () => service.resumeReads();
-    this.http = new HttpApi(limits, unread, SILENT, true);
+    this.http = new HttpApi(limits, unread, SILENT_LOGGER, true);
     const settling = settlingClock(clock, onSettle);
     const watched = watchedService(options);
     const kv = new KeyValueClient({

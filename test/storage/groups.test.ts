@@ -1,7 +1,7 @@
 // Tests the lifecycle of a group across the native boundary: split, key range lookup, wrong-shard errors and removal.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { errorCodeOf } from '../../ts/base/errors.js';
+import { errorCodeFromWire } from '../../ts/base/errors.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
 import { BATCH_STATUS, ResultReader } from '../../ts/proto/result-batch.js';
@@ -43,7 +43,7 @@ async function read(held: Held, group: number, key: string): Promise<string | un
   held.storage.stateMachine.read(group, frame, 0, frame.length, out, 0);
   if (new DataView(out.buffer).getUint32(0, true) > 0) return undefined;
   const [answer] = await held.nextAnswers();
-  return errorCodeOf(answer?.status ?? 0);
+  return errorCodeFromWire(answer?.status ?? 0);
 }
 
 test('a split creates a child group with its own key range, which survives a reopen and can be removed', async (t) => {

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { EraftError, errorCodeOf } from '../../ts/base/errors.js';
+import { EraftError, errorCodeFromWire } from '../../ts/base/errors.js';
 import { MiB } from '../../ts/base/limits.js';
 import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/read-batch.js';
@@ -78,9 +78,9 @@ test('verifyBatch returns the command count of a valid batch, and an error code 
   const slab = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
   assert.equal(log.verifyBatch(slab, 8, 8 + batch.length), 2);
   const wrong = log.verifyBatch(slab, 0, slab.length);
-  assert.equal(errorCodeOf(-wrong), 'ERAFT_BAD_REQUEST');
+  assert.equal(errorCodeFromWire(-wrong), 'ERAFT_BAD_REQUEST');
   const large = puts({ ['k'.repeat(5000)]: 'v' });
-  assert.equal(errorCodeOf(-log.verifyBatch(large, 0, large.length)), 'ERAFT_KEY_TOO_LARGE');
+  assert.equal(errorCodeFromWire(-log.verifyBatch(large, 0, large.length)), 'ERAFT_KEY_TOO_LARGE');
   await held.close();
 });
 
@@ -133,7 +133,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
   const second = scanRequest(2, page.snapshot);
   stateMachine.scan(GROUP, 22, second, 0, second.length);
   const [lost] = await held.nextAnswers();
-  assert.equal(errorCodeOf(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
+  assert.equal(errorCodeFromWire(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
   log.fetch(GROUP, 1, 1, MiB, 23);
   const [fetched] = await held.nextAnswers();
@@ -142,7 +142,7 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.deepEqual(fetched?.bytes, tail.slice(0, bytes));
   log.fetch(GROUP, 2, 2, MiB, 24);
   const [beyond] = await held.nextAnswers();
-  assert.equal(errorCodeOf(beyond?.status ?? 0), 'ERAFT_BAD_REQUEST');
+  assert.equal(errorCodeFromWire(beyond?.status ?? 0), 'ERAFT_BAD_REQUEST');
   await held.close();
 });
 
@@ -213,7 +213,7 @@ test('the error codes in Rust match those in TypeScript', () => {
   const names = new Map([...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]));
   assert.ok(numbers.size > 10);
   assert.equal(numbers.size, names.size);
-  for (const [name, wire] of numbers) assert.equal(errorCodeOf(wire ?? 0), names.get(name), name);
+  for (const [name, wire] of numbers) assert.equal(errorCodeFromWire(wire ?? 0), names.get(name), name);
 });
 
 /** The package root, relative to build/test/storage. */

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { errorCodeOf } from '../../ts/base/errors.js';
+import { errorCodeFromWire } from '../../ts/base/errors.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import {
   deleteMemoryDisk,
@@ -45,7 +45,7 @@ async function answer(held: Held, tag: number): Promise<Uint8Array> {
 
 async function refusal(held: Held): Promise<string | undefined> {
   const [found] = await held.nextAnswers();
-  return errorCodeOf(found?.status ?? 0);
+  return errorCodeFromWire(found?.status ?? 0);
 }
 
 const wanted = (bytes: Uint8Array): number => new DataView(bytes.buffer, bytes.byteOffset).getUint32(0, true);

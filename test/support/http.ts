@@ -4,7 +4,7 @@ import { Agent, request as httpRequest, type IncomingHttpHeaders } from 'node:ht
 import { connect, type Socket } from 'node:net';
 import { WebSocket } from 'ws';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
-import { SILENT } from '../../ts/base/logger.js';
+import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type {
   ConnectionEvents,
   Front,
@@ -185,7 +185,7 @@ export function fronted(kind: FrontKind) {
     const refusal = (): undefined => undefined;
     const request = (_: FrontRequest, response: FrontResponse): void => response.send(404, {}, '');
     const all = { request, refusal, open: () => NO_EVENTS, ...handlers };
-    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, all, SILENT);
+    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, all, SILENT_LOGGER);
     try {
       await body(front);
     } finally {

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { connect } from 'node:net';
 import { join } from 'node:path';
 import { createServer } from 'node:tls';
-import { infoOf } from '../../ts/base/feature-level.js';
+import { toBuildInfo } from '../../ts/base/feature-level.js';
 import type { Logger } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
 import { ReplicatedStateMachine, type Store } from '../../ts/index.js';
@@ -117,7 +117,7 @@ storesTest('a node joins under the id in its certificate, and that id cannot joi
     return open({ dir: join(dir, listen), listen, join: at, tls });
   };
 
-  const asked = { type: 'join', id: 3, uid: '3'.repeat(16), address: await free(), ...infoOf(BUILD) } as const;
+  const asked = { type: 'join', id: 3, uid: '3'.repeat(16), address: await free(), ...toBuildInfo(BUILD) } as const;
   const question = first(encodeJoinFrame(PEER_FRAME.joinRequest, encodeMembersRequest(asked)));
   for (const [tls, label] of [...EMPTY_HANDED, ...(await impostorsOf(3))])
     assertGolden(`join request: ${label}`, peerRefusal(await knock(peers[1], tls, question)));

@@ -1,7 +1,7 @@
 // Tests the peer handshake: a rejection must name the right node as the cause.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { infoOf } from '../../ts/base/feature-level.js';
+import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { validateHello, type LocalView } from '../../ts/transport/handshake.js';
@@ -18,7 +18,7 @@ function view(more: Partial<LocalView>): LocalView {
 
 function hello(more: Partial<PeerHello>): PeerHello {
   const facts = { bootstrapId: 'f', cluster: 'c', node: 2, uid: 'two', to: 1, knownUid: null };
-  return { ...infoOf(BUILD), ...facts, ...more } as PeerHello;
+  return { ...toBuildInfo(BUILD), ...facts, ...more } as PeerHello;
 }
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {

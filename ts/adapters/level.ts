@@ -1,9 +1,9 @@
 // The entry point `eraft/level`: exposes a store as an abstract-level database.
 
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
-import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { UnderWay } from '../base/under-way.js';
+import { PendingCalls } from '../base/under-way.js';
 import type { KeyValue } from '../client/key-value.js';
 import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
 import { deleteAll, readEach } from './many.js';
@@ -53,14 +53,14 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
    */
   #kv!: KeyValue;
   /** Multi-step operations in progress. `_close` waits for them, because Level does not. */
-  readonly #inFlight = new UnderWay();
+  readonly #inFlight = new PendingCalls();
 
   /**
    * @param source - An open `Store` or `Client`, or a function that opens one.
    * @throws `TypeError` if `source` is neither, or if `prefix` is not a string or `Uint8Array`.
    */
   constructor(source: Source, { prefix = 'level:', ...options }: EraftLevelOptions<K, V> = {}) {
-    demandBytes(prefix, 'prefix');
+    assertBytes(prefix, 'prefix');
     const connection = new LazyStore(source, 'bytes', 'bytes');
     super(MANIFEST, options);
     this.#connection = connection;
@@ -72,7 +72,7 @@ export class EraftLevel<K = string, V = string> extends AbstractLevel<Buffer | U
   }
 
   protected async _close(): Promise<void> {
-    await Promise.allSettled(this.#inFlight.all);
+    await Promise.allSettled(this.#inFlight.promises);
     await this.#connection.close();
   }
 

@@ -11,8 +11,8 @@ import {
   trace,
 } from '@opentelemetry/api';
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
-import { CALLS, REQUESTS, type TracedCall, type TracedRequest, type Tracing } from '../base/tracing.js';
+import { assertKnownOptions } from '../base/known-options.js';
+import { CALL_CHANNEL, HTTP_CHANNEL, type TracedCall, type TracedRequest, type TypedTracingChannel } from '../base/tracing.js';
 import { VERSION } from '../base/version.js';
 
 /** Options for {@link instrument}. */
@@ -39,16 +39,16 @@ const METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'PUT', 'POST', 'DEL
  * const disable = instrument({ keys: true });
  */
 export function instrument(options: InstrumentOptions = {}): () => void {
-  demandKnownOptions('instrument', options, '', { '': ['tracerProvider', 'keys'] });
+  assertKnownOptions('instrument', options, '', { '': ['tracerProvider', 'keys'] });
   const { tracerProvider = trace, keys = false } = options;
   const tracer = tracerProvider.getTracer('eraft', VERSION);
   const unsubscribers = [
     subscribe(
-      CALLS,
+      CALL_CHANNEL,
       (call) => startCallSpan(tracer, call, keys),
       (span, call) => recordCallResult(span, call, keys),
     ),
-    subscribe(REQUESTS, (request) => startRequestSpan(tracer, request), recordRequestResult),
+    subscribe(HTTP_CHANNEL, (request) => startRequestSpan(tracer, request), recordRequestResult),
   ];
   return () => {
     for (const unsubscribe of unsubscribers) unsubscribe();
@@ -56,7 +56,7 @@ export function instrument(options: InstrumentOptions = {}): () => void {
 }
 
 function subscribe<M>(
-  channel: Tracing<M>,
+  channel: TypedTracingChannel<M>,
   start: (message: M) => Span,
   recordResult: (span: Span, message: M) => void,
 ): () => void {

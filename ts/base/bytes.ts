@@ -9,13 +9,13 @@ export type Bytes = string | Uint8Array;
  * A byte array that is not backed by shared memory: `Uint8Array<ArrayBuffer>`, written so that TypeScript before 5.7
  * reads it as `Uint8Array`.
  */
-export type OwnBytes = ReturnType<Uint8Array['slice']>;
+export type OwnedBytes = ReturnType<Uint8Array['slice']>;
 
-const isWellFormedNatively = (String.prototype as { isWellFormed?: (this: string) => boolean }).isWellFormed;
+const nativeIsWellFormed = (String.prototype as { isWellFormed?: (this: string) => boolean }).isWellFormed;
 
 /** Returns whether `text` has no lone surrogate, and so survives a round trip through UTF-8. */
 export function isWellFormed(text: string): boolean {
-  if (isWellFormedNatively !== undefined) return isWellFormedNatively.call(text);
+  if (nativeIsWellFormed !== undefined) return nativeIsWellFormed.call(text);
   return !/\p{Surrogate}/u.test(text);
 }
 
@@ -24,16 +24,16 @@ export function isWellFormed(text: string): boolean {
  *
  * @throws TypeError for any other type, and for a string with a lone surrogate, which UTF-8 cannot encode.
  */
-export function demandBytes(value: unknown, what: string): asserts value is Bytes {
+export function assertBytes(value: unknown, argumentName: string): asserts value is Bytes {
   if (typeof value === 'string') {
-    if (!isWellFormed(value)) throw new TypeError(`${what} is not well-formed UTF-16: it contains a lone surrogate`);
+    if (!isWellFormed(value)) throw new TypeError(`${argumentName} is not well-formed UTF-16: it contains a lone surrogate`);
   } else if (!types.isUint8Array(value)) {
     // Unlike `instanceof`, `isUint8Array` accepts arrays from other realms, such as test runners and sandboxes.
-    throw new TypeError(`${what} must be a string or a Uint8Array, not ${nameOfType(value)}`);
+    throw new TypeError(`${argumentName} must be a string or a Uint8Array, not ${typeName(value)}`);
   }
 }
 
-function nameOfType(value: unknown): string {
+function typeName(value: unknown): string {
   if (value === null) return 'null';
   if (typeof value !== 'object') return typeof value;
   return value.constructor?.name ?? 'object';
@@ -45,7 +45,7 @@ export function byteLength(value: Bytes): number {
 }
 
 /** Copies `value` into a new buffer. */
-export function copyBytes(value: Bytes): OwnBytes {
+export function copyBytes(value: Bytes): OwnedBytes {
   if (typeof value !== 'string') return new Uint8Array(value);
   const bytes = new Uint8Array(Buffer.byteLength(value, 'utf8'));
   Buffer.from(bytes.buffer).write(value, 'utf8');
@@ -78,7 +78,7 @@ export function equalBytes(a: Uint8Array, b: Uint8Array): boolean {
  * Returns the exclusive upper bound of the keys that start with `prefix`. Returns undefined if there is no bound,
  * because the prefix is empty or all 0xff.
  */
-export function prefixEnd(prefix: Uint8Array): OwnBytes | undefined {
+export function prefixEnd(prefix: Uint8Array): OwnedBytes | undefined {
   let length = prefix.length;
   while (length > 0 && prefix[length - 1] === 0xff) length--;
   if (length === 0) return undefined;
@@ -92,7 +92,7 @@ export function prefixEnd(prefix: Uint8Array): OwnBytes | undefined {
  *
  * A key of maximum length cannot be extended, so its next key is the end of its prefix range.
  */
-export function successor(key: Uint8Array, keyBytesMax: number): OwnBytes | undefined {
+export function nextKey(key: Uint8Array, keyBytesMax: number): OwnedBytes | undefined {
   if (key.length >= keyBytesMax) return prefixEnd(key);
   const next = new Uint8Array(key.length + 1);
   next.set(key);
@@ -102,17 +102,17 @@ export function successor(key: Uint8Array, keyBytesMax: number): OwnBytes | unde
 /** The JSON representation of bytes: a string for UTF-8 text, and base64 for binary data. */
 export type JsonBytes = string | { readonly base64: string };
 
-const STRICT_TEXT = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+const STRICT_UTF8_DECODER = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 /**
  * Larger values that contain a zero byte are treated as binary. JSON escapes each zero as six characters, so a megabyte
  * of zeros would block the event loop for about 30 ms.
  */
 const TEXT_WITH_ZEROS_BYTES_MAX = 4 * KiB;
 
-export function jsonBytes(bytes: Uint8Array): JsonBytes {
+export function toJsonBytes(bytes: Uint8Array): JsonBytes {
   if (bytes.length <= TEXT_WITH_ZEROS_BYTES_MAX || !bytes.includes(0)) {
     try {
-      return STRICT_TEXT.decode(bytes);
+      return STRICT_UTF8_DECODER.decode(bytes);
     } catch {
       // Not valid UTF-8: fall back to base64.
     }

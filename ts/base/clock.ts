@@ -9,9 +9,9 @@ export interface Clock {
   /** Returns monotonic time in fractional milliseconds, from an arbitrary origin. */
   now(): number;
   /** Calls `callback` once, after at least `ms` milliseconds. */
-  after(ms: number, run: () => void): Timer;
+  after(ms: number, callback: () => void): Timer;
   /** Calls `callback` once at the end of this event-loop turn, after pending I/O events have been handled. */
-  endOfTurn(run: () => void): void;
+  endOfTurn(callback: () => void): void;
 }
 
 /** Returns a random number in [0, 1). */
@@ -21,29 +21,29 @@ export type Random = () => number;
 export function systemClock(options: { readonly keepAlive: boolean }): Clock {
   return {
     now,
-    after(ms, run) {
-      const timer = setTimeout(run, ms);
+    after(ms, callback) {
+      const timer = setTimeout(callback, ms);
       if (!options.keepAlive) timer.unref();
       return { cancel: () => clearTimeout(timer) };
     },
-    endOfTurn(run) {
-      setImmediate(run);
+    endOfTurn(callback) {
+      setImmediate(callback);
     },
   };
 }
 
 /** Wraps `clock` so that exceptions from its callbacks are passed to `onError` instead of crashing the process. */
-export function guarded(clock: Clock, onError: (error: unknown) => void): Clock {
-  const guard = (run: () => void) => (): void => {
+export function withErrorHandler(clock: Clock, onError: (error: unknown) => void): Clock {
+  const guard = (callback: () => void) => (): void => {
     try {
-      run();
+      callback();
     } catch (error) {
       onError(error);
     }
   };
   return {
     now: () => clock.now(),
-    after: (ms, run) => clock.after(ms, guard(run)),
-    endOfTurn: (run) => clock.endOfTurn(guard(run)),
+    after: (ms, callback) => clock.after(ms, guard(callback)),
+    endOfTurn: (callback) => clock.endOfTurn(guard(callback)),
   };
 }

@@ -4,22 +4,22 @@ import type { Logger } from './logger.js';
 
 /** Emits an event. An exception from a listener is rethrown later as an uncaught exception, not into the caller. */
 export function emitSafely(events: EventEmitter, name: string, ...args: readonly unknown[]): void {
-  apart(() => events.emit(name, ...args));
+  runIsolated(() => events.emit(name, ...args));
 }
 
 /** Wraps a user's logger so that its exceptions are rethrown later as uncaught exceptions, not into the caller. */
 export function safeLogger(logger: Logger): Logger {
   return {
-    debug: (message, fields) => apart(() => logger.debug(message, fields)),
-    info: (message, fields) => apart(() => logger.info(message, fields)),
-    warn: (message, fields) => apart(() => logger.warn(message, fields)),
-    error: (message, fields) => apart(() => logger.error(message, fields)),
+    debug: (message, fields) => runIsolated(() => logger.debug(message, fields)),
+    info: (message, fields) => runIsolated(() => logger.info(message, fields)),
+    warn: (message, fields) => runIsolated(() => logger.warn(message, fields)),
+    error: (message, fields) => runIsolated(() => logger.error(message, fields)),
   };
 }
 
-function apart(work: () => unknown): void {
+function runIsolated(callback: () => unknown): void {
   try {
-    work();
+    callback();
   } catch (error) {
     queueMicrotask(() => {
       throw error;

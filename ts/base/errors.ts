@@ -4,14 +4,14 @@
  * The write outcome that an error code implies. With `varies`, each error carries its own outcome. With `none`, the
  * code does not concern a write.
  */
-type OutcomeFact = 'not-applied' | 'unknown' | 'varies' | 'none';
+type OutcomeKind = 'not-applied' | 'unknown' | 'varies' | 'none';
 
-interface ErrorFacts {
+interface ErrorSpec {
   /** The number that represents the code in the wire protocol. Numbers are never reused. */
   readonly wire: number;
   /** Whether a retry is safe. Never true if the outcome of a write may be unknown. */
   readonly retryable: boolean;
-  readonly outcome: OutcomeFact;
+  readonly outcome: OutcomeKind;
 }
 
 /**
@@ -115,7 +115,7 @@ export const ERRORS = {
   ERAFT_FAILED: { wire: 48, retryable: false, outcome: 'varies' },
   /** A committed entry cannot be applied, even after a restart. */
   ERAFT_CANNOT_APPLY: { wire: 50, retryable: false, outcome: 'none' },
-} as const satisfies Record<string, ErrorFacts>;
+} as const satisfies Record<string, ErrorSpec>;
 
 /** The value of {@link EraftError.code}: one of the keys of {@link ERRORS}. */
 export type ErrorCode = keyof typeof ERRORS;
@@ -144,8 +144,8 @@ export interface ErrorDetails {
 }
 
 const BRAND = Symbol.for('eraft.error');
-const BY_WIRE = new Map<number, ErrorCode>(
-  Object.entries(ERRORS).map(([code, facts]) => [facts.wire, code as ErrorCode]),
+const CODE_BY_WIRE_NUMBER = new Map<number, ErrorCode>(
+  Object.entries(ERRORS).map(([code, spec]) => [spec.wire, code as ErrorCode]),
 );
 
 /**
@@ -184,8 +184,8 @@ export class EraftError extends Error {
     this.shard = details.shard;
     this.bytes = details.bytes;
     this.bytesMax = details.bytesMax;
-    const fact = ERRORS[code].outcome;
-    this.#outcome = fact === 'varies' ? details.outcome : fact === 'none' ? undefined : fact;
+    const outcomeKind = ERRORS[code].outcome;
+    this.#outcome = outcomeKind === 'varies' ? details.outcome : outcomeKind === 'none' ? undefined : outcomeKind;
     Object.defineProperty(this, BRAND, { value: true });
   }
 
@@ -212,6 +212,6 @@ export class EraftError extends Error {
 }
 
 /** Returns the error code for a wire number, or undefined if this version does not know the number. */
-export function errorCodeOf(wire: number): ErrorCode | undefined {
-  return BY_WIRE.get(wire);
+export function errorCodeFromWire(wire: number): ErrorCode | undefined {
+  return CODE_BY_WIRE_NUMBER.get(wire);
 }

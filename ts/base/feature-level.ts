@@ -19,24 +19,24 @@ export interface BuildInfo {
   readonly levelMax: number;
 }
 
-export function infoOf({ version, levels }: Build): BuildInfo {
-  return { version, levelMin: levels[0].number, levelMax: highestOf(levels).number };
+export function toBuildInfo({ version, levels }: Build): BuildInfo {
+  return { version, levelMin: levels[0].number, levelMax: highestLevel(levels).number };
 }
 
-export function highestOf(levels: Build['levels']): FeatureLevel {
+export function highestLevel(levels: Build['levels']): FeatureLevel {
   return levels.at(-1) ?? levels[0];
 }
 
 /** Returns an error message if the build is too old for the cluster's feature level, and '' otherwise. */
-export function whyTooOld({ number, since }: FeatureLevel, { version, levelMax }: Omit<BuildInfo, 'levelMin'>): string {
+export function checkBuildNotTooOld({ number, since }: FeatureLevel, { version, levelMax }: Omit<BuildInfo, 'levelMin'>): string {
   if (levelMax >= number) return '';
   return `eraft ${version} does not support the active feature level ${number}: install eraft ${since} or newer`;
 }
 
 /** Returns an error message if the build is too old or too new for the cluster's feature level, and '' otherwise. */
-export function whyNotIn(level: FeatureLevel, build: BuildInfo): string {
+export function checkBuildSupportsLevel(level: FeatureLevel, build: BuildInfo): string {
   const { version, levelMin } = build;
-  if (levelMin <= level.number) return whyTooOld(level, build);
+  if (levelMin <= level.number) return checkBuildNotTooOld(level, build);
   return (
     `eraft ${version} requires feature level ${levelMin}, but the active level is ${level.number}: ` +
     'first upgrade all nodes to an intermediate version that supports both levels'

@@ -1,6 +1,6 @@
 // Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
 import { EraftError } from './errors.js';
-import { nearest } from './nearest.js';
+import { closestMatch } from './nearest.js';
 
 /** The valid option names of each section (a nested options object). The section '' is the top level. */
 export type OptionNames = Readonly<Record<string, readonly string[]>>;
@@ -12,32 +12,32 @@ export type OptionNames = Readonly<Record<string, readonly string[]>>;
  * @param section - A key of `names`.
  * @throws {@link EraftError} `ERAFT_CONFIG` for an unknown option.
  */
-export function demandKnownOptions(who: string, given: object | undefined, place: string, names: OptionNames): void {
-  const known = names[place] ?? [];
-  for (const name of Object.keys(given ?? {})) {
+export function assertKnownOptions(apiName: string, options: object | undefined, section: string, names: OptionNames): void {
+  const known = names[section] ?? [];
+  for (const name of Object.keys(options ?? {})) {
     if (known.includes(name)) continue;
-    const where = place === '' ? who : `${who} in ${place}`;
-    throw new EraftError('ERAFT_CONFIG', `unknown option '${name}' for ${where}. ${advice(name, place, names)}`);
+    const location = section === '' ? apiName : `${apiName} in ${section}`;
+    throw new EraftError('ERAFT_CONFIG', `unknown option '${name}' for ${location}. ${suggestOption(name, section, names)}`);
   }
 }
 
-function advice(name: string, place: string, names: OptionNames): string {
-  const elsewhere = Object.keys(names).find((each) => each !== place && names[each]?.includes(name));
-  if (elsewhere !== undefined) return `Write it as ${written(name, elsewhere)}`;
-  const close = nearest(name, names[place] ?? []);
-  if (close !== undefined) return `Did you mean '${close}'?`;
-  for (const [other, candidates] of Object.entries(names)) {
-    const there = nearest(name, candidates);
-    if (there !== undefined) return `Did you mean ${written(there, other)}?`;
+function suggestOption(name: string, section: string, names: OptionNames): string {
+  const correctSection = Object.keys(names).find((candidate) => candidate !== section && names[candidate]?.includes(name));
+  if (correctSection !== undefined) return `Write it as ${formatOption(name, correctSection)}`;
+  const similar = closestMatch(name, names[section] ?? []);
+  if (similar !== undefined) return `Did you mean '${similar}'?`;
+  for (const [otherSection, candidates] of Object.entries(names)) {
+    const match = closestMatch(name, candidates);
+    if (match !== undefined) return `Did you mean ${formatOption(match, otherSection)}?`;
   }
-  return `Known options: ${(names[place] ?? []).join(', ')}`;
+  return `Known options: ${(names[section] ?? []).join(', ')}`;
 }
 
-function written(name: string, place: string): string {
-  return place === '' ? `{ ${name}: … }` : `{ ${place}: { ${name}: … } }`;
+function formatOption(name: string, section: string): string {
+  return section === '' ? `{ ${name}: … }` : `{ ${section}: { ${name}: … } }`;
 }
 
 /** @throws {@link EraftError} `ERAFT_CONFIG` with `message` if `condition` is false. */
-export function demandSetting(condition: boolean, message: string): asserts condition {
+export function assertSetting(condition: boolean, message: string): asserts condition {
   if (!condition) throw new EraftError('ERAFT_CONFIG', message);
 }

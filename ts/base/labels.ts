@@ -4,24 +4,24 @@ import { EraftError } from './errors.js';
 
 export type Labels = Readonly<Record<string, string>>;
 
-const NAMES = ['machine', 'zone'];
-const VALUE = /^[\w.:/-]{1,64}$/;
+const LABEL_NAMES = ['machine', 'zone'];
+const LABEL_VALUE_PATTERN = /^[\w.:/-]{1,64}$/;
 
 /**
  * Returns a description of the first invalid label, to follow the option's name in a message. Undefined if all are
  * valid.
  */
-export function objectionToLabels(labels: Labels): string | undefined {
+export function validateLabels(labels: Labels): string | undefined {
   for (const [name, value] of Object.entries(labels)) {
-    if (!NAMES.includes(name)) return `has the unknown label ${JSON.stringify(name)}; the valid labels are ${NAMES.join(' and ')}`;
-    if (typeof value !== 'string' || !VALUE.test(value))
+    if (!LABEL_NAMES.includes(name)) return `has the unknown label ${JSON.stringify(name)}; the valid labels are ${LABEL_NAMES.join(' and ')}`;
+    if (typeof value !== 'string' || !LABEL_VALUE_PATTERN.test(value))
       return `sets ${name} to ${JSON.stringify(value)}; a value must be 1 to 64 letters, digits or . _ - : /`;
   }
   return undefined;
 }
 
 /** @throws {@link EraftError} `ERAFT_CONFIG` if a label is invalid. */
-export function checkLabels(labels: Labels): void {
-  const why = objectionToLabels(labels);
-  if (why !== undefined) throw new EraftError('ERAFT_CONFIG', `the labels option ${why}`);
+export function assertValidLabels(labels: Labels): void {
+  const problem = validateLabels(labels);
+  if (problem !== undefined) throw new EraftError('ERAFT_CONFIG', `the labels option ${problem}`);
 }

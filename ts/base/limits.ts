@@ -43,9 +43,9 @@ export const LIMITS = {
   /** The maximum size of one page of a scan. */
   scanPageBytesMax: 4 * MiB,
   /** The maximum size of a shard's change log, from which watches are served. */
-  historyBytesMax: 128 * MiB,
+  changeLogBytesMax: 128 * MiB,
   /** How long the change log retains a change, and how long it stays active after the last watch has ended. */
-  historyMs: 600_000,
+  changeLogRetentionMs: 600_000,
   /** The maximum size of a frame between a client and a node, including its header. */
   clientFrameBytesMax: 4 * MiB,
   /** The maximum size of a frame between two nodes, including its header. */

@@ -26,8 +26,8 @@ export interface Logger {
 }
 
 /** The message of audit log lines, which record a user's action. They are exempt from log limits. */
-export const AUDIT = 'audit';
+export const AUDIT_MESSAGE = 'audit';
 
-const ignore = (): void => undefined;
+const noop = (): void => undefined;
 
-export const SILENT: Logger = { debug: ignore, info: ignore, warn: ignore, error: ignore };
+export const SILENT_LOGGER: Logger = { debug: noop, info: noop, warn: noop, error: noop };

@@ -1,5 +1,5 @@
 /** Descriptions of the system errors that are common when connecting or listening. */
-const REASONS: Readonly<Record<string, string>> = {
+const DESCRIPTIONS: Readonly<Record<string, string>> = {
   ECONNREFUSED: 'the connection was refused',
   ECONNRESET: 'the connection was reset',
   EPIPE: 'the connection was closed',
@@ -17,11 +17,11 @@ const REASONS: Readonly<Record<string, string>> = {
  * Describes why a connection failed. If a host name has several addresses, Node.js reports an `AggregateError`, and its
  * distinct causes are listed.
  */
-export function networkReason(error: Error): string {
+export function describeNetworkError(error: Error): string {
   if (error instanceof AggregateError && error.errors.length > 0) {
-    return [...new Set(error.errors.map((part) => networkReason(part as Error)))].join(', ');
+    return [...new Set(error.errors.map((cause) => describeNetworkError(cause as Error)))].join(', ');
   }
   const { code } = error as NodeJS.ErrnoException;
-  const words = code === undefined ? undefined : REASONS[code];
-  return words === undefined ? error.message : `${words} (${code})`;
+  const description = code === undefined ? undefined : DESCRIPTIONS[code];
+  return description === undefined ? error.message : `${description} (${code})`;
 }

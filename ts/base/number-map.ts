@@ -8,7 +8,7 @@ import { randomInt } from 'node:crypto';
 
 const SLOTS_MIN = 8;
 /** A table of up to this size never shrinks, because load comes in bursts. */
-const SLOTS_KEPT = 1024;
+const SHRINK_ABOVE_SLOTS = 1024;
 /** Clients choose their request ids, so the hash is salted to prevent deliberate collisions. It affects only speed. */
 const SALT = randomInt(2 ** 32) | 0;
 
@@ -17,10 +17,10 @@ const SALT = randomInt(2 ** 32) | 0;
  */
 export class NumberMap<V extends NonNullable<unknown>> {
   /** Two numbers per slot: the key, and its insertion order. */
-  #numbers: number[] = [];
+  #keysAndOrder: number[] = [];
   #values: (V | undefined)[] = [];
   #size = 0;
-  #arrivals = 0;
+  #insertCount = 0;
 
   constructor() {
     this.clear();
@@ -43,7 +43,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
     if (2 * this.#size >= this.#values.length) this.#resize(2 * this.#values.length);
     const slot = this.#slotOf(key);
     if (this.#values[slot] === undefined) this.#size++;
-    this.#fill(slot, key, this.#arrivals++, value);
+    this.#writeSlot(slot, key, this.#insertCount++, value);
   }
 
   /** Removes `key`, and returns its value or undefined if it was absent. */
@@ -51,17 +51,17 @@ export class NumberMap<V extends NonNullable<unknown>> {
     const slot = this.#slotOf(key);
     const value = this.#values[slot];
     if (value === undefined) return undefined;
-    this.#close(slot);
+    this.#deleteSlot(slot);
     this.#size--;
-    if (this.#values.length > SLOTS_KEPT && 8 * this.#size < this.#values.length) this.#resize(this.#values.length / 2);
+    if (this.#values.length > SHRINK_ABOVE_SLOTS && 8 * this.#size < this.#values.length) this.#resize(this.#values.length / 2);
     return value;
   }
 
   /** Returns the keys whose values satisfy `predicate`, in no particular order. */
-  keysWhere(test: (value: V) => boolean): number[] {
+  keysWhere(predicate: (value: V) => boolean): number[] {
     const keys: number[] = [];
     this.#values.forEach((value, slot) => {
-      if (value !== undefined && test(value)) keys.push(this.#keyAt(slot));
+      if (value !== undefined && predicate(value)) keys.push(this.#keyAt(slot));
     });
     return keys;
   }
@@ -69,7 +69,7 @@ export class NumberMap<V extends NonNullable<unknown>> {
   /** Returns a copy of the entries in insertion order. This sorts, so avoid it on hot paths. */
   entries(): [key: number, value: V][] {
     const slots = [...this.#values.keys()].filter((slot) => this.#values[slot] !== undefined);
-    slots.sort((a, b) => this.#arrivalAt(a) - this.#arrivalAt(b));
+    slots.sort((a, b) => this.#orderAt(a) - this.#orderAt(b));
     return slots.map((slot) => [this.#keyAt(slot), this.#values[slot] as V]);
   }
 
@@ -82,52 +82,52 @@ export class NumberMap<V extends NonNullable<unknown>> {
   /** Returns the slot that holds `key`, or the free slot in which it belongs. The table is at most half full. */
   #slotOf(key: number): number {
     const mask = this.#values.length - 1;
-    let slot = homeOf(key, mask);
+    let slot = hashSlot(key, mask);
     while (this.#values[slot] !== undefined && this.#keyAt(slot) !== key) slot = (slot + 1) & mask;
     return slot;
   }
 
   /** Frees a slot with backward-shift deletion: later entries move into the gap if their probe sequence crosses it. */
-  #close(slot: number): void {
+  #deleteSlot(slot: number): void {
     const mask = this.#values.length - 1;
     let gap = slot;
-    for (let at = (gap + 1) & mask; this.#values[at] !== undefined; at = (at + 1) & mask) {
-      const key = this.#keyAt(at);
-      if (((at - homeOf(key, mask)) & mask) < ((at - gap) & mask)) continue;
-      this.#fill(gap, key, this.#arrivalAt(at), this.#values[at]);
-      gap = at;
+    for (let probe = (gap + 1) & mask; this.#values[probe] !== undefined; probe = (probe + 1) & mask) {
+      const key = this.#keyAt(probe);
+      if (((probe - hashSlot(key, mask)) & mask) < ((probe - gap) & mask)) continue;
+      this.#writeSlot(gap, key, this.#orderAt(probe), this.#values[probe]);
+      gap = probe;
     }
     this.#values[gap] = undefined;
   }
 
   #resize(slots: number): void {
-    const numbers = this.#numbers;
+    const keysAndOrder = this.#keysAndOrder;
     const values = this.#values;
-    this.#numbers = new Array<number>(2 * slots).fill(0);
+    this.#keysAndOrder = new Array<number>(2 * slots).fill(0);
     this.#values = new Array<V | undefined>(slots).fill(undefined);
     values.forEach((value, slot) => {
-      const key = numbers[2 * slot] as number;
-      if (value !== undefined) this.#fill(this.#slotOf(key), key, numbers[2 * slot + 1] as number, value);
+      const key = keysAndOrder[2 * slot] as number;
+      if (value !== undefined) this.#writeSlot(this.#slotOf(key), key, keysAndOrder[2 * slot + 1] as number, value);
     });
   }
 
-  #fill(slot: number, key: number, arrival: number, value: V | undefined): void {
-    this.#numbers[2 * slot] = key;
-    this.#numbers[2 * slot + 1] = arrival;
+  #writeSlot(slot: number, key: number, order: number, value: V | undefined): void {
+    this.#keysAndOrder[2 * slot] = key;
+    this.#keysAndOrder[2 * slot + 1] = order;
     this.#values[slot] = value;
   }
 
   #keyAt(slot: number): number {
-    return this.#numbers[2 * slot] as number;
+    return this.#keysAndOrder[2 * slot] as number;
   }
 
-  #arrivalAt(slot: number): number {
-    return this.#numbers[2 * slot + 1] as number;
+  #orderAt(slot: number): number {
+    return this.#keysAndOrder[2 * slot + 1] as number;
   }
 }
 
 /** Returns the first slot to probe for `key`. The constants are from MurmurHash3's finalizer. */
-function homeOf(key: number, mask: number): number {
+function hashSlot(key: number, mask: number): number {
   const salted = key ^ SALT;
   const mixed = Math.imul(salted ^ (salted >>> 16), 0x85eb_ca6b);
   return Math.imul(mixed ^ (mixed >>> 13), 0xc2b2_ae35) >>> Math.clz32(mask);

@@ -2,6 +2,6 @@
  * The size of response that a connection can accept now: any size, up to `SMALL_RESPONSE_BYTES`, or none. It applies
  * backpressure to store reads for a client that has not yet consumed its earlier responses.
  */
-export type Room = 'any' | 'small' | 'none';
+export type SendCapacity = 'any' | 'small' | 'none';
 
-export const SMALL_ANSWER_BYTES = 64 * 1024;
+export const SMALL_RESPONSE_BYTES = 64 * 1024;

@@ -11,7 +11,7 @@ export const ROOT_TOKEN_LENGTH_MIN = 32;
  *
  * @throws {@link EraftError} `ERAFT_CONFIG` otherwise.
  */
-export function checkedToken(token: unknown, name: string, lengthMin = 1): string {
+export function validateToken(token: unknown, name: string, lengthMin = 1): string {
   if (typeof token === 'string' && token.length >= lengthMin && /^[!-~]{1,512}$/.test(token)) return token;
   if (token instanceof Promise)
     throw new EraftError('ERAFT_CONFIG', `${name} must be a string, not a promise: await it first`);

@@ -59,17 +59,17 @@ export interface TracedRequest {
 export type TraceSource = TracedCall['source'] | undefined;
 
 /** The subset of Node's `TracingChannel` that eraft uses. */
-export interface Tracing<Message> {
+export interface TypedTracingChannel<Message> {
   readonly hasSubscribers: boolean;
-  tracePromise<T>(work: () => Promise<T>, message: Message): Promise<T>;
+  tracePromise<T>(fn: () => Promise<T>, message: Message): Promise<T>;
   subscribe(handlers: Handlers<Message>): void;
   unsubscribe(handlers: Handlers<Message>): void;
 }
 
 type Handlers<Message> = Record<'start' | 'asyncStart', (message: Message) => void>;
 
-export const CALLS = tracingChannel('eraft:call') as unknown as Tracing<TracedCall>;
-export const REQUESTS = tracingChannel('eraft:http') as unknown as Tracing<TracedRequest>;
+export const CALL_CHANNEL = tracingChannel('eraft:call') as unknown as TypedTracingChannel<TracedCall>;
+export const HTTP_CHANNEL = tracingChannel('eraft:http') as unknown as TypedTracingChannel<TracedRequest>;
 
 /**
  * Calls `fn(argument)` and publishes it on `eraft:call`. Allocates nothing if the channel has no subscribers. `fn` must
@@ -79,10 +79,10 @@ export function traced<A, T>(
   source: TraceSource,
   operation: string,
   key: Bytes | undefined,
-  work: (argument: A) => Promise<T>,
+  fn: (argument: A) => Promise<T>,
   argument?: A,
 ): Promise<T> {
-  if (source === undefined || !CALLS.hasSubscribers) return work(argument as A);
+  if (source === undefined || !CALL_CHANNEL.hasSubscribers) return fn(argument as A);
   // With a closure instead of `bind`, V8 would allocate the captured variables on every call, even an untraced one.
-  return CALLS.tracePromise(work.bind(undefined, argument as A), { source, operation, key });
+  return CALL_CHANNEL.tracePromise(fn.bind(undefined, argument as A), { source, operation, key });
 }

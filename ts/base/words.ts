@@ -1,6 +1,6 @@
 // Human-readable formatting of numbers. The web console uses this file too, so it must not depend on Node.js.
 
-export function amount(bytes: number | undefined): string {
+export function formatBytes(bytes: number | undefined): string {
   if (bytes === undefined) return '-';
   const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB'];
   const power = bytes < 1 ? 0 : Math.min(units.length - 1, Math.floor(Math.log2(bytes) / 10));
@@ -8,7 +8,7 @@ export function amount(bytes: number | undefined): string {
   return `${power === 0 || value >= 100 ? Math.round(value) : value.toFixed(1)} ${units[power]}`;
 }
 
-export function duration(ms: number): string {
+export function formatDuration(ms: number): string {
   if (ms < 10) return `${Number(ms.toPrecision(2))} ms`;
   if (ms < 1_000) return `${Math.round(ms)} ms`;
   if (ms < 100_000) return `${Number((ms / 1_000).toPrecision(2))} s`;
@@ -17,16 +17,16 @@ export function duration(ms: number): string {
 }
 
 /** Formats a count with its noun: "1 shard", "1,200 shards". */
-export function counted(count: number, one: string, many = `${one}s`): string {
-  return `${count.toLocaleString('en-US')} ${count === 1 ? one : many}`;
+export function formatCount(count: number, singular: string, plural = `${singular}s`): string {
+  return `${count.toLocaleString('en-US')} ${count === 1 ? singular : plural}`;
 }
 
-const NAMED_MAX = 8;
+const LISTED_IDS_MAX = 8;
 
 /** Formats ids with their noun: "node 1", "nodes 1, 2 and 3". A long list ends with "and N more". */
-export function named(noun: string, ids: readonly number[]): string {
+export function formatIdList(noun: string, ids: readonly number[]): string {
   if (ids.length === 1) return `${noun} ${ids[0]}`;
-  const first = ids.slice(0, Math.min(NAMED_MAX, ids.length - 1));
-  const rest = ids.length - first.length;
-  return `${noun}s ${first.join(', ')} and ${rest === 1 ? ids.at(-1) : `${rest} more`}`;
+  const listed = ids.slice(0, Math.min(LISTED_IDS_MAX, ids.length - 1));
+  const remaining = ids.length - listed.length;
+  return `${noun}s ${listed.join(', ')} and ${remaining === 1 ? ids.at(-1) : `${remaining} more`}`;
 }

@@ -1,7 +1,7 @@
 // The logger of a node. It writes to stderr, as text or as JSON (using pino).
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
-import { AUDIT, type Logger, SILENT } from '../base/logger.js';
+import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
 import { LogRateLimiter, REPEATS_MAX } from './log-limit.js';
 import { openLogWriter } from './log-writer.js';
 
@@ -20,7 +20,7 @@ const DROPPED_LINES_MESSAGE = 'log lines were dropped: standard error was not be
 
 /** @param format - `text`, `json` or `auto`, which selects text on a terminal and JSON otherwise. */
 export function openLogger(minLevel: string, format: string, context: LogContext, repeatsMax = REPEATS_MAX): Logger {
-  if (minLevel === 'silent') return SILENT;
+  if (minLevel === 'silent') return SILENT_LOGGER;
   const isText = format === 'text' || (format === 'auto' && process.stderr.isTTY === true);
   const formatLine = isText ? formatTextLine : createJsonFormatter(context);
   const writer = openLogWriter((lines) => formatLine('warn', DROPPED_LINES_MESSAGE, { lines }));
@@ -34,7 +34,7 @@ export function openLogger(minLevel: string, format: string, context: LogContext
   const method = (level: Level): Logger[Level] => {
     const enabled = LEVELS.indexOf(level) >= LEVELS.indexOf(minLevel as Level);
     return (message, fields) => {
-      if (message === AUDIT) writer.writeAudit(formatLine(level, message, fields));
+      if (message === AUDIT_MESSAGE) writer.writeAudit(formatLine(level, message, fields));
       else if (enabled && level === 'debug') writer.write(formatLine(level, message, fields));
       else if (enabled) rateLimiter.log(level, message, fields);
     };

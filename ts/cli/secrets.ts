@@ -1,6 +1,6 @@
 // Reads tokens from options or files, for client commands and for `eraft serve`.
 import { readFileSync } from 'node:fs';
-import { checkedToken } from '../base/token.js';
+import { validateToken } from '../base/token.js';
 import { UsageError } from './exit.js';
 
 /**
@@ -15,10 +15,10 @@ export function resolveSecret(
   file: string | undefined,
   lengthMin = 1,
 ): string | undefined {
-  if (file === undefined) return token === undefined ? undefined : checkedToken(token, flag, lengthMin);
+  if (file === undefined) return token === undefined ? undefined : validateToken(token, flag, lengthMin);
   if (token !== undefined)
     throw new UsageError(`${flag} and ${flag}-file cannot be combined`, 'both specify the token', 'remove one of them');
-  return checkedToken(readTokenFile(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
+  return validateToken(readTokenFile(flag, file).trim(), `the content of ${flag}-file`, lengthMin);
 }
 
 /** The error omits the path, in case the user passed the token itself by mistake. */

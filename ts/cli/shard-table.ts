@@ -5,7 +5,7 @@ import { formatShardOrigin } from '../doctor/splits.js';
 import { META_GROUP } from '../proto/frame.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { ShardStatus } from '../proto/status.js';
-import { amount, formatTable } from './io.js';
+import { formatBytes, formatTable } from './io.js';
 
 const KEY_LENGTH_MAX = 32;
 /**
@@ -39,7 +39,7 @@ export function formatShardTable(shards: readonly ShardStatus[], isCurrent = tru
     const { id, start, nodes, leader, bytes, learners, pinned, wanted = [], wantedLeader = null } = shard;
     const unreachableMembers = nodes.filter((node) => unreachable.includes(node));
     const leaderCell = leader === null || unreachableMembers.includes(leader) ? 'NONE' : String(leader);
-    const liveCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : amount(bytes)] : [];
+    const liveCells = isCurrent ? [leaderCell, bytes === 0 ? '-' : formatBytes(bytes)] : [];
     const notes = [
       unreachableMembers.length === 0 ? '' : `${unreachableMembers.join(' and ')} unreachable${hasLostQuorum(shard, unreachable) ? ': UNAVAILABLE' : ''}`,
       learners.length > 0 ? `${id === META_GROUP ? 'copying' : 'moving'} to ${learners.join(', ')}` : '',

@@ -3,7 +3,7 @@ import { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { emitSafely } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions } from '../base/known-options.js';
 import type { TokenSource } from '../base/token.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, checkClientTls } from '../tls/options.js';
@@ -293,7 +293,7 @@ const OPTION_NAMES = {
 
 function validateClientOptions(options: ClientOptions): void {
   assertOptionsObject(options);
-  demandKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
+  assertKnownOptions('Client.connect', options, '', { '': Object.keys(OPTION_NAMES) });
   for (const name of ['cluster', 'name'] as const) {
     if (options[name] !== undefined && typeof options[name] !== 'string')
       throw new TypeError(`${name} must be a string`);

@@ -1,5 +1,5 @@
 // Decodes stored bytes into the key and value types that the caller selected with `as()`.
-import { type Bytes, copyBytes, type OwnBytes } from '../base/bytes.js';
+import { type Bytes, copyBytes, type OwnedBytes } from '../base/bytes.js';
 import type { EncodingName, Encoding } from './key-value.js';
 
 const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
@@ -10,11 +10,11 @@ const STRICT_UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
 export interface Codec<K, V> {
   /** Copies a key that the caller passed in, and converts it to the result type. */
   fromCallerKey(callerKey: Bytes): K;
-  key(bytes: OwnBytes): K;
-  value(bytes: OwnBytes): V;
+  key(bytes: OwnedBytes): K;
+  value(bytes: OwnedBytes): V;
 }
 
-const asBytes = (bytes: OwnBytes): OwnBytes => bytes;
+const asBytes = (bytes: OwnedBytes): OwnedBytes => bytes;
 
 /** @throws TypeError if the bytes are not valid UTF-8. */
 function asText(bytes: Uint8Array): string {
@@ -27,7 +27,7 @@ function asText(bytes: Uint8Array): string {
   }
 }
 
-const DECODERS: { readonly [Name in EncodingName]: (bytes: OwnBytes) => Encoding[Name] } = { bytes: asBytes, utf8: asText };
+const DECODERS: { readonly [Name in EncodingName]: (bytes: OwnedBytes) => Encoding[Name] } = { bytes: asBytes, utf8: asText };
 
 export function createCodec<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(keyEncoding: KeyEncoding, valueEncoding: ValueEncoding): Codec<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
   const decodeKey = getDecoder(keyEncoding);
@@ -35,7 +35,7 @@ export function createCodec<KeyEncoding extends EncodingName, ValueEncoding exte
   return { fromCallerKey: (callerKey) => decodeKey(copyBytes(callerKey)), key: decodeKey, value: decodeValue };
 }
 
-function getDecoder<Name extends EncodingName>(name: Name): (bytes: OwnBytes) => Encoding[Name] {
+function getDecoder<Name extends EncodingName>(name: Name): (bytes: OwnedBytes) => Encoding[Name] {
   if (!Object.hasOwn(DECODERS, name)) throw new TypeError(`encoding must be 'utf8' or 'bytes', got ${String(name)}`);
   return DECODERS[name];
 }

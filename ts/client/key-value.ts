@@ -1,5 +1,5 @@
 // The public key-value API. `Store` (embedded) and `Client` (over the network) both implement it.
-import type { Bytes, OwnBytes } from '../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../base/bytes.js';
 import type { ClusterStatus } from '../proto/status.js';
 
 export type { Bytes } from '../base/bytes.js';
@@ -13,7 +13,7 @@ export type { ClusterStatus, PeerStatus, NodeRole, NodeStatus } from '../proto/s
  * `ArrayBuffer` of at most 4 KiB, which stays allocated while any of them is referenced; larger results have their own
  * buffer. Respect `byteOffset` when you use `buffer`, and copy with `bytes.slice()` before you transfer it.
  */
-export type Encoding = { utf8: string; bytes: OwnBytes };
+export type Encoding = { utf8: string; bytes: OwnedBytes };
 /** The name of an encoding: `'utf8'` or `'bytes'`. See {@link KeyValue.as}. */
 export type EncodingName = keyof Encoding;
 

@@ -1,7 +1,7 @@
 // The transport to a node in the same process. Requests and responses are passed by function calls.
 import type { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import type { Room } from '../base/room.js';
+import type { SendCapacity } from '../base/room.js';
 import { setImmediate } from '../base/timers.js';
 import { isNodeFailure } from './channel.js';
 import type { ClientTransport, TransportEvents, TransportLimits } from './link.js';
@@ -14,7 +14,7 @@ export interface FrameService {
    */
   handle(
     frame: Uint8Array,
-    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly sendCapacity: Room },
+    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly sendCapacity: SendCapacity },
   ): void;
 }
 
@@ -34,14 +34,14 @@ const LOCAL_LIMITS: TransportLimits = {
 export class LocalTransport implements ClientTransport {
   #service: FrameService | undefined;
   #connection: LocalConnection | undefined;
-  readonly #sendCapacity: () => Room;
+  readonly #sendCapacity: () => SendCapacity;
   #events: TransportEvents | undefined;
 
   /**
    * @param sendCapacity - Returns how large a response may be. Default: unlimited, because responses go directly to the
    *   caller.
    */
-  constructor(service: FrameService | undefined, sendCapacity: () => Room = () => 'any') {
+  constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
     this.#service = service;
     this.#sendCapacity = sendCapacity;
   }
@@ -129,14 +129,14 @@ export class LocalTransport implements ClientTransport {
 class LocalConnection {
   alive = true;
   readonly #events: TransportEvents;
-  readonly #sendCapacity: () => Room;
+  readonly #sendCapacity: () => SendCapacity;
 
-  constructor(events: TransportEvents, room: () => Room) {
+  constructor(events: TransportEvents, room: () => SendCapacity) {
     this.#events = events;
     this.#sendCapacity = room;
   }
 
-  get sendCapacity(): Room {
+  get sendCapacity(): SendCapacity {
     return this.#sendCapacity();
   }
 

@@ -7,7 +7,7 @@
 // Assumes: clock drift and timer delays add up to less than a fifth of `ttlMs`. The claim does not hold for a paused
 //          process; only the fencing token protects against that.
 // Tested:  test/scenarios/locks.test.ts
-import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
 import type { Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { CHANGE, type ChangeLogPosition } from '../proto/change-frames.js';
@@ -38,11 +38,11 @@ const GRANT_WATCH = { nextUnsentKey: new Uint8Array(0), kinds: 1 << CHANGE.lockA
 
 /** Validates the arguments and acquires the lock. Implements `KeyValue.lock`. */
 export async function acquireLock(deps: WatchDeps, name: Bytes, options: LockOptions = {}): Promise<Lock> {
-  demandBytes(name, 'name');
+  assertBytes(name, 'name');
   validateOptionNames('lock', options, OPTION_NAMES);
   const { ttlMs = TTL_MS.default, value = '' } = options;
   validateInteger(ttlMs, 'ttlMs', TTL_MS.min, TIMEOUT_MS_MAX);
-  demandBytes(value, 'value');
+  assertBytes(value, 'value');
   const shouldWait = parseFlag(options.wait ?? true, 'wait');
   const deadline = deps.clock.now() + parseTimeout(options.timeoutMs, shouldWait ? Number.POSITIVE_INFINITY : deps.timeoutMs);
   const signal = parseSignal(options);

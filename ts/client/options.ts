@@ -1,6 +1,6 @@
 // Validates the arguments of API calls and converts them to commands. An invalid argument causes a TypeError or
 // RangeError, and is never coerced.
-import { type Bytes, copyBytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
 import { COMMAND } from '../proto/command-batch.js';
 import { CONSISTENCY } from '../proto/read-batch.js';
 import type { CallOptions, Condition, TtlOptions, Operation, ReadOptions } from './key-value.js';
@@ -134,7 +134,7 @@ export function createCommand(kind: number, key: Bytes, value: Bytes = EMPTY, nu
 /** Validates a condition and converts it to a command. */
 export function conditionCommand(when: Condition): Command {
   if (typeof when !== 'object' || when === null) throw new TypeError('a condition must be an object');
-  demandBytes(when.key, 'key of a condition');
+  assertBytes(when.key, 'key of a condition');
   const kinds = ['revision', 'value', 'exists'].filter((name) => Object.hasOwn(when, name));
   if (kinds.length !== 1) throw new TypeError('a condition must have exactly one of revision, value and exists');
   validateOptionNames('a condition', when, CONDITION_FIELDS);
@@ -143,7 +143,7 @@ export function conditionCommand(when: Condition): Command {
     return createCommand(COMMAND.revisionIs, when.key, EMPTY, when.revision);
   }
   if ('value' in when) {
-    demandBytes(when.value, 'value of a condition');
+    assertBytes(when.value, 'value of a condition');
     return createCommand(COMMAND.valueIs, when.key, when.value);
   }
   if (typeof when.exists !== 'boolean') throw new TypeError('exists must be true or false');
@@ -160,10 +160,10 @@ export function operationCommand(operation: Operation): Command {
   if ('put' in operation) return commandWithValue(COMMAND.put, operation.put, operation.value, parseTtl(operation));
   if ('append' in operation) return commandWithValue(COMMAND.append, operation.append, operation.value);
   if ('delete' in operation) {
-    demandBytes(operation.delete, 'key');
+    assertBytes(operation.delete, 'key');
     return createCommand(COMMAND.delete, operation.delete);
   }
-  demandBytes(operation.increment, 'key');
+  assertBytes(operation.increment, 'key');
   validateInteger(operation.by, 'the "by" field of an increment', -Number.MAX_SAFE_INTEGER);
   return incrementCommand(operation.increment, operation.by, parseTtl(operation));
 }
@@ -174,8 +174,8 @@ export function incrementCommand(key: Bytes, by: number, ttlMs: number): Command
 }
 
 function commandWithValue(kind: number, key: Bytes, value: Bytes, number = 0): Command {
-  demandBytes(key, 'key');
-  demandBytes(value, 'value');
+  assertBytes(key, 'key');
+  assertBytes(value, 'value');
   return createCommand(kind, key, value, number);
 }
 

@@ -1,5 +1,5 @@
 // Converts the range options of the API to half-open key ranges, and provides operations on such ranges.
-import { type Bytes, compareBytes, copyBytes, demandBytes, prefixEnd, successor } from '../base/bytes.js';
+import { type Bytes, compareBytes, copyBytes, assertBytes, prefixEnd, nextKey } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { validateOptionNames } from './options.js';
 import { keyTooLarge } from './sizes.js';
@@ -125,11 +125,11 @@ export function rangeAfterKey(range: Range, key: Uint8Array, reverse: boolean): 
 }
 
 function after(key: Uint8Array): Uint8Array | undefined {
-  return successor(key, LIMITS.keyBytesMax);
+  return nextKey(key, LIMITS.keyBytesMax);
 }
 
 function parseBound(value: Bytes, name: string): Uint8Array {
-  demandBytes(value, name);
+  assertBytes(value, name);
   const bytes = copyBytes(value);
   if (bytes.length > LIMITS.keyBytesMax) throw keyTooLarge(bytes.length, LIMITS.keyBytesMax);
   return bytes;

@@ -1,7 +1,7 @@
 // Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router. See
 // key-value.ts for the documentation of the methods.
 
-import { type Bytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, assertBytes } from '../base/bytes.js';
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { traced } from '../base/tracing.js';
@@ -124,7 +124,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
     return this.#call('getMany', undefined, (resolve, reject) => {
       if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
-      for (const key of keys) demandBytes(key, 'key');
+      for (const key of keys) assertBytes(key, 'key');
       if (keys.length === 0) {
         validateOptionNames('a read', options, READ_OPTION_NAMES);
         this.#checkSignal(options);
@@ -146,7 +146,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   }
 
   #read(resolve: Resolve, reject: Reject, resultKind: ReadResultKind, key: Bytes, options: ReadOptions | undefined): void {
-    demandBytes(key, 'key');
+    assertBytes(key, 'key');
     this.#readKeys(resolve, reject, resultKind, [key], resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS, options);
   }
 
@@ -181,8 +181,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#call('put', key, (resolve, reject) => {
-      demandBytes(key, 'key');
-      demandBytes(value, 'value');
+      assertBytes(key, 'key');
+      assertBytes(value, 'value');
       validateWriteOptions('put', options);
       this.#putOrDelete(resolve, reject, COMMAND.put, key, value, parseTtl(options), options);
     });
@@ -190,7 +190,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
     return this.#call('delete', key, (resolve, reject) => {
-      demandBytes(key, 'key');
+      assertBytes(key, 'key');
       validateWriteOptions('delete', options);
       this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, options);
     });
@@ -198,8 +198,8 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }> {
     return this.#call('append', key, (resolve, reject) => {
-      demandBytes(key, 'key');
-      demandBytes(suffix, 'suffix');
+      assertBytes(key, 'key');
+      assertBytes(suffix, 'suffix');
       validateWriteOptions('append', options);
       this.#write(resolve, reject, APPEND_DECODER, NO_KEYS, [buildCommand(COMMAND.append, 0, key, suffix, 0)], options);
     });
@@ -207,7 +207,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   increment(key: Bytes, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
     return this.#call('increment', key, (resolve, reject) => {
-      demandBytes(key, 'key');
+      assertBytes(key, 'key');
       if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
       validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
       validateWriteOptions('increment', options);
@@ -217,7 +217,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
 
   touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
     return this.#call('touch', key, (resolve, reject) => {
-      demandBytes(key, 'key');
+      assertBytes(key, 'key');
       if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
       validateWriteOptions('touch', options);
       this.#write(resolve, reject, TOUCH_DECODER, NO_KEYS, [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], options);
@@ -240,7 +240,7 @@ export class TypedHandle<K, V> implements KeyValue<K, V> {
   compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<Entry<K, V>>> {
     return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
       const condition = conditionCommand(when);
-      demandBytes(value, 'value');
+      assertBytes(value, 'value');
       validateWriteOptions('compareAndSwap', options);
       const put = buildCommand(COMMAND.put, 0, condition.key, value, parseTtl(options));
       const keys = [this.#codec.fromCallerKey(condition.key)];

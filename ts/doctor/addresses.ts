@@ -1,5 +1,5 @@
 // Checks that the nodes can reach each other, and that they are reachable at the addresses they advertise to clients.
-import { counted, named } from '../base/words.js';
+import { formatCount, formatIdList } from '../base/words.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
 
 export const LOCAL_ADDRESS = /^(localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0):/;
@@ -34,7 +34,7 @@ export const checkAddresses: Check = function* (input) {
     yield {
       code: 'link-broken',
       severity: 'warning',
-      summary: `node ${targetId} is running, but ${named(
+      summary: `node ${targetId} is running, but ${formatIdList(
         'node',
         brokenToTarget.map(({ from }) => from),
       )} cannot reach it`,
@@ -46,8 +46,8 @@ export const checkAddresses: Check = function* (input) {
   }
   const respondedCount = probes.filter(({ status }) => status !== undefined).length;
   const linkSummary =
-    links.length === 0 ? 'no links to check' : `${links.length - broken.length} of ${counted(links.length, 'link')} up`;
-  return probes.length === 0 ? linkSummary : `${linkSummary}; ${respondedCount} of ${counted(probes.length, 'endpoint')} reached`;
+    links.length === 0 ? 'no links to check' : `${links.length - broken.length} of ${formatCount(links.length, 'link')} up`;
+  return probes.length === 0 ? linkSummary : `${linkSummary}; ${respondedCount} of ${formatCount(probes.length, 'endpoint')} reached`;
 };
 
 function* checkEndpoints({ status, probes }: CheckInput): Generator<Finding> {

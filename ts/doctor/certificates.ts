@@ -1,5 +1,5 @@
 // Checks certificate expiry, and whether TLS is fully enabled.
-import { counted, duration, named } from '../base/words.js';
+import { formatCount, formatDuration, formatIdList } from '../base/words.js';
 import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 
@@ -49,21 +49,21 @@ export const checkCertificates: Check = function* ({ reachableNodes, nodesWithVi
     yield {
       code: 'tls-partial',
       severity: 'warning',
-      summary: `connections without TLS are still accepted by ${named('node', idsOf(plaintextNodes))}`,
-      explanation: `encryption is only partly enabled. The nodes with TLS report ${counted(plaintextConnections, 'unencrypted connection')}.`,
+      summary: `connections without TLS are still accepted by ${formatIdList('node', idsOf(plaintextNodes))}`,
+      explanation: `encryption is only partly enabled. The nodes with TLS report ${formatCount(plaintextConnections, 'unencrypted connection')}.`,
       remedy:
         'Configure a certificate on every node and `--tls-ca` on every client. Then restart the nodes one at a time without `--tls-optional`.',
     };
   }
   const remainingMs = Math.min(...tlsNodes.map((node) => node.remainingMs));
-  return remainingMs > 0 ? `earliest expiry in ${duration(remainingMs)}` : 'expired';
+  return remainingMs > 0 ? `earliest expiry in ${formatDuration(remainingMs)}` : 'expired';
 };
 
 function expiryFinding(id: number, remainingMs: number, expiresAt: string): Finding {
   return {
     code: 'certificate-expiry',
     severity: remainingMs < EXPIRY_CRITICAL_MS ? 'critical' : 'warning',
-    summary: `the certificate of node ${id} ${remainingMs > 0 ? `expires in ${duration(remainingMs)}` : 'has expired'}`,
+    summary: `the certificate of node ${id} ${remainingMs > 0 ? `expires in ${formatDuration(remainingMs)}` : 'has expired'}`,
     explanation: `the certificate or its authority is valid only until ${expiresAt}. After that, clients and other nodes cannot connect.`,
     remedy: `Create a new certificate with \`eraft cert node ${id} HOST --force\`, and replace the node's certificate files. No restart is needed.`,
   };

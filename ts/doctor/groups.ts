@@ -1,5 +1,5 @@
 // Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
-import { counted, named } from '../base/words.js';
+import { formatCount, formatIdList } from '../base/words.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
 import { type GroupHealth, assessGroups, isParticipating } from './standing.js';
@@ -18,7 +18,7 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
       severity: 'critical',
       summary: 'the cluster has not formed yet',
       explanation: 'a new cluster forms only after all of its initial nodes have connected to each other. Until then, it serves no reads or writes.',
-      remedy: `${unreachableIds.length > 0 ? `Start ${named('node', unreachableIds)}. ` : ''}Check that all nodes have the same \`--peers\`.`,
+      remedy: `${unreachableIds.length > 0 ? `Start ${formatIdList('node', unreachableIds)}. ` : ''}Check that all nodes have the same \`--peers\`.`,
     };
     return 'not formed';
   }
@@ -40,13 +40,13 @@ export const checkGroups: Check = function* ({ status, reachableNodes, nodesWith
   }
   const unlistedCount = (status.shardCount ?? 1) - shards.length;
   const withLeaderCount = shards.filter(({ leader }) => leader !== null).length;
-  return `${withLeaderCount} of ${counted(shards.length, 'shard')} available${unlistedCount > 0 ? `; ${unlistedCount} more not checked` : ''}`;
+  return `${withLeaderCount} of ${formatCount(shards.length, 'shard')} available${unlistedCount > 0 ? `; ${unlistedCount} more not checked` : ''}`;
 };
 
 function restoreNodesRemedy(missing: readonly number[]): string {
   const dataLossAdvice =
     'Only if the data of those nodes is permanently lost, restore a backup, or run `eraft recover --dry-run` to see what can be recovered.';
-  return `Start eraft on ${named('node', missing)}. If it is already running, run \`eraft doctor\` there to check for a network partition. ${dataLossAdvice}`;
+  return `Start eraft on ${formatIdList('node', missing)}. If it is already running, run \`eraft doctor\` there to check for a network partition. ${dataLossAdvice}`;
 }
 
 function noQuorumFinding({ nodes: voters, missing }: GroupHealth, isSharded: boolean): Finding {
@@ -56,7 +56,7 @@ function noQuorumFinding({ nodes: voters, missing }: GroupHealth, isSharded: boo
   return {
     code: 'no-majority',
     severity: 'critical',
-    summary: `no quorum: ${missing.length} of ${counted(voters.length, 'voting node')} missing`,
+    summary: `no quorum: ${missing.length} of ${formatCount(voters.length, 'voting node')} missing`,
     explanation: `until ${Math.floor(voters.length / 2) + 1} of the ${voters.length} voting nodes can reach each other, ${effect}`,
     remedy: restoreNodesRemedy(missing),
   };
@@ -79,19 +79,19 @@ function* checkShards(shards: readonly GroupHealth[]): Generator<Finding> {
     yield {
       code: 'shards-down',
       severity: 'critical',
-      summary: `${named('shard', idsOf(down))} ${down.length === 1 ? 'is' : 'are'} unavailable`,
+      summary: `${formatIdList('shard', idsOf(down))} ${down.length === 1 ? 'is' : 'are'} unavailable`,
       explanation: 'a shard needs a majority of its nodes. Without it, writes to its keys fail, and at most stale reads are served.',
       remedy: restoreNodesRemedy([...new Set(down.flatMap(({ missing }) => missing))].sort((a, b) => a - b)),
     };
   }
   const leaderless = shards.filter(({ state }) => state === 'leaderless');
-  if (leaderless.length > 0) yield noLeaderFinding(named('shard', idsOf(leaderless)));
+  if (leaderless.length > 0) yield noLeaderFinding(formatIdList('shard', idsOf(leaderless)));
   const moving = shards.filter(({ learners }) => learners.length > 0);
   if (moving.length > 0) {
     yield {
       code: 'shards-moving',
       severity: 'note',
-      summary: `${named('shard', idsOf(moving))} ${moving.length === 1 ? 'is' : 'are'} moving`,
+      summary: `${formatIdList('shard', idsOf(moving))} ${moving.length === 1 ? 'is' : 'are'} moving`,
       explanation: 'the target nodes are receiving a copy of the data. A shard stays available while it moves.',
       remedy:
         'No action is needed. If a move does not finish, check that the target nodes (see `eraft shard list`) are running and have free disk space.',
@@ -114,7 +114,7 @@ export const checkNodes: Check = function* (input) {
     yield {
       code: 'auth-partial',
       severity: 'critical',
-      summary: `access control is disabled on ${named('node', idsOf(nodesWithoutAuth))}`,
+      summary: `access control is disabled on ${formatIdList('node', idsOf(nodesWithoutAuth))}`,
       explanation: 'access control is only partly enabled, and a single node without it gives anyone full access to the cluster.',
       remedy: 'Restart eraft there with `--auth`. Then check `eraft user list` for unexpected users.',
     };
@@ -123,7 +123,7 @@ export const checkNodes: Check = function* (input) {
     yield {
       code: 'few-voters',
       severity: 'note',
-      summary: `the cluster has only ${counted(metaGroup.nodes.length, 'voting node')}`,
+      summary: `the cluster has only ${formatCount(metaGroup.nodes.length, 'voting node')}`,
       explanation: 'a cluster needs three voting nodes to survive the failure of a machine.',
       remedy: 'If you need fault tolerance, add nodes with `eraft serve --join`. Otherwise run `eraft backup` regularly.',
     };
@@ -190,7 +190,7 @@ function* checkReplicationLag({ id, problem }: NodeStatus, allGroups: readonly G
   yield {
     code: 'node-behind',
     severity: 'warning',
-    summary: `node ${id} is ${counted(entries, 'entry', 'entries')} behind`,
+    summary: `node ${id} is ${formatCount(entries, 'entry', 'entries')} behind`,
     explanation: `${problem ?? 'it was unreachable for a while, or its disk or network cannot keep up with the write load'}.`,
     remedy:
       'Do not stop another node until this one has caught up. If the lag does not shrink, check its disk, or raise `--catch-up-bytes-per-second-max`.',

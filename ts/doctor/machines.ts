@@ -1,5 +1,5 @@
 // Checks the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
-import { amount, duration, named } from '../base/words.js';
+import { formatBytes, formatDuration, formatIdList } from '../base/words.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
 import { assessGroups } from './standing.js';
 
@@ -29,7 +29,7 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
     yield {
       code: 'disk-full',
       severity: stopsWrites ? 'critical' : 'warning',
-      summary: `the disk is full on ${named('node', fullNodeIds)}`,
+      summary: `the disk is full on ${formatIdList('node', fullNodeIds)}`,
       explanation: stopsWrites
         ? 'too few nodes have free space to form a quorum, so writes fail. Reads still work.'
         : 'the other nodes keep serving, but new writes have fewer copies.',
@@ -38,7 +38,7 @@ export const checkDisks: Check = function* ({ status, reachableNodes, nodesWithV
   }
   for (const node of nodesWithVitals) if (!fullNodeIds.includes(node.id)) yield* checkDisk(node);
   const syncTimes = nodesWithVitals.filter(({ vitals }) => vitals.syncs > 0).map(({ vitals }) => vitals.syncMs);
-  return syncTimes.length === 0 ? undefined : `slowest disk takes ${duration(Math.max(...syncTimes))} per fsync`;
+  return syncTimes.length === 0 ? undefined : `slowest disk takes ${formatDuration(Math.max(...syncTimes))} per fsync`;
 };
 
 function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'][number]): Generator<Finding> {
@@ -47,7 +47,7 @@ function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'
     yield {
       code: 'disk-stalled',
       severity: 'critical',
-      summary: `the disk of node ${id} has been stalled for ${duration(syncPendingMs)}`,
+      summary: `the disk of node ${id} has been stalled for ${formatDuration(syncPendingMs)}`,
       explanation: 'the node cannot acknowledge writes or be the leader until its pending fsync completes.',
       remedy: 'Check `dmesg` and `iostat -x 1` on that machine. If the disk is failing, replace the node.',
     };
@@ -55,7 +55,7 @@ function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'
     yield {
       code: 'disk-slow',
       severity: 'warning',
-      summary: `the disk of node ${id} takes ${duration(syncMs)} per fsync`,
+      summary: `the disk of node ${id} takes ${formatDuration(syncMs)} per fsync`,
       explanation: 'every write waits for an fsync on a majority of the nodes. On an SSD, an fsync takes 1 to 2 ms.',
       remedy: 'Put `--data-dir` on a local SSD that no other busy program uses.',
     };
@@ -64,8 +64,8 @@ function* checkDisk({ id, storeBytes = 0, vitals }: CheckInput['nodesWithVitals'
     yield {
       code: 'disk-low',
       severity: 'warning',
-      summary: `node ${id} has only ${amount(disk.freeBytes)} of free disk space`,
-      explanation: `the node needs space for its log, and at times for a second copy of its data (${amount(storeBytes)}).`,
+      summary: `node ${id} has only ${formatBytes(disk.freeBytes)} of free disk space`,
+      explanation: `the node needs space for its log, and at times for a second copy of its data (${formatBytes(storeBytes)}).`,
       remedy: FREE_SPACE_REMEDY,
     };
   }
@@ -82,14 +82,14 @@ export const checkClocks: Check = function* ({ nodesWithVitals }) {
     yield {
       code: 'clock-off',
       severity: 'warning',
-      summary: `the clock of node ${id} is ${duration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
+      summary: `the clock of node ${id} is ${formatDuration(Math.abs(skewMs))} ${skewMs > 0 ? 'ahead of' : 'behind'} the others`,
       explanation: 'your data is safe, but this clock is used for the validity of certificates and tokens and for absolute expiry times. Logs are also harder to compare.',
       remedy: 'Synchronize the clocks of all machines: `timedatectl set-ntp true`.',
     };
   }
   if (offsets.length === 1) return 'only one clock, nothing to compare';
   const spread = Math.max(...offsets) - Math.min(...offsets);
-  return spread === 0 ? 'no difference measured' : `${duration(spread)} apart`;
+  return spread === 0 ? 'no difference measured' : `${formatDuration(spread)} apart`;
 };
 
 export const checkOpenFiles: Check = function* ({ nodesWithVitals }) {
@@ -125,7 +125,7 @@ export const checkVersions: Check = function* ({ status: { featureLevel = 0 }, r
   const distinctVersions = [...new Set(reachableNodes.flatMap(({ version }) => version ?? []))];
   if (distinctVersions.length > 1) {
     const nodesByVersion = distinctVersions.map(
-      (candidate) => `${candidate} on ${named('node', idsOf(reachableNodes.filter(({ version }) => version === candidate)))}`,
+      (candidate) => `${candidate} on ${formatIdList('node', idsOf(reachableNodes.filter(({ version }) => version === candidate)))}`,
     );
     const highestLevel = Math.max(...reachableNodes.map(({ featureLevelMax = 0 }) => featureLevelMax));
     const featureLevelNote = highestLevel > featureLevel ? ` Feature level ${highestLevel} takes effect when all nodes support it.` : '';

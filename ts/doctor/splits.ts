@@ -1,10 +1,10 @@
 // Messages about shard splits and blocked transactions, shared by the CLI and the web console.
-import { amount, counted } from '../base/words.js';
+import { formatBytes, formatCount } from '../base/words.js';
 import type { ShardOrigin, SplitLimits } from '../proto/splitting.js';
 import type { ClusterStatus } from '../proto/status.js';
 
 function formatOverLimit(dimension: keyof SplitLimits, limit: number): string {
-  return `over ${dimension === 'size' ? amount(limit) : `${counted(limit, 'operation')}/s`}`;
+  return `over ${dimension === 'size' ? formatBytes(limit) : `${formatCount(limit, 'operation')}/s`}`;
 }
 
 export function formatShardOrigin({ from, by, limit }: ShardOrigin): string {

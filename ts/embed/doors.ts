@@ -2,7 +2,7 @@
 // load them.
 import { systemClock, type Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/replica.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
@@ -182,8 +182,8 @@ const KNOWN = { '': Object.keys(NAMES), limits: Object.keys(SERVER_LIMITS) };
 function check(options: ServeOptions, settings: DoorSettings): void {
   if (typeof options?.listen !== 'string')
     throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
-  demandKnownOptions('serve', options, '', KNOWN);
-  demandKnownOptions('serve', options.limits, 'limits', KNOWN);
+  assertKnownOptions('serve', options, '', KNOWN);
+  assertKnownOptions('serve', options.limits, 'limits', KNOWN);
   checkServerLimits({ ...SERVER_LIMITS, ...options.limits });
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server must be 'auto', 'uws' or 'ws', not ${server}`);

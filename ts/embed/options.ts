@@ -1,7 +1,7 @@
 // The options of an embedded node, which Store and ReplicatedStateMachine share.
 import { safeLogger } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
 import type { JoinRequest, KvNodeOptions } from '../kv/replica.js';
@@ -130,10 +130,10 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
     throw new TypeError(`${who} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
     throw new TypeError('dir must be the path of the data directory');
-  demandKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
-  demandKnownOptions(who, options.storage, 'storage', KNOWN);
+  assertKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
+  assertKnownOptions(who, options.storage, 'storage', KNOWN);
   validateTuning(options.storage ?? {});
-  demandKnownOptions(who, options.limits, 'limits', KNOWN);
+  assertKnownOptions(who, options.limits, 'limits', KNOWN);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
     const why =
       options.peers === undefined ? 'listen must be set to an address that other nodes can reach' : 'peers must not be set';

@@ -1,8 +1,8 @@
 // Unsafe recovery: creates a new cluster from one surviving data directory after a quorum was lost permanently.
 import { randomBytes } from 'node:crypto';
 import { EraftError } from '../base/errors.js';
-import { infoOf, whyNotIn } from '../base/feature-level.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { toBuildInfo, checkBuildSupportsLevel } from '../base/feature-level.js';
+import { assertKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
@@ -32,7 +32,7 @@ const GROUP = 1;
 
 /** See `Store.recover`. */
 export async function recover(options: RecoverOptions): Promise<string | null> {
-  demandKnownOptions('Store.recover', options, '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
+  assertKnownOptions('Store.recover', options, '', { '': ['dir', 'confirm', 'force', 'dryRun'] });
   const { dir, confirm, force = false, dryRun = false } = options;
   if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
   if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
@@ -45,7 +45,7 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
     const holdings = holdingsOf(group, storage.snapshots.latest(GROUP), storage.identity.replica);
     const held = shardsIn(storage);
     if (holdings.lastIndex === 0 || held.shards.length === 0) throw nothingIn(dir);
-    const objection = whyNotIn(holdings.conf.level, infoOf(BUILD));
+    const objection = checkBuildSupportsLevel(holdings.conf.level, toBuildInfo(BUILD));
     if (objection !== '') throw new EraftError('ERAFT_VERSION', objection);
     const survivor = await survey(storage, group, holdings, held, written);
     if (survivor.problems.length > 0 && !force && !dryRun) throw refusal(dir, survivor.problems);

@@ -4,10 +4,10 @@
 // It may import ts/server, ts/kv, ts/client and lower layers. After this file, read home.ts (where the node runs),
 // doors.ts (serving other processes) and shared/folder.ts (several processes on one directory).
 import { EventEmitter } from 'node:events';
-import { type Bytes, byteLength, demandBytes, type OwnBytes } from '../base/bytes.js';
+import { type Bytes, byteLength, assertBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { SILENT } from '../base/logger.js';
+import { SILENT_LOGGER } from '../base/logger.js';
 import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/linked-key-value.js';
 import { parseFlag } from '../client/options.js';
@@ -140,7 +140,7 @@ export class Store extends KeyValueClient {
     const opening: Promise<Home> = shared
       ? SharedFolder.open(replica, timeoutMs)
       : KvNode.open(replica).then(ownHome);
-    const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT };
+    const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT_LOGGER };
     const store = new Store(await keepingAlive(opening), timeoutMs, settings);
     // Keep the certificates current, because `serve` or a takeover may need them much later.
     store.#stopWatching = tls?.watch();
@@ -306,8 +306,8 @@ export class Store extends KeyValueClient {
    * const cached = store.getCached('user/1');
    * const value = cached === null ? await store.get('user/1') : cached;
    */
-  peek(key: Bytes): OwnBytes | undefined | null {
-    demandBytes(key, 'key');
+  peek(key: Bytes): OwnedBytes | undefined | null {
+    assertBytes(key, 'key');
     const bytes = byteLength(key);
     if (bytes === 0) throw new EraftError('ERAFT_KEY_EMPTY', 'the key is empty');
     if (bytes > LIMITS.keyBytesMax) {

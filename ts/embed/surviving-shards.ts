@@ -1,4 +1,4 @@
-import { type JsonBytes, jsonBytes } from '../base/bytes.js';
+import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/shown.js';
 import { replicaOnNode } from '../host/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
@@ -48,7 +48,7 @@ export function shardsIn(storage: Storage): ShardsHeld {
   const node = storage.identity.replica;
   const left = held.filter(({ id, holdings }) => id !== FIRST_GROUP && replicaOnNode(holdings.conf, node) === 0);
   const shards = held.map(({ id, place: { start, end }, holdings: { lastTerm, lastIndex } }) => ({
-    ...{ id, start: jsonBytes(start), end: end.length === 0 ? null : jsonBytes(end) },
+    ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
     ...{ lastTerm, lastIndex },
   }));
   return {

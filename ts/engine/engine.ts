@@ -6,10 +6,10 @@
 //
 // The public API is in replica.ts. This module may import ts/embed, ts/kv, ts/client and the layers below them.
 
-import { type Bytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, assertBytes } from '../base/bytes.js';
 import type { Clock, Random } from '../base/clock.js';
 import { EraftError, type Outcome } from '../base/errors.js';
-import { UnderWay } from '../base/under-way.js';
+import { PendingCalls } from '../base/under-way.js';
 import type { CallOptions } from '../client/key-value.js';
 import { LocalTransport } from '../client/local-link.js';
 import { assertOptionsObject, parseReadMode, parseSignal, parseTimeout } from '../client/options.js';
@@ -47,7 +47,7 @@ export class StateMachineRuntime {
   readonly #proposer: Proposer;
   readonly #snapshotter: Snapshotter;
   /** The batches and queries that have not settled yet. */
-  readonly #calls = new UnderWay();
+  readonly #calls = new PendingCalls();
   #rebuilding: { resolve(): void; reject(error: unknown): void } | undefined;
   /** Creates the error with which calls are rejected after a close or a failure. Null while calls are accepted. */
   #createRejection: ((outcome: Outcome | undefined) => EraftError) | null = null;
@@ -86,7 +86,7 @@ export class StateMachineRuntime {
 
   propose(command: Bytes, options?: CallOptions): Promise<unknown> {
     return new Promise((resolve) => {
-      if (!(command instanceof Uint8Array)) demandBytes(command, 'command');
+      if (!(command instanceof Uint8Array)) assertBytes(command, 'command');
       assertOptionsObject(options);
       if (this.#createRejection !== null) throw this.#createRejection('not-applied');
       this.#proposer.add(command, parseTimeout(options?.timeoutMs, this.#options.timeoutMs), parseSignal(options), resolve);
@@ -113,7 +113,7 @@ export class StateMachineRuntime {
     this.#proposer.flush();
     await new Promise<void>((resolve) => {
       const timer = this.#options.keepAliveClock.after(timeoutMs, resolve);
-      const calls = this.#calls.all;
+      const calls = this.#calls.promises;
       void Promise.allSettled(calls).then(() => resolve(timer.cancel()));
     });
     this.#applier.stop();

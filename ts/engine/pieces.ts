@@ -1,7 +1,7 @@
 // Converts between the two forms of a snapshot: the variable-size pieces that the state machine produces, and the
 // fixed-size chunks that are stored. Each piece is prefixed with its length (u32, little-endian), so that its
 // boundaries are preserved.
-import { type Bytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, assertBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 
 const LENGTH_BYTES = 4;
@@ -17,7 +17,7 @@ export async function* packChunks(
   let chunk = new Uint8Array(chunkBytes);
   let filled = 0;
   for await (const piece of pieces) {
-    demandBytes(piece, 'a snapshot piece');
+    assertBytes(piece, 'a snapshot piece');
     const bytes = typeof piece === 'string' ? Buffer.from(piece) : piece;
     lengthPrefix.writeUInt32LE(bytes.length);
     for (let remaining of [lengthPrefix, bytes]) {

@@ -4,7 +4,7 @@ import type { Bytes } from '../base/bytes.js';
 import { systemClock } from '../base/clock.js';
 import { emitSafely, safeLogger } from '../base/emit.js';
 import { KiB, MiB } from '../base/limits.js';
-import { SILENT } from '../base/logger.js';
+import { SILENT_LOGGER } from '../base/logger.js';
 import { traced } from '../base/tracing.js';
 import type { Cluster } from '../client/admin/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
@@ -84,7 +84,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   #closing: Promise<void> | undefined;
 
   private constructor(node: KvNode, options: ReplicatedStateMachineOptions, timeoutMs: number) {
-    const logger = safeLogger(options.logger ?? SILENT);
+    const logger = safeLogger(options.logger ?? SILENT_LOGGER);
     this.#node = node;
     this.#timeoutMs = timeoutMs;
     this.#runtime = new StateMachineRuntime(node, {

@@ -1,4 +1,4 @@
-import { type FeatureLevel, infoOf } from '../base/feature-level.js';
+import { type FeatureLevel, toBuildInfo } from '../base/feature-level.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
 import type { IncomingMessage } from '../proto/peer-frames.js';
 import { nodeOf } from '../proto/replica-ids.js';
@@ -70,7 +70,7 @@ export class RaftDriver<Waiter> implements AppendSource {
     this.#logTail = new LogTail(log, clock, recovery, this.raft.termAt(recovery.lastIndex));
     this.#leaderEntries = new LeaderEntries(this, this.#logTail, this.#confEntries, membership);
     this.#writer = new LogWriter(this.id, log, this.#logTail, this.#confEntries, this.splits);
-    this.#inbound = new InboundAppends(log, this.#logTail.stage, infoOf(membership.build), bufferPool);
+    this.#inbound = new InboundAppends(log, this.#logTail.stage, toBuildInfo(membership.build), bufferPool);
   }
 
   get epoch(): number {

@@ -1,4 +1,4 @@
-import { demandSetting } from '../base/known-options.js';
+import { assertSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 import { RECORD_HEADER_BYTES } from '../storage/index.js';
 
@@ -105,22 +105,22 @@ const MINIMUM_VALUES: Readonly<Record<string, number>> = { maxLogBytes: -1, maxL
 export function validateNodeOptions(limits: NodeLimits, times: RaftTimeouts): void {
   for (const [name, value] of Object.entries(limits)) {
     const minimum = MINIMUM_VALUES[name] ?? 1;
-    demandSetting(
+    assertSetting(
       Number.isSafeInteger(value) && value >= minimum,
       `limits.${name} is ${value}, but must be an integer of at least ${minimum}`,
     );
   }
-  demandSetting(
+  assertSetting(
     limits.proposalBytesMax >= LIMITS.clientFrameBytesMax && limits.readBytesMax >= LIMITS.clientFrameBytesMax,
     `proposalBytesMax and readBytesMax must be at least ${LIMITS.clientFrameBytesMax} bytes, the maximum frame size`,
   );
-  demandSetting(
+  assertSetting(
     limits.appendBytesMax + LIMITS.entryBytesMax + RECORD_HEADER_BYTES + 64 * KiB <= LIMITS.peerFrameBytesMax,
     `appendBytesMax is ${limits.appendBytesMax}, but together with one more entry it must fit a peer frame of ${LIMITS.peerFrameBytesMax} bytes`,
   );
   const { electionTimeoutMs, heartbeatIntervalMs } = times;
-  demandSetting(heartbeatIntervalMs >= 2, `heartbeatIntervalMs is ${heartbeatIntervalMs}, but must be at least 2`);
-  demandSetting(
+  assertSetting(heartbeatIntervalMs >= 2, `heartbeatIntervalMs is ${heartbeatIntervalMs}, but must be at least 2`);
+  assertSetting(
     electionTimeoutMs >= 5 * heartbeatIntervalMs,
     `electionTimeoutMs is ${electionTimeoutMs}, but must be at least five heartbeat intervals of ${heartbeatIntervalMs} ms, or late heartbeats would cause elections`,
   );
@@ -136,11 +136,11 @@ const LOG_SEGMENTS_MIN = 4;
 
 /** Validates the WAL sizes that a user has configured. Tests bypass this check to use smaller ones. */
 export function validateLogSizes(segmentBytes: number, maxLogBytes: number): void {
-  demandSetting(
+  assertSetting(
     segmentBytes >= SEGMENT_BYTES_MIN,
     `segmentBytes is ${segmentBytes}, but must be at least ${SEGMENT_BYTES_MIN}, twice the size of the largest record`,
   );
-  demandSetting(
+  assertSetting(
     maxLogBytes < 0 || maxLogBytes >= LOG_SEGMENTS_MIN * segmentBytes,
     `maxLogBytes is ${maxLogBytes}, but must be at least ${LOG_SEGMENTS_MIN} segments of ${segmentBytes} bytes: lower segmentBytes or raise maxLogBytes`,
   );

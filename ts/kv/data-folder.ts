@@ -1,6 +1,6 @@
 import type { Random } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
-import { type Build, type BuildInfo, infoOf, whyNotIn } from '../base/feature-level.js';
+import { type Build, type BuildInfo, toBuildInfo, checkBuildSupportsLevel } from '../base/feature-level.js';
 import { randomId } from '../host/members/admission.js';
 import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
 import type { ClusterKind } from '../proto/members.js';
@@ -68,7 +68,7 @@ export async function openDataDir(dataDir: DataDirOptions): Promise<OpenedDataDi
 
 function validateDataDir(storage: Storage, { build, join, peerCount, address }: DataDirOptions): EraftError | null {
   const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
-  const versionProblem = featureLevelProblem(groups, infoOf(build));
+  const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
   if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
   const { replica } = storage.identity;
   const [group] = groups;
@@ -105,7 +105,7 @@ function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo)
     return conf === undefined ? recorded : [conf, ...recorded];
   });
   const [highest] = confs.map((conf) => decodeGroupConf(conf).level).sort((a, b) => b.number - a.number);
-  return highest === undefined ? '' : whyNotIn(highest, build);
+  return highest === undefined ? '' : checkBuildSupportsLevel(highest, build);
 }
 
 async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedDataDir> {
@@ -120,11 +120,11 @@ async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedD
   } catch (error) {
     if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
     const uid = randomId(random);
-    const joined = await join({ uid, address, ...infoOf(build) });
+    const joined = await join({ uid, address, ...toBuildInfo(build) });
     return { storage: await open({ nodeId: joined.id, bootstrapId: joined.bootstrapId, uid }), joined };
   }
   try {
-    return { storage, joined: await resumeJoin(storage, join, { address, ...infoOf(build) }) };
+    return { storage, joined: await resumeJoin(storage, join, { address, ...toBuildInfo(build) }) };
   } catch (error) {
     await storage.close();
     throw error;

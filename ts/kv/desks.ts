@@ -1,4 +1,4 @@
-import { guarded } from '../base/clock.js';
+import { withErrorHandler } from '../base/clock.js';
 import { ERRORS, EraftError } from '../base/errors.js';
 import type { RaftDriver } from '../host/group.js';
 import type { ReplicaListener } from '../host/group-listener.js';
@@ -65,7 +65,7 @@ export class Desks implements MultiRaftService<PendingRequest> {
       ...options,
       // A timer callback may hit a storage failure before `MultiRaft` has noticed it, so exceptions in timers fail the
       // node.
-      clock: guarded(options.clock, (error) => this.#multiRaft.fail(error)),
+      clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
       submit: (frame, requester) => this.router.handle(frame, requester, true),
       reroute: (frame, pending) => this.router.reroute(frame, pending),
       hasLeader: (group) => Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.shards.byGroup.get(group)?.replica.raft.leader),

@@ -2,10 +2,10 @@
 import { type Clock, type Random, systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Build } from '../base/feature-level.js';
-import { checkLabels, type Labels } from '../base/labels.js';
+import { assertValidLabels, type Labels } from '../base/labels.js';
 import { UINT32_MAX } from '../base/limits.js';
-import { type Logger, SILENT } from '../base/logger.js';
-import { checkedToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
+import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { validateToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
 import { BUILD } from '../base/version.js';
 import { validateNodeOptions, DEFAULT_RAFT_TIMEOUTS, type RaftTimeouts, DEFAULT_NODE_LIMITS, type NodeLimits } from '../host/options.js';
 import { BusyPoller } from '../host/vigil.js';
@@ -152,7 +152,7 @@ export function createBusyPoller({ storage, environment }: KvNodeOptions, clock:
 /** @throws EraftError (rejects) ERAFT_TLS */
 export async function resolveTls(
   tls: TlsOptions | Tls,
-  { peers = {}, peerListen, logger = SILENT }: KvNodeOptions,
+  { peers = {}, peerListen, logger = SILENT_LOGGER }: KvNodeOptions,
 ): Promise<Tls> {
   const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
   return 'material' in tls ? tls : await loadTls(tls, { hasPeers, logger });
@@ -177,7 +177,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings
     const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
     throw new EraftError('ERAFT_CONFIG', `${reason}. Listen for peers on a specific address or host name of this machine`);
   }
-  const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT, keepAlive, tls };
+  const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT_LOGGER, keepAlive, tls };
   const network = (nodeId: ReplicaId): Network => {
     if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
@@ -188,7 +188,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings
   const bootstrapId = computeBootstrapId(options.clusterName ?? 'eraft', hasNoPeers ? [id] : [...peers.keys()], options.kind);
   const build = options.environment?.build ?? BUILD;
   const { clientAddress = '', labels = {} } = options;
-  checkLabels(labels);
+  assertValidLabels(labels);
   return {
     id,
     bootstrapId,
@@ -210,7 +210,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings
 /** Rejects a root token without `auth`, because it would suggest protection that does not exist. */
 function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
   if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
-  if (rootToken !== undefined) checkedToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
+  if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
   if (rootToken !== undefined && !auth)
     throw new EraftError('ERAFT_CONFIG', 'a root token is set, but access control is disabled. Add --auth (option: auth)');
   return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };

@@ -2,7 +2,7 @@ import { EventEmitter } from 'node:events';
 import type { Clock } from '../base/clock.js';
 import { emitSafely } from '../base/emit.js';
 import { EraftError } from '../base/errors.js';
-import { SILENT } from '../base/logger.js';
+import { SILENT_LOGGER } from '../base/logger.js';
 import { clearInterval, setInterval } from '../base/timers.js';
 import { MultiRaft } from '../host/host.js';
 import { StorageSnapshotFiles } from '../host/snapshots/in-storage.js';
@@ -88,7 +88,7 @@ export class KvNode {
     const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
     const { clock, random, tls } = settings;
     let wake = (): void => undefined;
-    const logger = options.logger ?? SILENT;
+    const logger = options.logger ?? SILENT_LOGGER;
     if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
     const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
     try {

@@ -1,4 +1,4 @@
-import type { Room } from '../base/room.js';
+import type { SendCapacity } from '../base/room.js';
 import type { Caller } from './access/access.js';
 
 /** The sender of a request: a client connection, a forwarding peer, or an in-process client. */
@@ -22,7 +22,7 @@ export interface ResponseSink {
    * The size of read responses that the sink can accept now. A read that does not fit waits until
    * `KvService.resumeReads` is called, or a tick finds capacity. If absent, any size is accepted.
    */
-  readonly sendCapacity?: Room;
+  readonly sendCapacity?: SendCapacity;
 }
 
 /** A requester that ignores the response. */

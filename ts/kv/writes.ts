@@ -1,4 +1,4 @@
-import { EraftError, errorCodeOf } from '../base/errors.js';
+import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { isUnhealthy } from '../host/disk-health.js';
 import type { RaftDriver } from '../host/group.js';
 import type { PendingRecord } from '../host/log/proposals.js';
@@ -78,7 +78,7 @@ export class WritePipeline {
     }
     const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
     if (commands <= 0) {
-      const code = errorCodeOf(-commands) ?? 'ERAFT_BAD_REQUEST';
+      const code = errorCodeFromWire(-commands) ?? 'ERAFT_BAD_REQUEST';
       this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
       return 0;
     }

@@ -1,7 +1,7 @@
 // Codecs for the hello, welcome, leader, status, error and close-read-snapshot frames. They are not on the hot path, so
 // they use the FlatBuffers builder.
 import { Builder } from 'flatbuffers';
-import { ERRORS, EraftError, type ErrorCode, errorCodeOf, type Outcome } from '../base/errors.js';
+import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
 import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import * as wire from './generated/client.js';
 import { TableReader } from './table.js';
@@ -194,7 +194,7 @@ export function decodeError(body: Uint8Array): EraftError {
   const address = table.string(4, NAME_BYTES_MAX);
   const bytes = table.u64(5);
   const bytesMax = table.u64(6);
-  const knownCode = errorCodeOf(wireCode);
+  const knownCode = errorCodeFromWire(wireCode);
   const code = codeForOutcome(knownCode, outcome);
   return new EraftError(code, knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message, {
     outcome,

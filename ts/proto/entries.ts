@@ -1,6 +1,6 @@
 // Reads the entries of a ReadResult or a ScanPage in one pass.
 
-import type { OwnBytes } from '../base/bytes.js';
+import type { OwnedBytes } from '../base/bytes.js';
 import { SliceCopier } from './copies.js';
 import { u32At } from './integers.js';
 import { malformed, readU64, type Span, type TableReader } from './table.js';
@@ -119,11 +119,11 @@ export class EntryReader {
     return readU64(this.#table.bytes, this.#entries.start + (this.#next - 1) * ENTRY_BYTES + 8);
   }
 
-  copyKey(): OwnBytes {
+  copyKey(): OwnedBytes {
     return this.#copier.copy(this.#keyOffset, this.keyBytes);
   }
 
-  copyValue(): OwnBytes {
+  copyValue(): OwnedBytes {
     return this.#copier.copy(this.#keyOffset + this.keyBytes, this.isValueOmitted ? 0 : this.#valueBytes);
   }
 }

@@ -12,7 +12,7 @@
 // tails to avoid reading bulk data twice.
 
 import { crc32 } from 'node:zlib';
-import type { OwnBytes } from '../base/bytes.js';
+import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { type Entry, HEALTH, type Health, type Message } from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
@@ -158,7 +158,7 @@ const MESSAGES_OFFSET = 32;
  * head: 0 root offset = 16 | 10 vtable {6, 8, 4} | 16 table {to vtable 6, to vector 8} | 28 count | 32 messages …
  * ```
  */
-export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnBytes {
+export function encodeRaftFrame(messages: readonly OutgoingMessage[]): OwnedBytes {
   // Use Node's buffer pool, because a separate allocation would cost more than the encoding itself.
   const { buffer, byteOffset, length } = Buffer.allocUnsafe(
     PEER_PREFIX_BYTES + MESSAGES_OFFSET + messages.length * RAFT_MESSAGE_BYTES,

@@ -1,6 +1,6 @@
 // Codecs for the handshake between two nodes: the hello, and the refusal with which a node rejects it.
 import { Builder } from 'flatbuffers';
-import { ERRORS, type ErrorCode, errorCodeOf } from '../base/errors.js';
+import { ERRORS, type ErrorCode, errorCodeFromWire } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
 import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
@@ -119,7 +119,7 @@ export function encodePeerRefusal({ code, subjectNode, reason }: PeerRefusal): U
 /** @throws ERAFT_BAD_REQUEST */
 export function decodePeerRefusal(head: Uint8Array): PeerRefusal {
   const table = new TableReader(head);
-  const code = errorCodeOf(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
+  const code = errorCodeFromWire(table.u16(0)) ?? 'ERAFT_BAD_REQUEST';
   return { code, subjectNode: table.u32(1), reason: table.string(2, TEXT_BYTES_MAX) };
 }
 

@@ -1,6 +1,6 @@
 // Reads a ResultBatch, the response to one CommandBatch, in one pass and without allocating an object per command.
 
-import type { OwnBytes } from '../base/bytes.js';
+import type { OwnedBytes } from '../base/bytes.js';
 import { u16At, u32At } from './integers.js';
 import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table.js';
 
@@ -143,7 +143,7 @@ export class ResultReader {
   }
 
   /** Returns a copy of the entry's value, which is empty if the value was omitted. */
-  copyValue(): OwnBytes {
+  copyValue(): OwnedBytes {
     return copySlice(this.#table.bytes, this.#dataOffset, this.isValueOmitted ? 0 : this.valueBytes);
   }
 }

@@ -4,7 +4,7 @@
 // vtable holds u16 values: its own size, the table's size, and each field's offset in the table (0 if the field is
 // absent). A vector or string field is a u32 forward offset to a u32 count, which the elements follow.
 
-import type { OwnBytes } from '../base/bytes.js';
+import type { OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { i32At, u16At, u32At } from './integers.js';
 
@@ -150,7 +150,7 @@ export function writeI64(view: DataView, position: number, value: number): void 
 }
 
 /** Copies `length` bytes into a plain Uint8Array that owns its memory, even if `bytes` is a Buffer. */
-export function copySlice(bytes: Uint8Array, start: number, length: number): OwnBytes {
+export function copySlice(bytes: Uint8Array, start: number, length: number): OwnedBytes {
   const copy = new Uint8Array(length);
   if (length > 0) copy.set(new Uint8Array(bytes.buffer, bytes.byteOffset + start, length));
   return copy;

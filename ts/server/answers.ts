@@ -1,5 +1,5 @@
 import type { Clock, Timer } from '../base/clock.js';
-import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/room.js';
 import type { FrontConnection } from './fronts/front.js';
 import type { ServerLimits } from './limits.js';
 import type { Unread } from './unread.js';
@@ -35,7 +35,7 @@ export class Answers {
     this.#front = front;
   }
 
-  get room(): Room {
+  get room(): SendCapacity {
     const { limits, unread } = this.#hub;
     const bytes = this.#unread + this.#gatheredBytes;
     return bytes < limits.pauseBytes ? unread.roomFor(bytes) : 'none';
@@ -62,7 +62,7 @@ export class Answers {
       return;
     }
     this.#look();
-    if (bytes >= SMALL_ANSWER_BYTES && this.#unread === 0) this.#hub.unread.onRead();
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#unread === 0) this.#hub.unread.onRead();
     if (!this.isPaused && this.#unread > this.#hub.limits.pauseBytes) this.#pause();
   }
 

@@ -8,7 +8,7 @@
 import type { Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import type { Room } from '../base/room.js';
+import type { SendCapacity } from '../base/room.js';
 import type { Caller } from '../kv/access/access.js';
 import { FrameAuditor } from '../kv/access/frame-acts.js';
 import { framePermissions } from '../kv/access/frame-needs.js';
@@ -144,7 +144,7 @@ export class ClientConnection implements ConnectionEvents, Requester {
     return this.#state !== 'closing' && this.#state !== 'closed';
   }
 
-  get sendCapacity(): Room {
+  get sendCapacity(): SendCapacity {
     return this.#answers.room;
   }
 

@@ -1,6 +1,6 @@
 // The resource limits of a server. All are configurable, and none is part of a wire or disk format.
 
-import { demandSetting } from '../base/known-options.js';
+import { assertSetting } from '../base/known-options.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
 
 export interface ServerLimits {
@@ -86,21 +86,21 @@ export const SERVER_LIMITS: ServerLimits = {
 /** @throws EraftError ERAFT_CONFIG if a limit is invalid or conflicts with another one. */
 export function checkServerLimits(limits: ServerLimits): void {
   for (const [name, value] of Object.entries(limits)) {
-    demandSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a positive integer, not ${value}`);
+    assertSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a positive integer, not ${value}`);
   }
   const frame = LIMITS.clientFrameBytesMax;
-  demandSetting(limits.bytesInFlightMax >= frame, `bytesInFlightMax must be at least ${frame}, the maximum frame size`);
-  demandSetting(limits.bytesInFlightTotalMax >= frame, `bytesInFlightTotalMax must be at least ${frame}, the maximum frame size`);
-  demandSetting(
+  assertSetting(limits.bytesInFlightMax >= frame, `bytesInFlightMax must be at least ${frame}, the maximum frame size`);
+  assertSetting(limits.bytesInFlightTotalMax >= frame, `bytesInFlightTotalMax must be at least ${frame}, the maximum frame size`);
+  assertSetting(
     limits.socketsMax > limits.connectionsMax,
     'socketsMax must exceed connectionsMax, so that sockets remain for HTTP health checks',
   );
-  demandSetting(limits.pausedBytesMax >= frame, `pausedBytesMax must be at least ${frame}, the maximum frame size`);
-  demandSetting(
+  assertSetting(limits.pausedBytesMax >= frame, `pausedBytesMax must be at least ${frame}, the maximum frame size`);
+  assertSetting(
     limits.bufferedBytesMax >= limits.pauseBytes + frame,
     `bufferedBytesMax must exceed pauseBytes by at least ${frame}, the maximum frame size, so that a slow client is paused before it is disconnected`,
   );
-  demandSetting(
+  assertSetting(
     limits.idleSeconds % 4 === 0 && limits.idleSeconds >= 8 && limits.idleSeconds <= 960,
     'idleSeconds must be a multiple of 4 between 8 and 960',
   );

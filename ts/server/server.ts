@@ -10,7 +10,7 @@
 import { systemClock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
-import { type Logger, SILENT } from '../base/logger.js';
+import { type Logger, SILENT_LOGGER } from '../base/logger.js';
 import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/linked-key-value.js';
 import { LocalTransport } from '../client/local-link.js';
@@ -84,7 +84,7 @@ export class Server implements AsyncDisposable {
   static async listen(options: ServerOptions = {}): Promise<Server> {
     const limits: ServerLimits = { ...SERVER_LIMITS, ...options.limits };
     checkServerLimits(limits);
-    const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT } = options;
+    const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT_LOGGER } = options;
     const hub = new ConnectionHub(limits, logger);
     const http = new HttpApi(limits, hub.unread, logger, isLoopback(host));
     const socketsMax = socketsPossible(limits.socketsMax, options.redis === undefined ? 1 : 2);

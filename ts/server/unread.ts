@@ -2,7 +2,7 @@
 // disconnects stalled clients when the memory is exhausted.
 
 import type { Clock } from '../base/clock.js';
-import { type Room, SMALL_ANSWER_BYTES } from '../base/room.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/room.js';
 
 /**
  * While the memory is exhausted, clients that have read nothing for this long are disconnected, longest-stalled first.
@@ -41,10 +41,10 @@ export class Unread {
    * everything still gets small responses when the memory is exhausted, so that it need not wait for stalled clients to
    * be disconnected. This exception uses at most another `bytesMax`.
    */
-  roomFor(bytes: number): Room {
+  roomFor(bytes: number): SendCapacity {
     if (bytes < this.bytesMax - this.bytes) return 'any';
-    const isFew = this.#holders.size < this.bytesMax / (2 * SMALL_ANSWER_BYTES);
-    return isFew && bytes < SMALL_ANSWER_BYTES ? 'small' : 'none';
+    const isFew = this.#holders.size < this.bytesMax / (2 * SMALL_RESPONSE_BYTES);
+    return isFew && bytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
   }
 
   /**

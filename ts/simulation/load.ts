@@ -1,4 +1,4 @@
-import { copyBytes, demandBytes } from '../base/bytes.js';
+import { copyBytes, assertBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import type { StateMachineRuntime } from '../engine/engine.js';
 import { Prng } from './chance.js';
@@ -45,7 +45,7 @@ export class Workload {
   async #propose(runtime: StateMachineRuntime): Promise<void> {
     const { settings, counts } = this.#world;
     const command = settings.command(this.#userPrng);
-    demandBytes(command, 'command');
+    assertBytes(command, 'command');
     const numbered = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
     const bytes = numbered.length - COMMAND_ID_BYTES;
     if (bytes > settings.commandBytesMax) throw new RangeError(`a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`);

@@ -1,4 +1,4 @@
-import { type Bytes, demandBytes } from '../base/bytes.js';
+import { type Bytes, assertBytes } from '../base/bytes.js';
 import { type StateMachine, snapshotChecked } from '../engine/state-machine.js';
 import type { Oracle, TrackedMachine } from './referee.js';
 import type { World } from './world.js';
@@ -60,7 +60,7 @@ export class ObservedMachine implements StateMachine {
     await this.#randomDelay();
     try {
       for await (const piece of pieces) {
-        demandBytes(piece, 'a snapshot piece');
+        assertBytes(piece, 'a snapshot piece');
         yield piece;
       }
     } catch (cause) {

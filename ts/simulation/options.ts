@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto';
 import type { Bytes } from '../base/bytes.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions } from '../base/known-options.js';
 import { KiB, UINT32_MAX } from '../base/limits.js';
 import { validateInteger } from '../client/options.js';
 import { COMMAND_BYTES_MAX } from '../engine/batch.js';
@@ -110,7 +110,7 @@ export function resolveSettings(options: SimulationOptions): Settings {
   const { seed = randomInt(UINT32_MAX), replicas = 3, durationMs = 10_000, faults = FAULTS, commandBytesMax = KiB } = options;
   const values = { seed, replicas, durationMs, faults, commandBytesMax };
   const names = ['stateMachine', 'command', 'question', 'invariant', 'state', 'log', ...Object.keys(values)];
-  demandKnownOptions('simulate', options, '', { '': names });
+  assertKnownOptions('simulate', options, '', { '': names });
   validateInteger(seed, 'seed', 0, UINT32_MAX);
   validateInteger(replicas, 'replicas', 1, 7);
   validateInteger(durationMs, 'durationMs', 1);

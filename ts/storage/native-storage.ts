@@ -1,6 +1,6 @@
 // Implements `Storage` with the native addon.
 
-import { EraftError, errorCodeOf } from '../base/errors.js';
+import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { type LogStore, NativeLogStore } from './log-store.js';
 import { type Engine, toEraftError, loadAddon, callNative } from './native.js';
 import { NativeIncarnationStore, type IncarnationStore } from './opening-store.js';
@@ -147,7 +147,7 @@ class NativeStorage implements Storage {
   failure(): EraftError | undefined {
     const message = this.#engine.failure();
     if (message === null) return undefined;
-    const code = errorCodeOf(this.poll().failureCode) ?? 'ERAFT_FAILED';
+    const code = errorCodeFromWire(this.poll().failureCode) ?? 'ERAFT_FAILED';
     return new EraftError(code, message, { outcome: 'unknown' });
   }
 

@@ -1,6 +1,6 @@
 // The public TLS options and their validation.
 import { EraftError } from '../base/errors.js';
-import { demandKnownOptions } from '../base/known-options.js';
+import { assertKnownOptions } from '../base/known-options.js';
 
 /**
  * PEM data, or the path of a PEM file. A string is treated as a path unless it contains `-----`. Files are reloaded
@@ -61,7 +61,7 @@ export function isPath(pem: Pem | undefined): pem is string {
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
 export function checkClientTls(who: string, tls: ClientTlsOptions, more: readonly string[] = []): void {
   if (typeof tls !== 'object' || tls === null) throw new TypeError('tls must be an object: { ca, cert, key }');
-  demandKnownOptions(who, tls, 'tls', { tls: [...PARTS, ...more] });
+  assertKnownOptions(who, tls, 'tls', { tls: [...PARTS, ...more] });
   for (const part of PARTS) {
     const pem = tls[part];
     if (pem !== undefined && typeof pem !== 'string' && !(pem instanceof Uint8Array))

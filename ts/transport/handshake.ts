@@ -1,5 +1,5 @@
 import type { ErrorCode } from '../base/errors.js';
-import { type FeatureLevel, whyTooOld } from '../base/feature-level.js';
+import { type FeatureLevel, checkBuildNotTooOld } from '../base/feature-level.js';
 import type { PeerHello, Uid } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Refusal } from './trouble.js';
@@ -96,7 +96,7 @@ function checkUids(local: LocalView, { node, uid, knownUid }: PeerHello): Refusa
 }
 
 function checkVersion({ level }: LocalView, hello: PeerHello): Refusal | null {
-  const reason = whyTooOld(level, hello);
+  const reason = checkBuildNotTooOld(level, hello);
   return reason === '' ? null : refusal('ERAFT_VERSION', `replica ${hello.node}: ${reason}`);
 }
 

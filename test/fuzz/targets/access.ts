@@ -1,7 +1,7 @@
 // Fuzz targets for access control: users, permissions, tokens and node names in certificates.
 import assert from 'node:assert/strict';
 import type { PeerCertificate } from 'node:tls';
-import { checkedToken } from '../../../ts/base/token.js';
+import { validateToken } from '../../../ts/base/token.js';
 import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
 import { decodeJoinToken } from '../../../ts/proto/members.js';
 import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
@@ -59,7 +59,7 @@ export const ACCESS: Target = {
   'join-token': { ...inTable(decodeJoinToken), samples: ['{"token":"secret"}'] },
   token: decoder({
     samples: ['eraft_a-1'],
-    decode: (text) => checkedToken(textOf(text), 'token'),
+    decode: (text) => validateToken(textOf(text), 'token'),
     check: (token) => assert.doesNotMatch(token, /\s/),
     isRefusal: withCode('ERAFT_CONFIG'),
   }),

@@ -1,7 +1,7 @@
 // Fuzz targets for the paths, headers and bodies of HTTP requests. HTTP itself is parsed by node:http or
 // uWebSockets.js.
 import assert from 'node:assert/strict';
-import { jsonBytes } from '../../../ts/base/bytes.js';
+import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { decodeCursor, encodeCursor, countCursorShards } from '../../../ts/client/watches/cursor.js';
 import { credentialsOf } from '../../../ts/server/credentials.js';
 import type { FrontRequest } from '../../../ts/server/fronts/front.js';
@@ -27,7 +27,7 @@ const CURSOR_REFUSALS = ['', encodeCursor([{ ...TRAIL, end: M }])].map((cursor) 
 
 function withJsonBytes(fields: object): object {
   return Object.fromEntries(
-    Object.entries(fields).map(([name, value]) => [name, value instanceof Uint8Array ? jsonBytes(value) : value]),
+    Object.entries(fields).map(([name, value]) => [name, value instanceof Uint8Array ? toJsonBytes(value) : value]),
   );
 }
 

@@ -1,7 +1,7 @@
 // Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Room } from '../../../ts/base/room.js';
+import type { SendCapacity } from '../../../ts/base/room.js';
 import { stampRequest } from '../../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
@@ -12,7 +12,7 @@ import { Asker } from '../../support/simulated/simulation.js';
 
 /** A client whose send capacity a test can set to 'none', which blocks its reads. */
 class SlowReader extends Asker {
-  room: Room = 'any';
+  room: SendCapacity = 'any';
   rows = -1;
 
   override reply(frame: Uint8Array): void {

@@ -1,7 +1,7 @@
 // Tests from MIT 6.824, lab 4B: nodes join and leave, one change at a time.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { infoOf } from '../../../ts/base/feature-level.js';
+import { toBuildInfo } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
@@ -54,7 +54,7 @@ test('a node that joins at the address of a crashed learner does not evict it wh
   await store.crash(learner);
   await store.pass(2_000);
   const joinAs = async (uid: string): Promise<number[]> => {
-    const { nodes } = await store.wait(store.cluster.join({ uid: uid.repeat(16), address, ...infoOf(BUILD) }));
+    const { nodes } = await store.wait(store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }));
     return nodes.map(({ id }) => id);
   };
   assert.deepEqual(await joinAs('a'), [1, 2, 3, 4, 5]);

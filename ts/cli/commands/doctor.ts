@@ -1,8 +1,8 @@
 // `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
 import type { Command } from 'commander';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
-import { networkReason } from '../../base/network-reason.js';
-import { counted } from '../../base/words.js';
+import { describeNetworkError } from '../../base/network-reason.js';
+import { formatCount } from '../../base/words.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
@@ -37,7 +37,7 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
       return { address, failure: error.message, clientError: error };
     if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
     const tlsFailure = tlsReason(error);
-    return { address, failure: tlsFailure ?? networkReason(error as Error), isTlsFailure: tlsFailure !== undefined };
+    return { address, failure: tlsFailure ?? describeNetworkError(error as Error), isTlsFailure: tlsFailure !== undefined };
   }
 }
 
@@ -81,7 +81,7 @@ function formatDiagnosis({ checks, findings }: Diagnosis): string {
     '',
     problems === 0
       ? 'The cluster is healthy.'
-      : `${counted(problems, 'problem')} found${problems > 1 ? '; start with the first' : ''}.`,
+      : `${formatCount(problems, 'problem')} found${problems > 1 ? '; start with the first' : ''}.`,
   ];
   // Some of the text comes from untrusted servers. Replace control characters to prevent terminal escape injection.
   return lines.map((line) => `${line.replaceAll(/\p{Cc}/gu, ' ')}\n`).join('');

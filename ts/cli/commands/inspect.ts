@@ -1,6 +1,6 @@
 // `eraft inspect`: shows and verifies the contents of a snapshot, a backup, a log or a data directory. It is read-only.
 import type { Command } from 'commander';
-import { jsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import { decodeGroupConf, ROLE } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type {
@@ -52,7 +52,7 @@ export function backupTotals(shards: readonly InspectedSnapshot[]): Record<'coun
 function rangeFields({ group, start, end, system }: InspectedSnapshot): Field[] {
   if (system) return [['group', `${group} (cluster metadata)`]];
   if (start === '' && end === '') return [];
-  const [from, to] = [start, end].map((key) => formatKey(jsonBytes(Buffer.from(key, 'hex'))));
+  const [from, to] = [start, end].map((key) => formatKey(toJsonBytes(Buffer.from(key, 'hex'))));
   return [['shard', `${group}, from ${from} ${end === '' ? 'to the last key' : `up to ${to}`}`]];
 }
 

@@ -1,6 +1,6 @@
 // `eraft get` and `eraft scan`.
 import type { Command } from 'commander';
-import { jsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import type { ReadOptions, ScanOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -61,7 +61,7 @@ async function get(keyText: string, flags: ReadFlags, io: Io): Promise<ExitCode>
     return EXIT.notFound;
   }
   if (encoding === 'json') {
-    const json = { key: jsonBytes(entry.key), value: jsonBytes(entry.value), revision: entry.revision };
+    const json = { key: toJsonBytes(entry.key), value: toJsonBytes(entry.value), revision: entry.revision };
     await write(io.stdout, `${JSON.stringify(json)}\n`);
   } else if (encoding === 'text') {
     await write(io.stdout, entry.value);
@@ -94,8 +94,8 @@ async function scan(flags: ScanFlags, io: Io): Promise<ExitCode> {
     for await (const page of client.scan(options).pages()) {
       const lines = page.map(({ key, value, revision }) => {
         if (encoding === 'json') {
-          const valueField = flags.keysOnly === true ? {} : { value: jsonBytes(value) };
-          return JSON.stringify({ key: jsonBytes(key), ...valueField, revision });
+          const valueField = flags.keysOnly === true ? {} : { value: toJsonBytes(value) };
+          return JSON.stringify({ key: toJsonBytes(key), ...valueField, revision });
         }
         return flags.keysOnly === true ? formatBytes(key) : `${formatBytes(key)}\t${formatBytes(value)}`;
       });

@@ -2,7 +2,7 @@
 import { existsSync, statSync } from 'node:fs';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
-import { type FeatureLevel, infoOf, whyTooOld } from '../../base/feature-level.js';
+import { type FeatureLevel, toBuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
 import { BUILD } from '../../base/version.js';
 import { computeBootstrapId } from '../../kv/founders.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
@@ -74,7 +74,7 @@ function chooseFeatureLevel(shards: readonly InspectedSnapshot[]): FeatureLevel 
   const required = levels.reduce((a, b) => (b.number > a.number ? b : a), BUILD.levels[0]);
   const level = BUILD.levels.find(({ number }) => number >= required.number);
   if (level !== undefined) return level;
-  throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${whyTooOld(required, infoOf(BUILD))}`);
+  throw new EraftError('ERAFT_VERSION', `the backup cannot be restored: ${checkBuildNotTooOld(required, toBuildInfo(BUILD))}`);
 }
 
 /**

@@ -7,7 +7,7 @@ import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
-import { amount, type Io, formatTable, write } from '../io.js';
+import { formatBytes, type Io, formatTable, write } from '../io.js';
 import { hasLostQuorum, formatShardTable } from '../shard-table.js';
 import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClient, withClientFlags } from './shared.js';
 
@@ -38,8 +38,8 @@ function nodeRow(node: NodeStatus, { leader, shards }: ClusterStatus): string[] 
     formatNumber(term),
     formatNumber(commitIndex),
     formatNumber(appliedIndex),
-    amount(logBytes),
-    amount(storeBytes),
+    formatBytes(logBytes),
+    formatBytes(storeBytes),
     ...(isSharded ? [formatNumber(node.shardsHeld), formatNumber(node.shardsLed), formatNumber(node.shardsBehind)] : []),
   ];
 }

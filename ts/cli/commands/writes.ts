@@ -1,6 +1,6 @@
 // The write commands: `eraft put`, `append`, `delete`, `increment`, `cas` and `touch`.
 import type { Command } from 'commander';
-import { jsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -96,7 +96,7 @@ async function compareAndSwap(keyText: string, value: string | undefined, flags:
     return EXIT.ok;
   }
   const current = result.failed[0]?.current;
-  const currentJson = current === undefined ? null : { value: jsonBytes(current.value), revision: current.revision };
+  const currentJson = current === undefined ? null : { value: toJsonBytes(current.value), revision: current.revision };
   const text = current === undefined ? 'the key does not exist' : `the key is at revision ${current.revision}`;
   await printResult(io, flags, { ok: false, current: currentJson }, `not changed: ${text}`);
   return EXIT.notFound;

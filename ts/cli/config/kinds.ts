@@ -1,6 +1,6 @@
 // The types of configuration options. Each type parses a value from a flag, an environment variable or a file, and
 // formats it for display.
-import { type Labels, objectionToLabels } from '../../base/labels.js';
+import { type Labels, validateLabels } from '../../base/labels.js';
 import { parseHostPort } from '../../transport/address.js';
 
 export type Peers = Readonly<Record<number, string>>;
@@ -129,7 +129,7 @@ export const labels: OptionType = {
   repeatable: true,
   parse(value) {
     const parsed = Object.fromEntries(parsePairs(value, 'name=value'));
-    const validationError = objectionToLabels(parsed);
+    const validationError = validateLabels(parsed);
     if (validationError !== undefined) throw new Error(validationError);
     return parsed;
   },

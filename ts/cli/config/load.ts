@@ -2,7 +2,7 @@
 // the source of each value.
 import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
-import { nearest } from '../../base/nearest.js';
+import { closestMatch } from '../../base/nearest.js';
 import { UsageError } from '../exit.js';
 import { secret, type OptionValue } from './kinds.js';
 import { flagName, OPTIONS, type ServeOption, environmentVariableName } from './options.js';
@@ -110,7 +110,7 @@ function unknownOptionAdvice(key: string, value: unknown, names: readonly string
   if (nestedKeys.some((name) => names.includes(name))) {
     return `move ${nestedKeys.join(', ')} to the top level: the only sections of the file are ${SECTIONS.map((name) => `[${name}]`).join(' and ')}`;
   }
-  const suggestion = nearest(key, names);
+  const suggestion = closestMatch(key, names);
   return suggestion === undefined ? 'see docs/configuration.md for all options' : `did you mean ${suggestion}?`;
 }
 
@@ -158,7 +158,7 @@ export function misspelledVariableWarnings(environment: Readonly<Record<string, 
   const warnings: string[] = [];
   for (const name of Object.keys(environment)) {
     if (!name.startsWith('ERAFT_') || known.includes(name)) continue;
-    const suggestion = nearest(
+    const suggestion = closestMatch(
       name.slice('ERAFT_'.length),
       known.map((variable) => variable.slice('ERAFT_'.length)),
     );

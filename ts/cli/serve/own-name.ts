@@ -3,7 +3,7 @@ import { lookup } from 'node:dns/promises';
 import { isIP } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import type { Logger } from '../../base/logger.js';
-import { networkReason } from '../../base/network-reason.js';
+import { describeNetworkError } from '../../base/network-reason.js';
 
 const RETRY_MS = 1_000;
 
@@ -15,7 +15,7 @@ export async function waitUntilHostResolves(host: string, logger: Logger, stop: 
       await lookup(host);
       return true;
     } catch (error) {
-      const reason = networkReason(error as Error);
+      const reason = describeNetworkError(error as Error);
       if (!warned) logger.warn(`cannot listen on ${host} yet: ${reason}. Retrying every second`);
     }
     if (await Promise.race([stop.then(() => true), delay(RETRY_MS, false)])) return false;

@@ -1,6 +1,6 @@
 // The `Cluster` API: lists and changes the nodes of a cluster and the placement of its shards.
 
-import { type Bytes, byteLength, copyBytes, demandBytes } from '../../base/bytes.js';
+import { type Bytes, byteLength, copyBytes, assertBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { FRAME } from '../../proto/frame.js';
@@ -212,7 +212,7 @@ export class ClusterAdmin implements Cluster {
   }
 
   async split(key: Bytes, options?: CallOptions): Promise<Configuration> {
-    demandBytes(key, 'key');
+    assertBytes(key, 'key');
     const bytes = byteLength(key);
     if (bytes === 0) throw keyEmpty();
     if (bytes > LIMITS.keyBytesMax) throw keyTooLarge(bytes, LIMITS.keyBytesMax);

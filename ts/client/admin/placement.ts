@@ -1,6 +1,6 @@
 // The public shard types, and their conversion from the wire format and to JSON.
 
-import { jsonBytes, type OwnBytes } from '../../base/bytes.js';
+import { toJsonBytes, type OwnedBytes } from '../../base/bytes.js';
 import type { Configuration as WireConfiguration, ShardInfo as WireShardInfo } from '../../proto/placement.js';
 import type { ShardOrigin } from '../../proto/splitting.js';
 import type { ShardStatus } from '../../proto/status.js';
@@ -10,9 +10,9 @@ export interface ShardInfo {
   /** The shard's id, which is also the id of its Raft group. */
   readonly id: number;
   /** The first key of the range (inclusive). Empty for the first shard. */
-  readonly start: OwnBytes;
+  readonly start: OwnedBytes;
   /** The end of the range (exclusive). `undefined` for the last shard. */
-  readonly end: OwnBytes | undefined;
+  readonly end: OwnedBytes | undefined;
   /** The ids of the nodes that store the shard, in ascending order. */
   readonly nodes: readonly number[];
   /** The ids of the nodes that are still receiving the shard's data. */
@@ -58,7 +58,7 @@ function shardFromWire(wire: WireShardInfo): ShardInfo {
   };
 }
 
-function decodeBase64(base64: string): OwnBytes {
+function decodeBase64(base64: string): OwnedBytes {
   return new Uint8Array(Buffer.from(base64, 'base64'));
 }
 
@@ -81,7 +81,7 @@ export function configurationJson({ number, shards }: Configuration): {
   readonly shards: readonly ShardStatus[];
 } {
   const toJson = ({ id, start, end, ...rest }: ShardInfo): ShardStatus => {
-    return { id, start: jsonBytes(start), end: end === undefined ? null : jsonBytes(end), ...rest };
+    return { id, start: toJsonBytes(start), end: end === undefined ? null : toJsonBytes(end), ...rest };
   };
   return { number, shards: shards.map(toJson) };
 }

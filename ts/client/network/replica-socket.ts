@@ -2,7 +2,7 @@
 import type { Clock, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import { checkedToken, type TokenSource } from '../../base/token.js';
+import { validateToken, type TokenSource } from '../../base/token.js';
 import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../../proto/control-frames.js';
 import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
 import { malformed } from '../../proto/table.js';
@@ -30,7 +30,7 @@ export const dialWebSocket: Dial = (options, events) => new WebSocketClient(opti
  */
 export function withToken(dial: Dial, source: TokenSource | undefined): Dial {
   if (source === undefined) return dial;
-  const readToken = (): string => checkedToken(typeof source === 'function' ? source() : source, 'token');
+  const readToken = (): string => validateToken(typeof source === 'function' ? source() : source, 'token');
   let token = readToken();
   return (options, events) => {
     try {

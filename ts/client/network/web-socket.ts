@@ -11,7 +11,7 @@
 // does not apply here, and it would cost an extra pass over the data.
 import { randomBytes } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
-import { networkReason } from '../../base/network-reason.js';
+import { describeNetworkError } from '../../base/network-reason.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
 import { tlsReason } from '../../tls/reasons.js';
 import type { Tls } from '../../tls/tls.js';
@@ -99,7 +99,7 @@ export class WebSocketClient implements MessageSink {
     const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
     this.#socket.on(readyEvent, () => this.#socket.write(buildUpgradeRequest(address, path, this.#key, options.token), 'latin1'));
     this.#socket.on('error', (error) =>
-      this.#reportClosed(tlsReason(error) ?? this.#earlyCloseHint(error) ?? networkReason(error), error),
+      this.#reportClosed(tlsReason(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
     );
     this.#socket.on('close', () => this.#reportClosed(this.#earlyCloseHint() ?? 'the connection was closed'));
   }

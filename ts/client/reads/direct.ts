@@ -1,11 +1,11 @@
 // The fast path for `get` in an embedded store: a synchronous read from the local node's memory.
-import type { Bytes, OwnBytes } from '../../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { KiB } from '../../base/limits.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import type { ReadMode } from '../options.js';
 
 /** Returns the value, undefined if the key does not exist, or null if the read must take the normal path. */
-export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnBytes | undefined | null;
+export type ReadCached = (key: Bytes, isLinearizable: boolean) => OwnedBytes | undefined | null;
 
 /** Limits cached reads to about a millisecond per turn. A read costs 1, plus 1 for each KiB of its value. */
 const BUDGET_PER_TURN = 1_024;

@@ -1,7 +1,7 @@
 // Range scans. A scan fetches pages one at a time, shard by shard, and requests a page only after the previous one was
 // consumed.
 import { types } from 'node:util';
-import type { OwnBytes } from '../../base/bytes.js';
+import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
@@ -245,10 +245,10 @@ async function fetchPageFromShard<K, V>(
   return { page: { ...raw, entries, lastKey: raw.lastKey }, shard, generation };
 }
 
-type RawEntry = Entry<OwnBytes, OwnBytes>;
+type RawEntry = Entry<OwnedBytes, OwnedBytes>;
 
 /** Decodes a page and copies its entries, because the frame is valid only during the call. */
-function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnBytes, OwnBytes> {
+function copyPage(body: Uint8Array, limit: number, snapshot: number): Page<OwnedBytes, OwnedBytes> {
   const page = decodeScanPage(body);
   if (page.entries.count > limit) throw malformed(`${page.entries.count} entries in a page with a limit of ${limit}`);
   if (snapshot !== SNAPSHOT.none && page.more && page.snapshot <= SNAPSHOT.open)

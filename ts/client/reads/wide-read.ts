@@ -1,6 +1,6 @@
 // One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
 // parallel.
-import { type Bytes, copyBytes, type OwnBytes } from '../../base/bytes.js';
+import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import type { EntryReader } from '../../proto/entries.js';
 import type { PendingCalls } from '../call.js';
@@ -15,7 +15,7 @@ export interface RoundResult {
    * may have been written. Zero if there is no version to compare.
    */
   readonly versions: number[];
-  readonly values: (OwnBytes | undefined)[];
+  readonly values: (OwnedBytes | undefined)[];
   bytes: number;
 }
 

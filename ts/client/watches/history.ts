@@ -1,5 +1,5 @@
 // Requests to a shard's change log. Both watches and locks use them.
-import type { OwnBytes } from '../../base/bytes.js';
+import type { OwnedBytes } from '../../base/bytes.js';
 import type { Clock, Random } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { ChangeReader, type ChangeRequest, decodeChangeLogEnd, encodeChangeRequest } from '../../proto/change-frames.js';
@@ -28,8 +28,8 @@ export interface RawChange {
   readonly kind: number;
   readonly cause: number;
   readonly revision: number;
-  readonly key: OwnBytes;
-  readonly value: OwnBytes;
+  readonly key: OwnedBytes;
+  readonly value: OwnedBytes;
 }
 
 export interface ChangePage extends Pick<ChangeReader, 'nextPosition' | 'nextUnsentKey' | 'endPosition'> {

@@ -1,6 +1,6 @@
 // Implements `KeyValue.watch`: validates options, decodes changes, restarts after missed changes and handles
 // cancellation.
-import { byteLength, demandBytes } from '../../base/bytes.js';
+import { byteLength, assertBytes } from '../../base/bytes.js';
 import { CHANGE } from '../../proto/change-frames.js';
 import { onAbort } from '../abort.js';
 import { abortError } from '../call.js';
@@ -62,7 +62,7 @@ async function startWatch(deps: WatchDeps, options: WatchOptions = {}): Promise<
 
 function parseWatchRange(options: WatchOptions): Range {
   if (!('key' in options)) return parseRange(options);
-  demandBytes(options.key, 'key');
+  assertBytes(options.key, 'key');
   if (byteLength(options.key) === 0) throw keyEmpty();
   if (BOUNDS.some((name) => options[name] !== undefined)) throw new TypeError('watch accepts either a key or a range, not both');
   return parseRange({ gte: options.key, lte: options.key });

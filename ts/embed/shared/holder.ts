@@ -3,7 +3,7 @@ import type { Socket } from 'node:net';
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
 import { MiB } from '../../base/limits.js';
-import type { Room } from '../../base/room.js';
+import type { SendCapacity } from '../../base/room.js';
 import { type Caller, OBSERVE } from '../../kv/access/access.js';
 import { framePermissions } from '../../kv/access/frame-needs.js';
 import type { KvNode } from '../../kv/replica.js';
@@ -119,7 +119,7 @@ class Visitor implements Requester {
     } else this.#caller = caller;
   }
 
-  get sendCapacity(): Room {
+  get sendCapacity(): SendCapacity {
     return this.#socket.writableLength < PAUSE_BYTES ? 'any' : 'none';
   }
 

@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { type BuildInfo, whyTooOld } from '../../base/feature-level.js';
+import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
 import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
 import { malformed } from '../../proto/table.js';
@@ -133,7 +133,7 @@ export class InboundAppends {
   #decodeConfEntry(index: number, term: number, start: number, bytes: number): Entry {
     const payload = this.slab.bytes.subarray(start + RECORD_HEADER_BYTES, start + bytes);
     const conf = decodeGroupConf(payload);
-    const versionError = whyTooOld(conf.level, this.#build);
+    const versionError = checkBuildNotTooOld(conf.level, this.#build);
     if (versionError !== '') throw new EraftError('ERAFT_BAD_REQUEST', versionError);
     return { index, term, bytes, conf: confStateOf(conf) };
   }

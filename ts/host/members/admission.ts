@@ -1,5 +1,5 @@
 import type { Clock, Random } from '../../base/clock.js';
-import { type Build, type FeatureLevel, infoOf } from '../../base/feature-level.js';
+import { type Build, type FeatureLevel, toBuildInfo } from '../../base/feature-level.js';
 import type { Labels } from '../../base/labels.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Logger } from '../../base/logger.js';
@@ -289,7 +289,7 @@ export class Admission {
   hello(to: ReplicaId): PeerHello {
     const { id, storage, labels, initialCluster } = this.#options;
     return {
-      ...infoOf(this.#options.build),
+      ...toBuildInfo(this.#options.build),
       ...this.#options.knownMembers(),
       bootstrapId: storage.identity.founders,
       cluster: this.membership.clusterId,

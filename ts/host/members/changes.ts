@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import { whyNotIn } from '../../base/feature-level.js';
+import { checkBuildSupportsLevel } from '../../base/feature-level.js';
 import { type GroupConf, isRemoved, MEMBERS_MAX, type Member, ROLE } from '../../proto/group-conf.js';
 import type { MembershipChange } from '../../proto/members.js';
 import { ordinalOf, nodeOf, makeReplicaId } from '../../proto/replica-ids.js';
@@ -233,7 +233,7 @@ function applyJoin(conf: GroupConf, joiningNode: JoinChange, view: MemberView): 
   const members = [...conf.members];
   if (members.some(([id, member]) => member.uid === uid && id === (joiningNode.id ?? id))) return conf;
   if (isRetry) throw new EraftError('ERAFT_REPLICA_UNKNOWN', 'this node is no longer a member of the cluster');
-  const problem = whyNotIn(conf.level, joiningNode);
+  const problem = checkBuildSupportsLevel(conf.level, joiningNode);
   if (problem !== '') throw new EraftError('ERAFT_VERSION', problem);
   const neverSeen = members.find(([, member]) => member.uid === null);
   if (neverSeen !== undefined) {

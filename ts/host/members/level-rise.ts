@@ -1,4 +1,4 @@
-import { type Build, type FeatureLevel, highestOf } from '../../base/feature-level.js';
+import { type Build, type FeatureLevel, highestLevel } from '../../base/feature-level.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
 
@@ -22,7 +22,7 @@ export function nextFeatureLevel(
   levels: Build['levels'],
   levelMaxOf: (id: ReplicaId) => number,
 ): FeatureLevel {
-  if (highestOf(levels).number <= level.number) return level;
+  if (highestLevel(levels).number <= level.number) return level;
   const supportedByAll = Math.min(...[...members.keys()].map(levelMaxOf));
   return levels.findLast(({ number }) => number <= supportedByAll && number > level.number) ?? level;
 }

@@ -1,4 +1,4 @@
-import { EraftError, errorCodeOf } from '../../base/errors.js';
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import type { SnapshotPosition } from '../../raft/ready.js';
 import type { SnapshotStore } from '../../storage/index.js';
 import type { RequestTags } from '../tags.js';
@@ -85,7 +85,7 @@ export class StorageSnapshotFiles implements SnapshotFiles {
     return this.#tags.register((status, buffer, start, end) => {
       const bytes = buffer.subarray(start, end);
       if (status === 0) done(null, decode(bytes));
-      else done(new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
+      else done(new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', Buffer.from(bytes).toString()), null);
     });
   }
 }

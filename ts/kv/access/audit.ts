@@ -1,7 +1,7 @@
 // The audit log: administrative actions and denied requests.
 import type { Clock } from '../../base/clock.js';
 import type { EraftError } from '../../base/errors.js';
-import { AUDIT, type Logger } from '../../base/logger.js';
+import { AUDIT_MESSAGE, type Logger } from '../../base/logger.js';
 
 export interface AuditActor {
   readonly user?: string;
@@ -33,7 +33,7 @@ export class AuditLog {
   }
 
   logAction(actor: AuditActor, action: AuditAction, outcome: string): void {
-    this.#logger.info(AUDIT, withoutUndefined({ ...action, outcome, ...actor }));
+    this.#logger.info(AUDIT_MESSAGE, withoutUndefined({ ...action, outcome, ...actor }));
   }
 
   logDenial(actor: AuditActor, { code, message }: EraftError): void {

@@ -1,5 +1,5 @@
 // Recognizes administrative actions among client frames, and writes their outcomes to the audit log.
-import { jsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { decodeBackupRequest, decodeCompactRequest } from '../../proto/backup-frames.js';
 import { decodeError } from '../../proto/control-frames.js';
@@ -57,7 +57,7 @@ export class FrameAuditor {
       }
       case FRAME.placement: {
         const request = decodePlacementRequest(frameBody(frame));
-        const readableKey = 'key' in request && { key: jsonBytes(Buffer.from(request.key, 'base64')) };
+        const readableKey = 'key' in request && { key: toJsonBytes(Buffer.from(request.key, 'base64')) };
         return changeAction('shards', { ...request, ...readableKey }, 'shards');
       }
       case FRAME.users:

@@ -1,4 +1,4 @@
-import type { Room } from '../../base/room.js';
+import type { SendCapacity } from '../../base/room.js';
 import type { PendingRequest } from '../pending.js';
 import type { ResponseSink } from '../requester.js';
 import type { ReadRound, PendingScan } from './round.js';
@@ -24,7 +24,7 @@ interface SinkQueues {
   largeReads: ParkedRead[];
 }
 
-export function canAccept({ sendCapacity = 'any' }: { readonly sendCapacity?: Room }, isLarge: boolean): boolean {
+export function canAccept({ sendCapacity = 'any' }: { readonly sendCapacity?: SendCapacity }, isLarge: boolean): boolean {
   return sendCapacity === 'any' || (sendCapacity === 'small' && !isLarge);
 }
 

@@ -1,5 +1,5 @@
 // Synchronous reads of one value from memory, without a request frame or I/O. Available only in the node's own process.
-import type { Bytes, OwnBytes } from '../../base/bytes.js';
+import type { Bytes, OwnedBytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import { CACHED_READ } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
@@ -7,7 +7,7 @@ import type { Shard } from '../shard.js';
 import { checkLocalReadsAllowed } from './serving.js';
 
 /** The value. Undefined if the key does not exist, and null on a cache miss, which requires an ordinary read. */
-export type CachedValue = OwnBytes | undefined | null;
+export type CachedValue = OwnedBytes | undefined | null;
 
 export class CachedReads {
   readonly #context: KvContext;

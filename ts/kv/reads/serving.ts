@@ -1,5 +1,5 @@
-import { EraftError, errorCodeOf } from '../../base/errors.js';
-import { SMALL_ANSWER_BYTES } from '../../base/room.js';
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import { SMALL_RESPONSE_BYTES } from '../../base/room.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
 import { u32At } from '../../proto/integers.js';
 import type { KvContext } from '../context.js';
@@ -116,7 +116,7 @@ export class ReadExecutor {
     return this.#context.multiRaft.tags.register((status, bytes, start, end) => {
       const body = this.#smallOnlyBodies.size === 0 ? undefined : this.#smallOnlyBodies.get(pending);
       if (body !== undefined) this.#smallOnlyBodies.delete(pending);
-      const isLarge = end - start > SMALL_ANSWER_BYTES;
+      const isLarge = end - start > SMALL_RESPONSE_BYTES;
       const fits = status !== 0 || canAccept(pending.sink, isLarge);
       if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, status, bytes, start, end);
       else {
@@ -159,7 +159,7 @@ export class ReadExecutor {
       const message = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
       if (round.isInvalid)
         this.#context.rejectNotLeader(pending); // the storage error is meaningless if the replica is gone
-      else this.#context.reject(pending, new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', message));
+      else this.#context.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
       return;
     }
     writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, 0);
@@ -265,7 +265,7 @@ export class ReadExecutor {
     const { stateMachine, multiRaft } = this.#context;
     const { id: group } = round.replica;
     const { bytes } = round.slab;
-    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_ANSWER_BYTES) : this.#output;
+    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES) : this.#output;
     let written = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
     if (written < 0 && this.#isRunSmallOnly) {
       this.#parkNextRead(round, true);
@@ -287,7 +287,7 @@ export class ReadExecutor {
       const bodyOffset = round.nextOffset + READ_PREFIX_BYTES;
       round.nextRead += 1;
       round.nextOffset += paddedReadBytes(requestBytes);
-      if (length >= SMALL_ANSWER_BYTES) this.#largeResponseSinks.add(pending.sink);
+      if (length >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(pending.sink);
       else this.#largeResponseSinks.delete(pending.sink);
       if (length === 0) {
         this.#asyncReads.push(pending);
@@ -311,7 +311,7 @@ export class ReadExecutor {
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       this.#onAsyncDone(pending);
       this.#scansInFlight -= 1;
-      const isSnapshotMissing = errorCodeOf(status) === 'ERAFT_SNAPSHOT_LOST';
+      const isSnapshotMissing = errorCodeFromWire(status) === 'ERAFT_SNAPSHOT_LOST';
       if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
       this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
     });

@@ -1,6 +1,6 @@
 // The receiving side of forwards.ts: requesters that represent the requests which a peer has forwarded to this node.
 import { MiB } from '../../base/limits.js';
-import { type Room, SMALL_ANSWER_BYTES } from '../../base/room.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/room.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
 import { copySlice } from '../../proto/table.js';
 import type { KvContext } from '../context.js';
@@ -46,7 +46,7 @@ class PeerSink implements ResponseSink {
     return this.#context.network.connected(this.node);
   }
 
-  get sendCapacity(): Room {
+  get sendCapacity(): SendCapacity {
     return this.#context.network.queuedBytes(this.node) < UNSENT_BYTES_MAX ? 'any' : 'small';
   }
 
@@ -54,7 +54,7 @@ class PeerSink implements ResponseSink {
     const { network, multiRaft } = this.#context;
     const copy = copySlice(frame, 0, frame.length);
     const head = encodeForward(PEER_FRAME.forwardReply, { request: forwardId, deadlineMs: 0 }, copy);
-    network.send(this.node, head, [copy], frame.length > SMALL_ANSWER_BYTES ? this.#onCapacity : undefined);
+    network.send(this.node, head, [copy], frame.length > SMALL_RESPONSE_BYTES ? this.#onCapacity : undefined);
     multiRaft.requestNetworkFlush();
   }
 }

@@ -1,4 +1,4 @@
-import { highestOf } from '../../base/feature-level.js';
+import { highestLevel } from '../../base/feature-level.js';
 import { decodeStatusReply } from '../../proto/control-frames.js';
 import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
@@ -81,7 +81,7 @@ export class StatusCollector {
       ...(this.#isStorageClosed ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(multiRaft, stateMachine)),
       uid: multiRaft.membership.uid,
       version,
-      featureLevelMax: highestOf(multiRaft.membership.build.levels).number,
+      featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
       ...problem,
       ...worstOf(this.#options.certificates),
       ...(this.#options.users.auth && { auth: true }),

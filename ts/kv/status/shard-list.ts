@@ -1,4 +1,4 @@
-import { jsonBytes } from '../../base/bytes.js';
+import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
 import type { Atlas } from '../../cluster/atlas.js';
 import type { MultiRaft } from '../../host/host.js';
@@ -26,7 +26,7 @@ export function listShards(shardMap: Atlas): { readonly shards: readonly ShardSt
     const { nodes, learners, leader, bytes: size, origin = null } = descriptor;
     const end = shards[i + 1]?.start;
     listed.push({
-      ...{ id: group, start: jsonBytes(start), end: end === undefined ? null : jsonBytes(end) },
+      ...{ id: group, start: toJsonBytes(start), end: end === undefined ? null : toJsonBytes(end) },
       nodes: [...nodes].sort((a, b) => a - b),
       ...{ learners, leader: leader === 0 ? null : leader, bytes: size, origin },
     });

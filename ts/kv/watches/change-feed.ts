@@ -1,5 +1,5 @@
 import type { Timer } from '../../base/clock.js';
-import { EraftError, errorCodeOf } from '../../base/errors.js';
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { isUnhealthy } from '../../host/disk-health.js';
 import type { RaftDriver } from '../../host/group.js';
@@ -15,15 +15,15 @@ import { DISCARD_RESPONSE } from '../requester.js';
 import { type Watcher, WatcherSet } from './watchers.js';
 
 /** How often the feed proposes a command that keeps the group's change log enabled. */
-const RETENTION_RENEW_MS = LIMITS.historyMs / 10;
+const RETENTION_RENEW_MS = LIMITS.changeLogRetentionMs / 10;
 /** Watchers are checked for timeouts this often, and also whenever the change log has grown by `SWEEP_BYTES`. */
 const SWEEP_MS = 1_000;
-const SWEEP_BYTES = LIMITS.historyBytesMax / 16;
+const SWEEP_BYTES = LIMITS.changeLogBytesMax / 16;
 /**
  * A watcher that has advanced this far without a match is sent its new position. Its old position would soon be
  * discarded, so it could not resume on another replica.
  */
-const PROGRESS_NOTIFY_BYTES = LIMITS.historyBytesMax / 2;
+const PROGRESS_NOTIFY_BYTES = LIMITS.changeLogBytesMax / 2;
 /** Watchers within this distance of the most advanced watcher are scanned together with it. */
 const HEAD_WINDOW_BYTES = 256 * KiB;
 /**
@@ -154,7 +154,7 @@ export class ChangeFeed {
     const tag = multiRaft.tags.register((status, bytes, start, end) => {
       const body = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start);
       if (status === 0) this.#onPage(body, applied);
-      else this.#fail(this.#watchers.atPosition(position), new EraftError(errorCodeOf(status) ?? 'ERAFT_FAILED', `${body}`));
+      else this.#fail(this.#watchers.atPosition(position), new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', `${body}`));
       this.#isScanning = false;
       this.#scanChanges();
     });

@@ -2,7 +2,7 @@
 // maps each path to its handler.
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import { REQUESTS } from '../../base/tracing.js';
+import { HTTP_CHANNEL } from '../../base/tracing.js';
 import type { Caller } from '../../kv/access/access.js';
 import { USERS_REQUEST_BYTES_MAX } from '../../proto/users.js';
 import { credentialsOf } from '../credentials.js';
@@ -82,7 +82,7 @@ export class HttpApi {
   request(request: FrontRequest, response: FrontResponse): void {
     this.counts.requests += 1;
     this.counts.inFlightNow += 1;
-    const isTraced = REQUESTS.hasSubscribers && request.path.startsWith('/v1/');
+    const isTraced = HTTP_CHANNEL.hasSubscribers && request.path.startsWith('/v1/');
     void (isTraced ? this.#answerTraced(request, response) : this.#answer(request, response)).finally(() => {
       this.counts.inFlightNow -= 1;
       if (this.counts.inFlightNow === 0) this.#idle?.();
@@ -110,7 +110,7 @@ export class HttpApi {
   #answerTraced(request: FrontRequest, response: FrontResponse): Promise<number> {
     const { method, path } = request;
     const known = this.#routes.has(path) ? path : undefined;
-    return REQUESTS.tracePromise(() => this.#answer(request, response), {
+    return HTTP_CHANNEL.tracePromise(() => this.#answer(request, response), {
       method,
       route: path.startsWith(KEY_PATH) ? `${KEY_PATH}{key}` : known,
       traceparent: request.header('traceparent'),

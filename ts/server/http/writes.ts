@@ -1,6 +1,6 @@
 // The types of an HTTP write and its result, and the writer for requests without an Idempotency-Key.
 // idempotent-writer.ts handles requests that have one.
-import { type JsonBytes, jsonBytes } from '../../base/bytes.js';
+import { type JsonBytes, toJsonBytes } from '../../base/bytes.js';
 import type { CallOptions, Condition, KeyValue, Operation } from '../../client/key-value.js';
 import { HttpProblem } from './problem.js';
 
@@ -59,8 +59,8 @@ export interface JsonEntry {
 
 export function jsonEntry({ key, value, revision }: CurrentEntry): JsonEntry {
   return value === undefined
-    ? { key: jsonBytes(key), revision }
-    : { key: jsonBytes(key), value: jsonBytes(value), revision };
+    ? { key: toJsonBytes(key), revision }
+    : { key: toJsonBytes(key), value: toJsonBytes(value), revision };
 }
 
 /** @param status - 412 for conditions in headers, and 409 for the conditions of a transaction. */
