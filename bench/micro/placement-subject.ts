@@ -9,7 +9,7 @@ const REPLICAS = 3;
 
 function nodesIn(zones: number): PlanNode[] {
   return Array.from({ length: NODES }, (_, i) => {
-    return { id: i + 1, machine: '', zone: zones === 0 ? '' : `zone-${i % zones}`, stays: true, isFit: true };
+    return { id: i + 1, machine: '', zone: zones === 0 ? '' : `zone-${i % zones}`, remainsInCluster: true, isHealthy: true };
   });
 }
 
@@ -39,7 +39,7 @@ export const placement = pureSubject('placement', () => {
     nodes: placements.get(shard.group) ?? shard.nodes,
     leader: leaders.get(shard.group) ?? shard.leader,
   }));
-  const oneGone = nodes.map((node) => ({ ...node, stays: node.id !== 1 }));
+  const oneGone = nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 }));
   return [
     work('100,000 shards on 1,000 nodes: random placement', nodes, scattered),
     work('… random placement, three zones', nodesIn(3), scattered),

@@ -1,7 +1,7 @@
 // ShardMapCache: merging shard descriptors that arrive in any order.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Atlas } from '../../ts/cluster/atlas.js';
+import { ShardMapCache } from '../../ts/cluster/atlas.js';
 import type { ShardDescriptor } from '../../ts/proto/group-words.js';
 import { fc } from '../support/fast-check.js';
 
@@ -9,28 +9,28 @@ const facts = { group: 2, index: 9, start: '', end: '', system: false, learners:
 const told = { ...facts, nodes: [1, 2, 3], leader: 2, term: 3, hasSteppedDown: false };
 
 test("a shard's leader is reported only while its node is reachable", () => {
-  const atlas = new Atlas(1);
-  atlas.learn(told);
+  const atlas = new ShardMapCache(1);
+  atlas.merge(told);
   assert.equal(atlas.find(2)?.leader, 0);
-  atlas.onFound(2);
+  atlas.onNodeReachable(2);
   assert.equal(atlas.find(2)?.leader, 2);
-  atlas.onLost(2);
-  atlas.learn({ ...told, index: 10, bytes: 5 });
+  atlas.onNodeUnreachable(2);
+  atlas.merge({ ...told, index: 10, bytes: 5 });
   assert.equal(atlas.find(2)?.leader, 0);
-  atlas.onFound(3);
-  atlas.learn({ ...told, term: 4, leader: 3 });
+  atlas.onNodeReachable(3);
+  atlas.merge({ ...told, term: 4, leader: 3 });
   assert.equal(atlas.find(2)?.leader, 3);
 });
 
 test('after a leader reports that it stepped down, later descriptors of the same term do not restore it', () => {
-  const atlas = new Atlas(1);
-  atlas.onFound(2);
-  atlas.learn(told);
-  assert.ok(atlas.learn({ ...told, hasSteppedDown: true }));
-  atlas.learn(told);
-  atlas.learn({ ...told, index: 10 });
+  const atlas = new ShardMapCache(1);
+  atlas.onNodeReachable(2);
+  atlas.merge(told);
+  assert.ok(atlas.merge({ ...told, hasSteppedDown: true }));
+  atlas.merge(told);
+  atlas.merge({ ...told, index: 10 });
   assert.equal(atlas.find(2)?.leader, 0);
-  atlas.learn({ ...told, term: 4 });
+  atlas.merge({ ...told, term: 4 });
   assert.equal(atlas.find(2)?.leader, 2);
 });
 
@@ -54,19 +54,19 @@ test('caches that received different descriptors in any order converge through a
   fc.assert(
     fc.property(heard, (ofNodes) => {
       const atlases = ofNodes.map((all) => {
-        const atlas = new Atlas(1);
-        for (const one of all) atlas.learn(one);
+        const atlas = new ShardMapCache(1);
+        for (const one of all) atlas.merge(one);
         return atlas;
       });
       for (const from of atlases)
-        for (const to of atlases) for (const one of from.differing(to.digest.parts)) to.learn(one);
+        for (const to of atlases) for (const one of from.descriptorsDifferingFrom(to.digest.buckets)) to.merge(one);
       for (const from of atlases)
-        for (const to of atlases) for (const one of from.differing(to.digest.parts)) to.learn(one);
+        for (const to of atlases) for (const one of from.descriptorsDifferingFrom(to.digest.buckets)) to.merge(one);
       const [first, ...others] = atlases;
-      const known = (atlas: Atlas | undefined) => atlas?.shards.map(({ index, bytes, ...rest }) => rest);
+      const known = (atlas: ShardMapCache | undefined) => atlas?.shards.map(({ index, bytes, ...rest }) => rest);
       for (const other of others) {
         assert.equal(other.digest.total, first?.digest.total);
-        assert.deepEqual([...other.differing(first?.digest.parts ?? [])], []);
+        assert.deepEqual([...other.descriptorsDifferingFrom(first?.digest.buckets ?? [])], []);
         assert.deepEqual(known(other), known(first));
       }
     }),

@@ -2,8 +2,8 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Atlas } from '../../ts/cluster/atlas.js';
-import { Controller } from '../../ts/cluster/controller.js';
+import { ShardMapCache } from '../../ts/cluster/atlas.js';
+import { PlacementController } from '../../ts/cluster/controller.js';
 import { initialConf } from '../../ts/proto/group-conf.js';
 import type { ControlMessage, ShardDescriptor } from '../../ts/proto/group-words.js';
 import { MemoryRows } from './rows.js';
@@ -15,27 +15,27 @@ const MINUTE_MS = 60_000;
  * pinned.
  */
 function cluster(wanted: Readonly<Record<number, number>>) {
-  const atlas = new Atlas(1);
+  const atlas = new ShardMapCache(1);
   const groups = Object.keys(wanted).map(Number);
   for (const [i, group] of groups.entries()) {
     const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
     const facts = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
-    atlas.learn({ ...facts, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
+    atlas.merge({ ...facts, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
   }
   const pins = Object.entries(wanted).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
-  const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', stays: true, isFit: true }));
+  const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }));
   let orders: ControlMessage[] = [];
-  const controller = new Controller({
-    atlas,
-    rows: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
-    first: 1,
-    shardsOfNodeMax: 100,
+  const controller = new PlacementController({
+    shardMap: atlas,
+    systemKeys: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
+    metaGroup: 1,
+    shardsPerNodeMax: 100,
     conf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
-    leads: () => true,
+    isLeader: () => true,
     nodes: () => nodes,
-    order: (word) => orders.push(word),
-    wake: () => undefined,
+    sendCommand: (word) => orders.push(word),
+    scheduleTick: () => undefined,
     logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });
   let now = 0;

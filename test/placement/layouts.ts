@@ -50,8 +50,8 @@ export function layouts({ labels, troubles, pins, nodesMax = 5, shardsMax = 5 }:
           id: i + 1,
           machine: machine === 0 ? '' : `m${machine}`,
           zone: named('z', machine === 0 ? zone : (zones[machine] ?? 0)), // All nodes of a machine share a zone.
-          stays: trouble !== 'leaving',
-          isFit: trouble === 'none',
+          remainsInCluster: trouble !== 'leaving',
+          isHealthy: trouble === 'none',
         })),
         shards: shards.map((each, i) => {
           const at = [...new Set(each.places.map(idOf))];

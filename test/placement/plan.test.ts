@@ -34,14 +34,14 @@ const planned = (layout: Layout): Layout => carriedOut(layout, plan(layout));
 /** Returns the layout after elections and planning have converged. */
 const settled = (layout: Layout): Layout => planned(elected(planned(elected(layout))));
 
-const isOpen = (node: PlanNode): boolean => node.stays && node.isFit;
+const isOpen = (node: PlanNode): boolean => node.remainsInCluster && node.isHealthy;
 const openIds = ({ nodes }: Layout): readonly number[] => nodes.filter(isOpen).map(({ id }) => id);
 /**
  * Returns the nodes that may have a replica of the shard: available nodes, and unhealthy ones that already have a
  * replica and are not leaving.
  */
 const able = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[] =>
-  nodes.filter((node) => isOpen(node) || (node.stays && shard.nodes.includes(node.id)));
+  nodes.filter((node) => isOpen(node) || (node.remainsInCluster && shard.nodes.includes(node.id)));
 
 const counts = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
   openIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
@@ -56,7 +56,7 @@ const difference = (values: readonly number[]): number => Math.max(...values) - 
 function placementChoices(before: Layout, after: Layout): Choice[][] {
   return changes(before, after).map(({ was, is }) => {
     const candidates = able(before, was);
-    const unfit = candidates.filter(({ id, isFit }) => !isFit && is.nodes.includes(id));
+    const unfit = candidates.filter(({ id, isHealthy }) => !isHealthy && is.nodes.includes(id));
     const sets = subsets(candidates.filter(isOpen), is.nodes.length - unfit.length).map((fit) => [...unfit, ...fit]);
     const least = Math.min(...sets.map(closePairs));
     const ids = sets.filter((set) => closePairs(set) === least).map((set) => set.map(({ id }) => id));
@@ -165,7 +165,7 @@ describe('leader placement', () => {
 
   test('if the leader and a follower share a zone, the follower is moved', () => {
     const zones = ['a', 'a', 'b', 'c'];
-    const nodes = zones.map((zone, i) => ({ id: i + 1, machine: '', zone, stays: true, isFit: true }));
+    const nodes = zones.map((zone, i) => ({ id: i + 1, machine: '', zone, remainsInCluster: true, isHealthy: true }));
     for (const leader of [1, 2]) {
       const { placements, leaders } = planPlacement(nodes, [{ group: 7, nodes: [1, 2, 3], leader, pinned: null }], 3);
       assert.deepEqual([...placements, ...leaders], [[7, [leader, 3, 4]]]);
@@ -188,7 +188,7 @@ describe('minimal movement', () => {
       const before = settled(layout);
       if (before.nodes.length < before.replicas) return; // With too few nodes, the new node would receive every shard.
       const id = before.nodes.length + 1;
-      const joined = { ...before, nodes: [...before.nodes, { id, machine: '', zone: '', stays: true, isFit: true }] };
+      const joined = { ...before, nodes: [...before.nodes, { id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }] };
       const after = planned(joined);
       assert.ok(copies(joined, after).every((to) => to === id));
       assert.ok(difference(replicaCounts(after)) <= 1);
@@ -205,7 +205,7 @@ describe('minimal movement', () => {
   test('when a node leaves, the plan uses the fewest possible copies', () => {
     always({ nodesMax: 6, shardsMax: 6 }, (layout) => {
       const before = settled(layout);
-      const left = { ...before, nodes: before.nodes.map((node) => ({ ...node, stays: node.id !== 1 })) };
+      const left = { ...before, nodes: before.nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 })) };
       if (openIds(left).length === 0) return;
       const after = planned(left);
       assert.equal(copies(left, after).length, mostEven(openIds(left), placementChoices(left, after)).moves);
@@ -213,13 +213,13 @@ describe('minimal movement', () => {
   });
 
   test('with nine nodes in three zones, a leave or join rebalances only its zone, and a zone outage moves nothing', () => {
-    const node = (id: number): PlanNode => ({ id, machine: '', zone: `z${id % 3}`, stays: true, isFit: true });
+    const node = (id: number): PlanNode => ({ id, machine: '', zone: `z${id % 3}`, remainsInCluster: true, isHealthy: true });
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
     const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
     const start = settled({ nodes, shards, replicas: 3 });
     assert.deepEqual([replicaCounts(start), leaderCounts(start)], [Array(9).fill(120), Array(9).fill(40)]);
 
-    const left = { ...start, nodes: nodes.map((each) => ({ ...each, stays: each.id !== 9 })) };
+    const left = { ...start, nodes: nodes.map((each) => ({ ...each, remainsInCluster: each.id !== 9 })) };
     const without = settled(left);
     assert.deepEqual(replicaCounts(without), [120, 120, 180, 120, 120, 180, 120, 120], 'the two remaining nodes of the zone take over the replicas');
     assert.equal(copies(left, without).length, 120);
@@ -230,7 +230,7 @@ describe('minimal movement', () => {
     assert.deepEqual(copies(joined, withIt), Array(90).fill(10));
     assert.equal(difference(leaderCounts(withIt)), 0);
 
-    const away = { ...start, nodes: nodes.map((each) => ({ ...each, isFit: each.zone !== 'z0' })) };
+    const away = { ...start, nodes: nodes.map((each) => ({ ...each, isHealthy: each.zone !== 'z0' })) };
     assert.deepEqual([...plan(away).placements], [], 'replicas stay on unhealthy nodes, which may recover');
   });
 });
@@ -272,7 +272,7 @@ describe('planPlacement', () => {
       const shards = new Map(changes(before, after).map((change) => [change.is.group, change]));
       const turns = [...plan(before).placements.keys()].map((group) => {
         const { was, is } = shards.get(group) ?? assert.fail();
-        const kept = before.nodes.filter(({ id, stays }) => stays && was.nodes.includes(id));
+        const kept = before.nodes.filter(({ id, remainsInCluster }) => remainsInCluster && was.nodes.includes(id));
         if (kept.length < Math.max(was.nodes.length, is.nodes.length)) return kept.length;
         return closePairs(kept) > closePairs(before.nodes.filter(({ id }) => is.nodes.includes(id))) ? 10 : 20;
       });
@@ -290,7 +290,7 @@ describe('planPlacement', () => {
     );
     const ids = fc.array(number, { maxLength: 6 });
     const label = fc.constantFrom('', 'a', 'b');
-    const node = fc.record({ id: number, machine: label, zone: label, stays: fc.boolean(), isFit: fc.boolean() });
+    const node = fc.record({ id: number, machine: label, zone: label, remainsInCluster: fc.boolean(), isHealthy: fc.boolean() });
     const shard = fc.record({ group: number, nodes: ids, leader: number, pinned: fc.option(ids) });
     fc.assert(
       fc.property(fc.array(node), fc.array(shard), number, (nodes, shards, replicas) => {

@@ -1,8 +1,8 @@
-import type { Rows } from '../../ts/cluster/rows.js';
+import type { SystemKeys } from '../../ts/cluster/rows.js';
 import type { SystemCommand } from '../../ts/proto/system-frames.js';
 
 /** An in-memory implementation of SystemKeys. */
-export class MemoryRows implements Rows {
+export class MemoryRows implements SystemKeys {
   readonly #rows: Map<string, string>;
   #count = 0;
   /** The number of deletes of keys that did not exist. */
@@ -30,7 +30,7 @@ export class MemoryRows implements Rows {
     return Promise.resolve(true);
   }
 
-  next(): Promise<number> {
+  incrementCounter(): Promise<number> {
     this.#count += 1;
     return Promise.resolve(this.#count);
   }

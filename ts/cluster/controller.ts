@@ -5,46 +5,46 @@ import type { ControlMessage, ShardDescriptor } from '../proto/group-words.js';
 import type { Configuration, AutoSplitRequest, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { areSameNodes } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
-import { type Atlas, FIRST_SHARD } from './atlas.js';
-import { Choices } from './choices.js';
-import { History } from './history.js';
-import { Moves } from './moves.js';
+import { type ShardMapCache, FIRST_SHARD } from './atlas.js';
+import { PlacementOverrides } from './choices.js';
+import { LayoutHistory } from './history.js';
+import { MoveScheduler } from './moves.js';
 import type { PlanNode } from './plan-input.js';
-import type { Rows } from './rows.js';
-import { keyOfBase64, lackOfRoom, objectionTo } from './split-rules.js';
+import type { SystemKeys } from './rows.js';
+import { base64ToLatin1Key, checkShardLimit, checkAutoSplit } from './split-rules.js';
 
-export interface ControllerPorts {
-  readonly atlas: Atlas;
-  readonly rows: Rows;
+export interface PlacementControllerDeps {
+  readonly shardMap: ShardMapCache;
+  readonly systemKeys: SystemKeys;
   /** The id of the meta group, which all nodes belong to and which stores the system keys. */
-  readonly first: number;
+  readonly metaGroup: number;
   /** Returns the configuration of the meta group. */
   readonly conf: () => GroupConf;
   /** A split is rejected if it would give a node more shards than this. */
-  readonly shardsOfNodeMax: number;
+  readonly shardsPerNodeMax: number;
   /** Returns whether the key space has ever been split. */
   readonly isSharded: () => boolean;
   /** Returns whether this node leads the meta group and has all entries that earlier leaders committed. */
-  readonly leads: () => boolean;
+  readonly isLeader: () => boolean;
   readonly nodes: () => readonly PlanNode[];
   /** Sends a placement command to the leader of the group that it names. */
-  readonly order: (word: ControlMessage) => void;
+  readonly sendCommand: (command: ControlMessage) => void;
   /** Requests a call to `tick` soon. */
-  readonly wake: () => void;
+  readonly scheduleTick: () => void;
   readonly logger: Pick<Logger, 'info' | 'warn'>;
 }
 
-const REPLICAS_DEFAULT = 3;
-const LOOK_MS = 200;
-const AGAIN_MS = 1_000;
-const WISHES_MAX = 256;
+const DEFAULT_REPLICATION_FACTOR = 3;
+const RECONCILE_INTERVAL_MS = 200;
+const RESEND_INTERVAL_MS = 1_000;
+const PENDING_REQUESTS_MAX = 256;
 
-interface Wish {
+interface PendingRequest {
   readonly request: PlacementRequest;
-  readonly isWanted: () => boolean;
+  readonly isCallerWaiting: () => boolean;
   readonly done: (outcome: EraftError | Configuration) => void;
   /** For a split, the group id that was allocated for the child. Zero until then. */
-  id: number;
+  childGroup: number;
 }
 
 /**
@@ -58,43 +58,43 @@ interface Wish {
  *          Group ids are never allocated twice.
  * Tested:  test/kv/placement.test.ts
  */
-export class Controller {
-  readonly #o: ControllerPorts;
-  readonly #history: History;
-  readonly #choices: Choices;
-  readonly #moves: Moves;
-  #wishes: Wish[] = [];
+export class PlacementController {
+  readonly #deps: PlacementControllerDeps;
+  readonly #history: LayoutHistory;
+  readonly #overrides: PlacementOverrides;
+  readonly #moves: MoveScheduler;
+  #pendingRequests: PendingRequest[] = [];
   #state: 'idle' | 'loading' | 'ready' = 'idle';
   #busy = false;
-  #lookedAt = Number.NEGATIVE_INFINITY;
+  #lastReconcileAt = Number.NEGATIVE_INFINITY;
   /** The shard map version at the last reconciliation, or -1 if a request has arrived since. */
-  #seen = -1;
+  #reconciledVersion = -1;
   /** The inputs and time of the last plan, and whether it needed no commands. */
-  #planned = { state: '', at: Number.NEGATIVE_INFINITY, isSo: false };
+  #lastPlan = { state: '', at: Number.NEGATIVE_INFINITY, converged: false };
 
-  constructor(ports: ControllerPorts) {
-    this.#o = ports;
-    this.#history = new History(ports.rows, ports.logger);
-    this.#choices = new Choices(ports.rows);
-    this.#moves = new Moves(this.#choices);
+  constructor(deps: PlacementControllerDeps) {
+    this.#deps = deps;
+    this.#history = new LayoutHistory(deps.systemKeys, deps.logger);
+    this.#overrides = new PlacementOverrides(deps.systemKeys);
+    this.#moves = new MoveScheduler(this.#overrides);
   }
 
   /**
    * The number of replicas for unpinned shards. If the first split was automatic, the default is at least the number of
    * voters, so that the split does not reduce redundancy.
    */
-  get replicas(): number {
-    const isByHand = this.#o.atlas.find(FIRST_SHARD)?.origin?.by === 'hand';
+  get replicationFactor(): number {
+    const wasSplitManually = this.#deps.shardMap.find(FIRST_SHARD)?.origin?.by === 'hand';
     return (
-      this.#choices.replicas ?? Math.max(REPLICAS_DEFAULT, isByHand ? 0 : confStateOf(this.#o.conf()).voters.length)
+      this.#overrides.replicationFactor ?? Math.max(DEFAULT_REPLICATION_FACTOR, wasSplitManually ? 0 : confStateOf(this.#deps.conf()).voters.length)
     );
   }
 
   /** The current shard layout, as known to this node. */
-  get now(): Configuration {
-    const { shards } = this.#o.atlas;
-    const infos = shards.map((facts, i) => this.#infoOf(facts, shards[i + 1]?.start ?? ''));
-    return { number: this.#history.number, shards: infos };
+  get currentLayout(): Configuration {
+    const { shards } = this.#deps.shardMap;
+    const infos = shards.map((descriptor, i) => this.#toShardInfo(descriptor, shards[i + 1]?.start ?? ''));
+    return { number: this.#history.latestNumber, shards: infos };
   }
 
   /**
@@ -102,93 +102,93 @@ export class Controller {
    *
    * @param isCallerWaiting - Returns false if the caller has gone, in which case the request is dropped.
    */
-  ask(request: PlacementRequest, isWanted: () => boolean, done: Wish['done']): void {
-    if (this.#wishes.length >= WISHES_MAX) {
-      done(new EraftError('ERAFT_OVERLOADED', `too many pending shard requests (limit ${WISHES_MAX}). Retry later`));
+  submit(request: PlacementRequest, isCallerWaiting: () => boolean, done: PendingRequest['done']): void {
+    if (this.#pendingRequests.length >= PENDING_REQUESTS_MAX) {
+      done(new EraftError('ERAFT_OVERLOADED', `too many pending shard requests (limit ${PENDING_REQUESTS_MAX}). Retry later`));
       return;
     }
-    this.#wishes.push({ request, isWanted, done, id: 0 });
-    this.#seen = -1;
-    this.#o.wake();
+    this.#pendingRequests.push({ request, isCallerWaiting, done, childGroup: 0 });
+    this.#reconciledVersion = -1;
+    this.#deps.scheduleTick();
   }
 
   /** Fails the earlier requests for `shard` that conflict with `newer`, because they would undo it. */
-  #overtake(by: Wish, shard: number): void {
-    const isOvertaken = ({ request }: Wish): boolean =>
-      'shard' in request && request.shard === shard && undoes(by.request, request);
-    const overtaken = this.#wishes.slice(0, this.#wishes.indexOf(by)).filter(isOvertaken);
-    this.#wishes = this.#wishes.filter((wish) => !overtaken.includes(wish));
-    const why = `superseded by a later request for the nodes or leader of shard ${shard}`;
-    for (const { done } of overtaken) done(new EraftError('ERAFT_BAD_REQUEST', why));
+  #cancelSuperseded(newer: PendingRequest, shard: number): void {
+    const isSuperseded = ({ request }: PendingRequest): boolean =>
+      'shard' in request && request.shard === shard && supersedes(newer.request, request);
+    const superseded = this.#pendingRequests.slice(0, this.#pendingRequests.indexOf(newer)).filter(isSuperseded);
+    this.#pendingRequests = this.#pendingRequests.filter((pending) => !superseded.includes(pending));
+    const reason = `superseded by a later request for the nodes or leader of shard ${shard}`;
+    for (const { done } of superseded) done(new EraftError('ERAFT_BAD_REQUEST', reason));
   }
 
   /** Whether any request is pending. If so, `tick` should be called in every turn. */
-  get isAsked(): boolean {
-    return this.#wishes.length > 0;
+  get hasPendingRequests(): boolean {
+    return this.#pendingRequests.length > 0;
   }
 
   /** Fails all pending requests. Called when another node becomes the leader, so that callers retry there. */
-  failAll(error: () => EraftError): void {
-    for (const { done } of this.#wishes.splice(0)) done(error());
+  failAll(createError: () => EraftError): void {
+    for (const { done } of this.#pendingRequests.splice(0)) done(createError());
   }
 
   /**
    * Returns whether a shard has a voter or learner on `node`, or true if that is unknown. Returns false before the
    * first split, because the only shard then follows the node membership.
    */
-  isUsed(node: number): boolean {
-    if (!this.#o.leads()) return true; // Only the leader can be sure.
+  isNodeInUse(node: number): boolean {
+    if (!this.#deps.isLeader()) return true; // Only the leader can be sure.
     if (!this.#isSharded) return false;
-    if (this.#state !== 'ready' || !this.#o.atlas.isWhole) return true;
-    return this.#o.atlas.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
+    if (this.#state !== 'ready' || !this.#deps.shardMap.isComplete) return true;
+    return this.#deps.shardMap.shards.some(({ nodes, learners }) => nodes.includes(node) || learners.includes(node));
   }
 
   /** Reconciles periodically, and immediately if a request is new or is pending while the shard map changes. */
-  tick(now: number): void {
-    if (!this.#o.leads()) {
+  tick(currentLayout: number): void {
+    if (!this.#deps.isLeader()) {
       this.#state = 'idle';
-      this.#moves.forgetAll();
+      this.#moves.cancelAll();
       return;
     }
-    const { version } = this.#o.atlas;
-    const isNews = this.isAsked && version !== this.#seen;
-    if (this.#busy || (!isNews && now - this.#lookedAt < LOOK_MS)) return;
-    this.#lookedAt = now;
-    this.#seen = version;
+    const { version } = this.#deps.shardMap;
+    const isUrgent = this.hasPendingRequests && version !== this.#reconciledVersion;
+    if (this.#busy || (!isUrgent && currentLayout - this.#lastReconcileAt < RECONCILE_INTERVAL_MS)) return;
+    this.#lastReconcileAt = currentLayout;
+    this.#reconciledVersion = version;
     this.#busy = true;
-    this.#look(now)
-      .catch((error: unknown) => this.#o.logger.warn('shard placement failed and will be retried', { error }))
+    this.#reconcile(currentLayout)
+      .catch((error: unknown) => this.#deps.logger.warn('shard placement failed and will be retried', { error }))
       .finally(() => {
         this.#busy = false;
-        if (this.isAsked) this.#o.wake();
+        if (this.hasPendingRequests) this.#deps.scheduleTick();
       });
   }
 
   get #isSharded(): boolean {
-    return this.#o.isSharded();
+    return this.#deps.isSharded();
   }
 
-  async #look(now: number): Promise<void> {
-    if (this.#isSharded && (this.#state !== 'ready' || this.#choices.isInDoubt)) await this.#load();
-    if (this.#isSharded && !this.#o.atlas.isWhole) return;
-    for (const wish of [...this.#wishes]) await this.#grant(wish);
-    if (!this.#isSharded || !this.#o.atlas.isWhole) return;
-    await this.#endChoices();
-    if (now - this.#planned.at < LOOK_MS) return;
+  async #reconcile(currentLayout: number): Promise<void> {
+    if (this.#isSharded && (this.#state !== 'ready' || this.#overrides.needsReload)) await this.#load();
+    if (this.#isSharded && !this.#deps.shardMap.isComplete) return;
+    for (const pending of [...this.#pendingRequests]) await this.#processRequest(pending);
+    if (!this.#isSharded || !this.#deps.shardMap.isComplete) return;
+    await this.#removeObsoleteOverrides();
+    if (currentLayout - this.#lastPlan.at < RECONCILE_INTERVAL_MS) return;
     // Replan when an input has changed. Also replan periodically until converged, because commands can be lost.
-    const state = JSON.stringify([this.#o.atlas.version, this.#choices, this.replicas, this.#o.nodes()]);
-    if (state === this.#planned.state && (this.#planned.isSo || now - this.#planned.at < AGAIN_MS)) return;
-    this.#planned = { state, at: now, isSo: false };
-    const isSo = this.#place(now);
-    await this.#history.keep(this.now.shards);
-    this.#planned = { state, at: now, isSo };
+    const state = JSON.stringify([this.#deps.shardMap.version, this.#overrides, this.replicationFactor, this.#deps.nodes()]);
+    if (state === this.#lastPlan.state && (this.#lastPlan.converged || currentLayout - this.#lastPlan.at < RESEND_INTERVAL_MS)) return;
+    this.#lastPlan = { state, at: currentLayout, converged: false };
+    const converged = this.#sendPlacementCommands(currentLayout);
+    await this.#history.record(this.currentLayout.shards);
+    this.#lastPlan = { state, at: currentLayout, converged };
   }
 
   async #load(): Promise<void> {
     this.#state = 'loading';
     await this.#history.load();
-    this.#remember();
-    await this.#choices.load();
+    this.#restoreDescriptors();
+    await this.#overrides.load();
     this.#state = 'ready';
   }
 
@@ -196,34 +196,34 @@ export class Controller {
    * Seeds the shard map from the last recorded layout. This covers shards that have sent no descriptor since this node
    * started, for example because all their nodes are down.
    */
-  #remember(): void {
+  #restoreDescriptors(): void {
     for (const { shard: group, start, end, nodes, learners, origin } of this.#history.shards) {
-      const unknown = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
-      this.#o.atlas.learn({
+      const defaults = { term: 0, index: 0, confIndex: 0, leader: 0, hasSteppedDown: false, bytes: 0, system: false };
+      this.#deps.shardMap.merge({
         group,
-        start: keyOfBase64(start),
-        end: keyOfBase64(end),
+        start: base64ToLatin1Key(start),
+        end: base64ToLatin1Key(end),
         nodes,
         learners,
         origin,
-        ...unknown,
+        ...defaults,
       });
     }
   }
 
-  async #grant(wish: Wish): Promise<void> {
-    const { isWanted, done } = wish;
-    if (!this.#wishes.includes(wish)) return;
+  async #processRequest(pending: PendingRequest): Promise<void> {
+    const { isCallerWaiting, done } = pending;
+    if (!this.#pendingRequests.includes(pending)) return;
     let outcome: EraftError | Configuration | null = null;
     try {
-      if (isWanted()) outcome = await this.#outcomeOf(wish);
-      else this.#wishes = this.#wishes.filter((other) => other !== wish);
+      if (isCallerWaiting()) outcome = await this.#tryComplete(pending);
+      else this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       outcome = error;
     }
-    if (outcome === null || !this.#wishes.includes(wish)) return; // The request may have been failed during the await.
-    this.#wishes = this.#wishes.filter((other) => other !== wish);
+    if (outcome === null || !this.#pendingRequests.includes(pending)) return; // The request may have been failed during the await.
+    this.#pendingRequests = this.#pendingRequests.filter((other) => other !== pending);
     done(outcome);
   }
 
@@ -232,13 +232,13 @@ export class Controller {
    *
    * @throws {@link EraftError} if the request cannot succeed.
    */
-  async #outcomeOf(wish: Wish): Promise<Configuration | null> {
-    const { request } = wish;
+  async #tryComplete(pending: PendingRequest): Promise<Configuration | null> {
+    const { request } = pending;
     if (request.type !== 'shards' || request.at === undefined) {
-      if (!(await this.#isGranted(wish))) return null;
+      if (!(await this.#advanceRequest(pending))) return null;
       // Record the layout first, so that the response carries its number.
-      if (request.type !== 'shards' && this.#isSharded) await this.#history.keep(this.now.shards);
-      return this.now;
+      if (request.type !== 'shards' && this.#isSharded) await this.#history.record(this.currentLayout.shards);
+      return this.currentLayout;
     }
     const found = this.#isSharded ? await this.#history.read(request.at) : null;
     if (found !== null) return found;
@@ -246,50 +246,50 @@ export class Controller {
   }
 
   /** Performs the next step of a request. Returns true once the request has taken effect. */
-  async #isGranted(wish: Wish): Promise<boolean> {
-    const { request } = wish;
+  async #advanceRequest(pending: PendingRequest): Promise<boolean> {
+    const { request } = pending;
     if (request.type === 'shards') return true;
-    if (request.type === 'split') return await this.#split(wish, keyOfBase64(request.key));
-    if (this.#choices.isInDoubt) return false;
-    if (request.type === 'outgrown') return await this.#relieve(wish, request);
+    if (request.type === 'split') return await this.#split(pending, base64ToLatin1Key(request.key));
+    if (this.#overrides.needsReload) return false;
+    if (request.type === 'outgrown') return await this.#autoSplit(pending, request);
     if (request.type === 'replicas') {
-      this.#demandShards();
-      await this.#choices.setReplicas(request.count);
+      this.#assertSharded();
+      await this.#overrides.setReplicationFactor(request.count);
       return true;
     }
-    const shard = this.#o.atlas.shards.find(({ group }) => group === request.shard);
+    const shard = this.#deps.shardMap.shards.find(({ group }) => group === request.shard);
     if (shard === undefined) throw new EraftError('ERAFT_BAD_REQUEST', `shard ${request.shard} does not exist`);
-    if (request.type !== 'release') this.#demandPossible(request, shard);
-    this.#overtake(wish, request.shard);
-    if (request.type === 'move') return await this.#move(shard, request.nodes);
-    if (request.type === 'lead') return await this.#lead(shard, request.node);
-    await this.#choices.release(request.shard);
-    if (shard.learners.length > 0) this.#moves.forget(request.shard); // Abort the move, whose target node may be dead.
+    if (request.type !== 'release') this.#assertValidTargets(request, shard);
+    this.#cancelSuperseded(pending, request.shard);
+    if (request.type === 'move') return await this.#pinShard(shard, request.nodes);
+    if (request.type === 'lead') return await this.#setPreferredLeader(shard, request.node);
+    await this.#overrides.clearShard(request.shard);
+    if (shard.learners.length > 0) this.#moves.cancel(request.shard); // Abort the move, whose target node may be dead.
     return true;
   }
 
   /**
    * Removes pins that name a removed node, and leader preferences for a node that no longer has a replica of the shard.
    */
-  async #endChoices(): Promise<void> {
-    const members = new Set(this.#o.nodes().map(({ id }) => id));
-    await this.#choices.pins.end((_, nodes) => !nodes.every((id) => members.has(id)));
-    await this.#choices.leaders.end((group, node) => !this.#o.atlas.holdersOf(group).includes(node));
+  async #removeObsoleteOverrides(): Promise<void> {
+    const members = new Set(this.#deps.nodes().map(({ id }) => id));
+    await this.#overrides.pinnedNodes.removeWhere((_, nodes) => !nodes.every((id) => members.has(id)));
+    await this.#overrides.preferredLeaders.removeWhere((group, node) => !this.#deps.shardMap.nodesOf(group).includes(node));
   }
 
   /** @throws {@link EraftError} if the request names an unknown node, or a leader that has no replica of the shard. */
-  #demandPossible(request: PlacementRequest & { readonly type: 'move' | 'lead' }, { group, nodes }: ShardDescriptor): void {
-    const named = request.type === 'move' ? request.nodes : [request.node];
-    const unknown = named.filter((id) => !this.#o.nodes().some((node) => node.id === id));
-    if (unknown.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknown.join(', ')}`);
-    this.#demandShards();
+  #assertValidTargets(request: PlacementRequest & { readonly type: 'move' | 'lead' }, { group, nodes }: ShardDescriptor): void {
+    const targets = request.type === 'move' ? request.nodes : [request.node];
+    const unknownNodes = targets.filter((id) => !this.#deps.nodes().some((node) => node.id === id));
+    if (unknownNodes.length > 0) throw new EraftError('ERAFT_BAD_REQUEST', `unknown node ${unknownNodes.join(', ')}`);
+    this.#assertSharded();
     if (request.type === 'move' || nodes.includes(request.node)) return;
-    const why = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
-    throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${why}`);
+    const reason = `its replicas are on nodes ${nodes.join(', ')}. Move the shard to that node first`;
+    throw new EraftError('ERAFT_BAD_REQUEST', `node ${request.node} cannot lead shard ${group}: ${reason}`);
   }
 
   /** @throws {@link EraftError} if the key space has never been split. */
-  #demandShards(): void {
+  #assertSharded(): void {
     if (this.#isSharded) return;
     const advice = 'Its replicas are on the voting nodes; use eraft node voters or eraft node lead instead';
     throw new EraftError('ERAFT_BAD_REQUEST', `the store has only one shard, because it has never been split. ${advice}`);
@@ -301,83 +301,83 @@ export class Controller {
    *
    * @throws {@link EraftError} if the shard must not be split automatically.
    */
-  async #relieve(wish: Wish, request: AutoSplitRequest): Promise<boolean> {
-    const { atlas, conf, nodes, shardsOfNodeMax } = this.#o;
-    const key = keyOfBase64(request.key);
-    const shard = atlas.shardOf(key || keyOfBase64(request.start));
+  async #autoSplit(pending: PendingRequest, request: AutoSplitRequest): Promise<boolean> {
+    const { shardMap, conf, nodes, shardsPerNodeMax } = this.#deps;
+    const key = base64ToLatin1Key(request.key);
+    const shard = shardMap.shardOf(key || base64ToLatin1Key(request.start));
     if (shard === undefined) return false;
     if (key !== '' && shard.start === key) return true;
     // Process automatic splits one at a time, so that each is checked against the result of the previous ones.
-    if (this.#wishes.find((other) => other.request.type === 'outgrown') !== wish) return false;
-    const { shards } = atlas;
+    if (this.#pendingRequests.find((other) => other.request.type === 'outgrown') !== pending) return false;
+    const { shards } = shardMap;
     const limits = effectiveSplitLimits(conf().splitLimits);
-    const now = {
+    const context = {
       shards,
       limits,
       members: confStateOf(conf()),
       nodes: nodes(),
-      replicas: this.replicas,
-      choices: this.#choices,
+      replicationFactor: this.replicationFactor,
+      overrides: this.#overrides,
     };
-    const why = objectionTo(request, shard, now) || lackOfRoom(shard, shards, shardsOfNodeMax);
-    if (why !== '') throw new EraftError('ERAFT_BAD_REQUEST', why);
-    return key === '' || (await this.#split(wish, key, request));
+    const reason = checkAutoSplit(request, shard, context) || checkShardLimit(shard, shards, shardsPerNodeMax);
+    if (reason !== '') throw new EraftError('ERAFT_BAD_REQUEST', reason);
+    return key === '' || (await this.#split(pending, key, request));
   }
 
   /**
    * Sends the next command that is needed to split at `key`. Returns true once a shard starts at `key` and has a
    * leader. The first split of a cluster starts by moving all user keys out of the meta group.
    */
-  async #split(wish: Wish, key: string, cause?: AutoSplitRequest): Promise<boolean> {
-    const { atlas, first, order, rows, shardsOfNodeMax } = this.#o;
-    const why = (from: number) =>
-      cause && { end: keyOfBase64(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
+  async #split(pending: PendingRequest, key: string, cause?: AutoSplitRequest): Promise<boolean> {
+    const { shardMap, metaGroup, sendCommand, systemKeys, shardsPerNodeMax } = this.#deps;
+    const splitOrigin = (from: number) =>
+      cause && { end: base64ToLatin1Key(cause.end), origin: { from, by: cause.by, limit: cause.limit } };
     if (!this.#isSharded) {
-      order({ type: 'split', group: first, id: FIRST_SHARD, key: '', ...why(first) });
+      sendCommand({ type: 'split', group: metaGroup, id: FIRST_SHARD, key: '', ...splitOrigin(metaGroup) });
       return false;
     }
-    const shard = atlas.shardOf(key);
+    const shard = shardMap.shardOf(key);
     if (shard === undefined || shard.start === key) return shard !== undefined && shard.leader !== 0;
-    const lack = lackOfRoom(shard, atlas.shards, shardsOfNodeMax);
-    if (lack !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${lack}`);
-    if (wish.id === 0) wish.id = FIRST_SHARD + (await rows.next('groups'));
-    order({ type: 'split', group: shard.group, id: wish.id, key, ...why(shard.group) });
+    const capacityError = checkShardLimit(shard, shardMap.shards, shardsPerNodeMax);
+    if (capacityError !== '') throw new EraftError('ERAFT_BAD_REQUEST', `cannot split the shard: ${capacityError}`);
+    if (pending.childGroup === 0) pending.childGroup = FIRST_SHARD + (await systemKeys.incrementCounter('groups'));
+    sendCommand({ type: 'split', group: shard.group, id: pending.childGroup, key, ...splitOrigin(shard.group) });
     return false;
   }
 
-  async #move({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
-    const wanted = [...new Set(to)].sort((a, b) => a - b);
-    if (await this.#choices.pins.set(group, wanted)) this.#moves.forget(group);
-    return learners.length === 0 && areSameNodes(nodes, wanted) && (leader === 0 || nodes.includes(leader));
+  async #pinShard({ group, nodes, learners, leader }: ShardDescriptor, to: readonly number[]): Promise<boolean> {
+    const targetNodes = [...new Set(to)].sort((a, b) => a - b);
+    if (await this.#overrides.pinnedNodes.set(group, targetNodes)) this.#moves.cancel(group);
+    return learners.length === 0 && areSameNodes(nodes, targetNodes) && (leader === 0 || nodes.includes(leader));
   }
 
-  async #lead({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
-    await this.#choices.leaders.set(group, node);
+  async #setPreferredLeader({ group, leader }: ShardDescriptor, node: number): Promise<boolean> {
+    await this.#overrides.preferredLeaders.set(group, node);
     return leader === node;
   }
 
   /** Sends the commands that move the actual placement toward the plan. Returns true if none were needed. */
-  #place(at: number): boolean {
-    const orders = this.#moves.next(this.#o.nodes(), this.#o.atlas.shards, this.replicas, at);
-    for (const word of orders) this.#o.order(word);
-    return orders.length === 0;
+  #sendPlacementCommands(now: number): boolean {
+    const commands = this.#moves.nextCommands(this.#deps.nodes(), this.#deps.shardMap.shards, this.replicationFactor, now);
+    for (const command of commands) this.#deps.sendCommand(command);
+    return commands.length === 0;
   }
 
-  #infoOf({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
-    const wanted = this.#choices.pins.get(group);
+  #toShardInfo({ group, start, nodes, learners, leader, bytes, origin }: ShardDescriptor, end: string): ShardInfo {
+    const targetNodes = this.#overrides.pinnedNodes.get(group);
     return {
       shard: group,
       start: Buffer.from(start, 'latin1').toString('base64'),
       end: Buffer.from(end, 'latin1').toString('base64'),
-      ...{ nodes, learners, leader, bytes, origin, pinned: wanted !== undefined },
-      wanted: wanted ?? [],
-      wantedLeader: this.#choices.leaders.get(group),
+      ...{ nodes, learners, leader, bytes, origin, pinned: targetNodes !== undefined },
+      wanted: targetNodes ?? [],
+      wantedLeader: this.#overrides.preferredLeaders.get(group),
     };
   }
 }
 
 /** Returns whether `later` conflicts with `earlier`. Both requests must concern the same shard. */
-function undoes(later: PlacementRequest, earlier: PlacementRequest): boolean {
+function supersedes(later: PlacementRequest, earlier: PlacementRequest): boolean {
   if (later.type === 'release') return earlier.type !== 'release';
   if (later.type === 'move') return earlier.type === 'move' && !areSameNodes(earlier.nodes, later.nodes);
   return later.type === 'lead' && earlier.type === 'lead' && earlier.node !== later.node;

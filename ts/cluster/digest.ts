@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import type { ShardDescriptor } from '../proto/group-words.js';
 
 /** On a mismatch, anti-entropy resends every descriptor in the bucket, which is about 1/256 of all shards. */
-const PARTS = 256;
+const BUCKETS = 256;
 const HASH_BYTES = 6;
 const MODULUS = 2 ** (8 * HASH_BYTES);
 
@@ -10,27 +10,27 @@ const MODULUS = 2 ** (8 * HASH_BYTES);
  * Checksums over all shard descriptors, which anti-entropy compares between nodes. They cover each shard's end key,
  * configuration and leader. Each is a sum of hashes, so it is updated incrementally when a descriptor changes.
  */
-export class Digest {
+export class DescriptorDigest {
   /** The sum over all shards. */
   total = 0;
   /** The sum over the shards in each bucket. */
-  readonly parts: number[] = new Array<number>(PARTS).fill(0);
+  readonly buckets: number[] = new Array<number>(BUCKETS).fill(0);
   readonly #hashes = new Map<number, number>();
 
-  static partOf(group: number): number {
-    return group % PARTS;
+  static bucketOf(group: number): number {
+    return group % BUCKETS;
   }
 
   /** Updates the sums with a descriptor. Returns whether its hash changed. */
-  note({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
+  update({ group, end, system, term, leader, hasSteppedDown, confIndex }: ShardDescriptor): boolean {
     const text = JSON.stringify([group, end, system, term, leader, hasSteppedDown, confIndex]);
     const hash = createHash('sha256').update(text).digest().readUIntBE(0, HASH_BYTES);
-    const change = MODULUS + hash - (this.#hashes.get(group) ?? 0);
-    if (change === MODULUS) return false;
+    const delta = MODULUS + hash - (this.#hashes.get(group) ?? 0);
+    if (delta === MODULUS) return false;
     this.#hashes.set(group, hash);
-    const part = Digest.partOf(group);
-    this.parts[part] = ((this.parts[part] ?? 0) + change) % MODULUS;
-    this.total = (this.total + change) % MODULUS;
+    const bucket = DescriptorDigest.bucketOf(group);
+    this.buckets[bucket] = ((this.buckets[bucket] ?? 0) + delta) % MODULUS;
+    this.total = (this.total + delta) % MODULUS;
     return true;
   }
 }

@@ -1,33 +1,33 @@
-import type { Holder, Holders } from './holders.js';
-import type { Home } from './homes.js';
-import type { Pile } from './piles.js';
+import type { CandidateNode, CandidateNodes } from './holders.js';
+import type { TargetPlacement } from './homes.js';
+import type { MoveCandidates } from './piles.js';
 
 /** A resource that the planner spreads evenly over nodes: replicas or leaderships. */
-export interface Load {
-  of(holder: Holder): number;
-  pile(holder: Holder): Pile;
-  mayPass(home: Home, from: Holder, to: Holder): boolean;
-  pass(home: Home, from: Holder, to: Holder): void;
+export interface BalancedResource {
+  countOn(node: CandidateNode): number;
+  candidatesOn(node: CandidateNode): MoveCandidates;
+  canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean;
+  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void;
   /** Starts a breadth-first search. Within one search, each destination node needs to be visited only once. */
-  search(): Offer;
+  startSearch(): MoveSearch;
 }
 
 /** Calls `visit` for the possible moves from a node, until it returns true. Returns whether it did. */
-export type Offer = (from: Holder, take: Take) => boolean;
-export type Take = (home: Home, to: Holder) => boolean;
+export type MoveSearch = (from: CandidateNode, visit: MoveVisitor) => boolean;
+export type MoveVisitor = (target: TargetPlacement, to: CandidateNode) => boolean;
 
 /** One move in a chain of moves. */
 interface Hop {
-  readonly home: Home;
-  readonly from: Holder;
-  readonly to: Holder;
+  readonly target: TargetPlacement;
+  readonly from: CandidateNode;
+  readonly to: CandidateNode;
 }
 
 /**
  * The hop by which the search reached each node, by node index. Undefined if the node is unvisited, and null if it is
  * the start of the search or is excluded from it.
  */
-type Hops = (Hop | null | undefined)[];
+type HopsByNode = (Hop | null | undefined)[];
 
 // Balancing uses chains of moves (augmenting paths), in which each node gives one unit to the next.
 // Claim:   the counts become as even as the machine, zone and pin constraints allow.
@@ -39,15 +39,15 @@ type Hops = (Hop | null | undefined)[];
 //          Reusing a chain is safe, because it makes no other chain shorter.
 // Tested:  plan.test.ts, against all layouts of small clusters.
 /** Balances the resource over the healthy nodes with few moves. */
-export function evenOut({ all, fit }: Holders, load: Load): void {
-  const groups = [fit];
-  for (let group = groups.pop(); group !== undefined; group = groups.pop()) {
-    const rich = evenWithin(group, load, all.length);
-    if (rich.size === 0) continue;
-    const isRich = (holder: Holder): boolean => rich.has(holder);
-    groups.push(
-      group.filter(isRich),
-      group.filter((holder) => !isRich(holder)),
+export function balance({ all, healthy }: CandidateNodes, resource: BalancedResource): void {
+  const subsets = [healthy];
+  for (let subset = subsets.pop(); subset !== undefined; subset = subsets.pop()) {
+    const overloaded = balanceSubset(subset, resource, all.length);
+    if (overloaded.size === 0) continue;
+    const isOverloaded = (node: CandidateNode): boolean => overloaded.has(node);
+    subsets.push(
+      subset.filter(isOverloaded),
+      subset.filter((node) => !isOverloaded(node)),
     );
   }
 }
@@ -56,12 +56,12 @@ export function evenOut({ all, fit }: Holders, load: Load): void {
  * Balances `subset` toward its mean. Returns the overloaded nodes that cannot move anything to the other nodes. The
  * caller then balances the two parts separately.
  */
-function evenWithin(group: readonly Holder[], load: Load, count: number): ReadonlySet<Holder> {
+function balanceSubset(subset: readonly CandidateNode[], resource: BalancedResource, nodeCount: number): ReadonlySet<CandidateNode> {
   let sum = 0;
-  for (const holder of group) sum += load.of(holder);
-  const mean = Math.floor(sum / group.length);
-  const rich = fill(group, mean, load, count);
-  return rich.size > 0 ? rich : fill(group, mean + 1, load, count);
+  for (const node of subset) sum += resource.countOn(node);
+  const mean = Math.floor(sum / subset.length);
+  const overloaded = fillToLevel(subset, mean, resource, nodeCount);
+  return overloaded.size > 0 ? overloaded : fillToLevel(subset, mean + 1, resource, nodeCount);
 }
 
 /**
@@ -71,68 +71,68 @@ function evenWithin(group: readonly Holder[], load: Load, count: number): Readon
  * @returns An empty set if no node remains below `level`. Otherwise the nodes whose surplus cannot be moved, with all
  *   nodes reachable from them. Those are at or above `level`, and all others are at or below it.
  */
-function fill(group: readonly Holder[], level: number, load: Load, count: number): ReadonlySet<Holder> {
-  let missing = 0;
-  const hops: Hops = new Array(count).fill(null);
-  for (const holder of group) {
-    missing += Math.max(0, level - load.of(holder));
-    hops[holder.index] = undefined;
+function fillToLevel(subset: readonly CandidateNode[], level: number, resource: BalancedResource, nodeCount: number): ReadonlySet<CandidateNode> {
+  let deficit = 0;
+  const hops: HopsByNode = new Array(nodeCount).fill(null);
+  for (const node of subset) {
+    deficit += Math.max(0, level - resource.countOn(node));
+    hops[node.index] = undefined;
   }
-  const stuck = new Set<Holder>();
-  for (const most of [level + 1, level]) {
-    for (const holder of group) {
-      while (missing > 0 && load.of(holder) > most && !stuck.has(holder)) {
-        const reached = reach(holder, level, load, hops);
-        const last = reached.at(-1) ?? holder;
-        const wanted = Math.min(missing, load.of(holder) - most, level - load.of(last));
-        if (wanted > 0) missing -= passAlong(chainTo(last, hops), wanted, load);
-        for (const each of reached) {
-          hops[each.index] = wanted > 0 ? undefined : null;
-          if (wanted <= 0) stuck.add(each);
+  const stuck = new Set<CandidateNode>();
+  for (const threshold of [level + 1, level]) {
+    for (const node of subset) {
+      while (deficit > 0 && resource.countOn(node) > threshold && !stuck.has(node)) {
+        const reached = findReachable(node, level, resource, hops);
+        const last = reached.at(-1) ?? node;
+        const moveCount = Math.min(deficit, resource.countOn(node) - threshold, level - resource.countOn(last));
+        if (moveCount > 0) deficit -= moveAlongChain(chainTo(last, hops), moveCount, resource);
+        for (const reachedNode of reached) {
+          hops[reachedNode.index] = moveCount > 0 ? undefined : null;
+          if (moveCount <= 0) stuck.add(reachedNode);
         }
       }
     }
   }
-  return missing > 0 ? stuck : new Set();
+  return deficit > 0 ? stuck : new Set();
 }
 
 /**
  * Returns the nodes that a chain of moves can reach from `start`, in breadth-first order. Stops at the first node below
  * `level`.
  */
-function reach(start: Holder, level: number, load: Load, hops: Hops): readonly Holder[] {
+function findReachable(start: CandidateNode, level: number, resource: BalancedResource, hops: HopsByNode): readonly CandidateNode[] {
   const reached = [start];
-  const offer = load.search();
+  const searchFrom = resource.startSearch();
   hops[start.index] = null;
   for (const from of reached) {
-    const isTaken = offer(from, (home, to) => {
+    const found = searchFrom(from, (target, to) => {
       if (hops[to.index] !== undefined) return false;
-      hops[to.index] = { home, from, to };
+      hops[to.index] = { target, from, to };
       reached.push(to);
-      return load.of(to) < level;
+      return resource.countOn(to) < level;
     });
-    if (isTaken) break;
+    if (found) break;
   }
   return reached;
 }
 
-function chainTo(last: Holder, hops: Hops): Hop[] {
+function chainTo(last: CandidateNode, hops: HopsByNode): Hop[] {
   const chain: Hop[] = [];
   for (let hop = hops[last.index]; hop; hop = hops[hop.from.index]) chain.push(hop);
   return chain;
 }
 
 /** Applies the chain up to `moveCount` times, while every hop has a shard to move. Returns the number of times. */
-function passAlong(first: readonly Hop[], wanted: number, load: Load): number {
-  let chain = first;
-  for (let passed = 1; ; passed++) {
-    for (const { home, from, to } of chain) load.pass(home, from, to);
-    if (passed === wanted) return passed;
+function moveAlongChain(initialChain: readonly Hop[], moveCount: number, resource: BalancedResource): number {
+  let chain = initialChain;
+  for (let moved = 1; ; moved++) {
+    for (const { target, from, to } of chain) resource.move(target, from, to);
+    if (moved === moveCount) return moved;
     const next = chain.flatMap(({ from, to }) => {
-      const home = load.pile(from).find((each) => load.mayPass(each, from, to));
-      return home === undefined ? [] : [{ home, from, to }];
+      const target = resource.candidatesOn(from).find((candidate) => resource.canMove(candidate, from, to));
+      return target === undefined ? [] : [{ target, from, to }];
     });
-    if (next.length < chain.length) return passed;
+    if (next.length < chain.length) return moved;
     chain = next;
   }
 }

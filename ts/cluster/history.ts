@@ -1,120 +1,120 @@
 import type { Logger } from '../base/logger.js';
 import type { Configuration, ShardInfo } from '../proto/placement.js';
 import type { SystemCommand } from '../proto/system-frames.js';
-import { digits, type Rows } from './rows.js';
+import { zeroPad, type SystemKeys } from './rows.js';
 
-const CONFIGURATION = 'config/';
-const SHARD = 'shard/';
+const LAYOUT_PREFIX = 'config/';
+const SHARD_PREFIX = 'shard/';
 /** The number of layouts that are retained. */
-const KEPT = 1_000;
+const LAYOUTS_KEPT = 1_000;
 /** The maximum number of changed shards in one write. Further changes go into the next layout. */
-const CHANGES_MAX = 2_000;
+const SHARDS_PER_WRITE_MAX = 2_000;
 /**
  * The maximum number of obsolete versions that are deleted when a shard changes. A change adds only one, so they do not
  * accumulate.
  */
-const FORGOTTEN_MAX = 2;
+const PRUNED_PER_CHANGE_MAX = 2;
 
 /** The stored versions of one shard. */
-interface Versions {
+interface ShardVersions {
   /** The numbers of the layouts in which a stored version was written, in ascending order. */
-  readonly numbers: readonly number[];
-  readonly latest: string;
+  readonly layoutNumbers: readonly number[];
+  readonly latestJson: string;
 }
 
 /**
  * The numbered history of the cluster's shard layouts, which users see as configurations. It is stored in system keys,
  * with one key for each shard and each layout in which that shard changed.
  */
-export class History {
-  readonly #rows: Rows;
+export class LayoutHistory {
+  readonly #systemKeys: SystemKeys;
   readonly #logger: Pick<Logger, 'info'> | undefined;
-  readonly #shards = new Map<number, Versions>();
-  #number = 0;
+  readonly #shards = new Map<number, ShardVersions>();
+  #latestNumber = 0;
 
-  constructor(rows: Rows, logger?: Pick<Logger, 'info'>) {
+  constructor(systemKeys: SystemKeys, logger?: Pick<Logger, 'info'>) {
     this.#logger = logger;
-    this.#rows = rows;
+    this.#systemKeys = systemKeys;
   }
 
-  get number(): number {
-    return this.#number;
+  get latestNumber(): number {
+    return this.#latestNumber;
   }
 
   /** The shards of the latest layout, in no particular order. */
   get shards(): readonly ShardInfo[] {
-    return [...this.#shards.values()].map(({ latest }) => JSON.parse(latest) as ShardInfo);
+    return [...this.#shards.values()].map(({ latestJson }) => JSON.parse(latestJson) as ShardInfo);
   }
 
   async load(): Promise<void> {
     this.#shards.clear();
-    const [last] = (await this.#rows.scan(CONFIGURATION, 1, true)).keys();
-    this.#number = last === undefined ? 0 : Number(last.slice(CONFIGURATION.length));
-    for (const [shard, number, latest] of await this.#versions()) {
-      this.#shards.set(shard, { numbers: [...this.#numbersOf(shard), number], latest });
+    const [last] = (await this.#systemKeys.scan(LAYOUT_PREFIX, 1, true)).keys();
+    this.#latestNumber = last === undefined ? 0 : Number(last.slice(LAYOUT_PREFIX.length));
+    for (const [shard, latestNumber, latestJson] of await this.#scanVersions()) {
+      this.#shards.set(shard, { layoutNumbers: [...this.#layoutNumbersOf(shard), latestNumber], latestJson });
     }
   }
 
   /** Returns the layout with this number, or null if it does not exist or is no longer retained. */
-  async read(number: number): Promise<Configuration | null> {
-    if (number < 1 || number > this.#number || number <= this.#number - KEPT) return null;
+  async read(latestNumber: number): Promise<Configuration | null> {
+    if (latestNumber < 1 || latestNumber > this.#latestNumber || latestNumber <= this.#latestNumber - LAYOUTS_KEPT) return null;
     const found = new Map<number, string>();
-    for (const [shard, changed, text] of await this.#versions()) if (changed <= number) found.set(shard, text);
+    for (const [shard, changedIn, json] of await this.#scanVersions()) if (changedIn <= latestNumber) found.set(shard, json);
     const start = ({ start: key }: ShardInfo): Buffer => Buffer.from(key, 'base64');
-    const shards = [...found.values()].map((text) => JSON.parse(text) as ShardInfo);
-    return { number, shards: shards.sort((a, b) => Buffer.compare(start(a), start(b))) };
+    const shards = [...found.values()].map((json) => JSON.parse(json) as ShardInfo);
+    return { number: latestNumber, shards: shards.sort((a, b) => Buffer.compare(start(a), start(b))) };
   }
 
   /** Records `shards` as the next layout if it differs from the latest one. Leaders and sizes are ignored. */
-  async keep(shards: readonly ShardInfo[]): Promise<void> {
-    const texts = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
-    const changed = texts.filter(([shard, text]) => this.#shards.get(shard)?.latest !== text).slice(0, CHANGES_MAX);
+  async record(shards: readonly ShardInfo[]): Promise<void> {
+    const serialized = shards.map((shard) => [shard.shard, JSON.stringify({ ...shard, leader: 0, bytes: 0 })] as const);
+    const changed = serialized.filter(([shard, json]) => this.#shards.get(shard)?.latestJson !== json).slice(0, SHARDS_PER_WRITE_MAX);
     if (changed.length === 0) return;
-    const number = this.#number + 1;
-    const name = CONFIGURATION + digits(number);
-    const commands: SystemCommand[] = [{ put: name, value: '' }, { delete: CONFIGURATION + digits(number - KEPT) }];
-    const later = new Map<number, Versions>();
-    for (const [shard, latest] of changed) {
-      const numbers = [...this.#numbersOf(shard), number];
+    const latestNumber = this.#latestNumber + 1;
+    const layoutKey = LAYOUT_PREFIX + zeroPad(latestNumber);
+    const commands: SystemCommand[] = [{ put: layoutKey, value: '' }, { delete: LAYOUT_PREFIX + zeroPad(latestNumber - LAYOUTS_KEPT) }];
+    const updated = new Map<number, ShardVersions>();
+    for (const [shard, latestJson] of changed) {
+      const layoutNumbers = [...this.#layoutNumbersOf(shard), latestNumber];
       // A version is obsolete if the next version already covers the oldest retained layout.
-      const isForgotten = (_: number, i: number): boolean => (numbers[i + 1] ?? number + 1) <= number - KEPT + 1;
-      const forgotten = numbers.filter(isForgotten).slice(0, FORGOTTEN_MAX);
-      commands.push({ put: rowOf(shard, number), value: latest });
-      commands.push(...forgotten.map((old) => ({ delete: rowOf(shard, old) })));
-      later.set(shard, { numbers: numbers.slice(forgotten.length), latest });
+      const isObsolete = (_: number, i: number): boolean => (layoutNumbers[i + 1] ?? latestNumber + 1) <= latestNumber - LAYOUTS_KEPT + 1;
+      const obsolete = layoutNumbers.filter(isObsolete).slice(0, PRUNED_PER_CHANGE_MAX);
+      commands.push({ put: shardVersionKey(shard, latestNumber), value: latestJson });
+      commands.push(...obsolete.map((old) => ({ delete: shardVersionKey(shard, old) })));
+      updated.set(shard, { layoutNumbers: layoutNumbers.slice(obsolete.length), latestJson });
     }
-    if (!(await this.#rows.write(commands, name))) {
+    if (!(await this.#systemKeys.write(commands, layoutKey))) {
       await this.load(); // Another controller has written this layout number.
       return;
     }
-    this.#number = number;
-    for (const { shard, nodes, learners, origin } of shards.filter((each) => later.has(each.shard))) {
+    this.#latestNumber = latestNumber;
+    for (const { shard, nodes, learners, origin } of shards.filter((info) => updated.has(info.shard))) {
       const change = learners.length > 0 ? 'a shard is moving' : 'the range or placement of a shard changed';
       this.#logger?.info(this.#shards.has(shard) ? change : 'a split created a shard', {
-        configuration: number,
+        configuration: latestNumber,
         shard,
         nodes,
         learners,
         ...(!this.#shards.has(shard) && { event: 'shard-split', ...origin }),
       });
     }
-    for (const [shard, versions] of later) this.#shards.set(shard, versions);
+    for (const [shard, versions] of updated) this.#shards.set(shard, versions);
   }
 
-  #numbersOf(shard: number): readonly number[] {
-    return this.#shards.get(shard)?.numbers ?? [];
+  #layoutNumbersOf(shard: number): readonly number[] {
+    return this.#shards.get(shard)?.layoutNumbers ?? [];
   }
 
   /** Returns all stored versions, ordered by shard and then by layout number. */
-  async #versions(): Promise<readonly (readonly [shard: number, number: number, text: string])[]> {
-    const rows = [...(await this.#rows.scan(SHARD))];
-    return rows.map(([key, text]) => {
-      const [, shard, number] = key.split('/');
-      return [Number(shard), Number(number), text];
+  async #scanVersions(): Promise<readonly (readonly [shard: number, number: number, text: string])[]> {
+    const stored = [...(await this.#systemKeys.scan(SHARD_PREFIX))];
+    return stored.map(([key, json]) => {
+      const [, shard, latestNumber] = key.split('/');
+      return [Number(shard), Number(latestNumber), json];
     });
   }
 }
 
-function rowOf(shard: number, number: number): string {
-  return `${SHARD}${String(shard).padStart(10, '0')}/${digits(number)}`;
+function shardVersionKey(shard: number, number: number): string {
+  return `${SHARD_PREFIX}${String(shard).padStart(10, '0')}/${zeroPad(number)}`;
 }

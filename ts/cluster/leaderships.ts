@@ -1,44 +1,44 @@
-import type { Load, Offer } from './even-out.js';
-import type { Holder } from './holders.js';
-import type { Home } from './homes.js';
-import { type Pile, Piles } from './piles.js';
+import type { BalancedResource, MoveSearch } from './even-out.js';
+import type { CandidateNode } from './holders.js';
+import type { TargetPlacement } from './homes.js';
+import { type MoveCandidates, MoveCandidatesByNode } from './piles.js';
 
 /** Leaderships as a resource for `balance`. A shard's leadership may move to any of its `leaderCandidates`. */
-export class Leaderships implements Load {
-  readonly #piles = new Piles();
+export class LeaderBalance implements BalancedResource {
+  readonly #candidates = new MoveCandidatesByNode();
 
-  constructor(homes: readonly Home[]) {
+  constructor(targets: readonly TargetPlacement[]) {
     // Candidates that are added last move first, so add shards whose leader changes anyway last.
-    for (const changes of [false, true]) {
-      for (const home of homes) {
-        const { leader, shard } = home;
-        if (leader !== null && (leader.id !== shard.leader) === changes) this.#piles.of(leader).add(home);
+    for (const leaderChanges of [false, true]) {
+      for (const target of targets) {
+        const { leader, shard } = target;
+        if (leader !== null && (leader.id !== shard.leader) === leaderChanges) this.#candidates.forNode(leader).add(target);
       }
     }
   }
 
-  of(holder: Holder): number {
-    return holder.leaderships;
+  countOn(node: CandidateNode): number {
+    return node.leaderCount;
   }
 
-  pile(holder: Holder): Pile {
-    return this.#piles.of(holder);
+  candidatesOn(node: CandidateNode): MoveCandidates {
+    return this.#candidates.forNode(node);
   }
 
-  mayPass(home: Home, _from: Holder, to: Holder): boolean {
-    return home.heirs.includes(to);
+  canMove(target: TargetPlacement, _from: CandidateNode, to: CandidateNode): boolean {
+    return target.leaderCandidates.includes(to);
   }
 
-  search(): Offer {
-    return (from, take) => {
-      for (const home of this.#piles.of(from)) if (home.heirs.some((heir) => take(home, heir))) return true;
+  startSearch(): MoveSearch {
+    return (from, visit) => {
+      for (const target of this.#candidates.forNode(from)) if (target.leaderCandidates.some((candidate) => visit(target, candidate))) return true;
       return false;
     };
   }
 
-  pass(home: Home, from: Holder, to: Holder): void {
-    home.lead(to);
-    this.#piles.of(from).remove(home);
-    this.#piles.of(to).add(home);
+  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
+    target.setLeader(to);
+    this.#candidates.forNode(from).remove(target);
+    this.#candidates.forNode(to).add(target);
   }
 }

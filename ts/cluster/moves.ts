@@ -2,80 +2,80 @@
 
 import type { ControlMessage, ShardDescriptor } from '../proto/group-words.js';
 import { areSameNodes } from '../proto/placement.js';
-import type { Choices } from './choices.js';
+import type { PlacementOverrides } from './choices.js';
 import { planPlacement } from './plan.js';
 import type { PlanNode } from './plan-input.js';
 
-const MOVES_MAX = 2;
+const CONCURRENT_MOVES_MAX = 2;
 /** A move that takes longer than this, such as one to a full disk, no longer counts toward the concurrency limit. */
-const SLOW_MS = 600_000;
+const STALLED_MOVE_MS = 600_000;
 
 interface Move {
   readonly to: readonly number[];
-  readonly since: number;
+  readonly startedAt: number;
 }
 
-export class Moves {
-  readonly #choices: Choices;
+export class MoveScheduler {
+  readonly #overrides: PlacementOverrides;
   /** The moves in progress, by group. They continue even if a later plan would prefer other nodes. */
-  readonly #moving = new Map<number, Move>();
+  readonly #activeMoves = new Map<number, Move>();
 
-  constructor(choices: Choices) {
-    this.#choices = choices;
+  constructor(overrides: PlacementOverrides) {
+    this.#overrides = overrides;
   }
 
-  forget(group: number): void {
-    this.#moving.delete(group);
+  cancel(group: number): void {
+    this.#activeMoves.delete(group);
   }
 
-  forgetAll(): void {
-    this.#moving.clear();
+  cancelAll(): void {
+    this.#activeMoves.clear();
   }
 
   /** Returns the commands to send to shard leaders now. Empty if the placement matches the plan. */
-  next(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[], replicas: number, at: number): ControlMessage[] {
-    this.#end(nodes, shards);
-    const asPlanned = shards.map(({ group, nodes: now, leader }) => {
-      const pinned = this.#moving.get(group)?.to ?? this.#choices.pins.get(group) ?? null;
-      return { group, nodes: now, leader, pinned, wantedLeader: this.#choices.leaders.get(group) };
+  nextCommands(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[], replicationFactor: number, nowMs: number): ControlMessage[] {
+    this.#removeFinished(nodes, shards);
+    const planShards = shards.map(({ group, nodes: currentNodes, leader }) => {
+      const pinned = this.#activeMoves.get(group)?.to ?? this.#overrides.pinnedNodes.get(group) ?? null;
+      return { group, nodes: currentNodes, leader, pinned, preferredLeader: this.#overrides.preferredLeaders.get(group) };
     });
-    const { placements, leaders } = planPlacement(nodes, asPlanned, replicas);
-    this.#begin(placements, nodes, shards, at);
-    const orders: ControlMessage[] = [];
-    for (const { group, confIndex, learners, nodes: now } of shards) {
+    const { placements, leaders } = planPlacement(nodes, planShards, replicationFactor);
+    this.#startMoves(placements, nodes, shards, nowMs);
+    const commands: ControlMessage[] = [];
+    for (const { group, confIndex, learners, nodes: currentNodes } of shards) {
       // Learners without an active move are left over from an aborted move. Target the current nodes to remove them.
-      const to = this.#moving.get(group)?.to ?? (learners.length > 0 ? now : undefined);
-      if (to !== undefined) orders.push({ type: 'place', group, nodes: to, confIndex });
+      const to = this.#activeMoves.get(group)?.to ?? (learners.length > 0 ? currentNodes : undefined);
+      if (to !== undefined) commands.push({ type: 'place', group, nodes: to, confIndex });
     }
-    for (const [group, node] of leaders) if (!this.#moving.has(group)) orders.push({ type: 'lead', group, node });
-    return orders;
+    for (const [group, node] of leaders) if (!this.#activeMoves.has(group)) commands.push({ type: 'lead', group, node });
+    return commands;
   }
 
   /** Removes the moves that have completed, and those with a target node that is leaving the cluster. */
-  #end(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
-    for (const { group, nodes: now, learners } of shards) {
-      if (learners.length === 0 && areSameNodes(now, this.#moving.get(group)?.to ?? [])) this.#moving.delete(group);
+  #removeFinished(nodes: readonly PlanNode[], shards: readonly ShardDescriptor[]): void {
+    for (const { group, nodes: currentNodes, learners } of shards) {
+      if (learners.length === 0 && areSameNodes(currentNodes, this.#activeMoves.get(group)?.to ?? [])) this.#activeMoves.delete(group);
     }
-    const stays = (id: number): boolean => nodes.some((node) => node.id === id && node.stays);
-    for (const [group, { to }] of this.#moving) if (!to.every(stays)) this.#moving.delete(group);
+    const isRemaining = (id: number): boolean => nodes.some((node) => node.id === id && node.remainsInCluster);
+    for (const [group, { to }] of this.#activeMoves) if (!to.every(isRemaining)) this.#activeMoves.delete(group);
   }
 
-  #begin(
+  #startMoves(
     placements: Iterable<readonly [number, readonly number[]]>,
     nodes: readonly PlanNode[],
     shards: readonly ShardDescriptor[],
-    at: number,
+    nowMs: number,
   ): void {
-    const isFit = (to: readonly number[]): boolean => nodes.every((node) => node.isFit || !to.includes(node.id));
-    const isUnderWay = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
+    const allHealthy = (to: readonly number[]): boolean => nodes.every((node) => node.isHealthy || !to.includes(node.id));
+    const groupsWithLearners = new Set(shards.filter(({ learners }) => learners.length > 0).map(({ group }) => group));
     // A shard without a leader cannot move.
-    const isLed = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
-    const isInTime = (group: number, move: Move): boolean =>
-      isLed.has(group) && at - move.since < SLOW_MS && isFit(move.to);
+    const groupsWithLeader = new Set(shards.filter(({ leader }) => leader !== 0).map(({ group }) => group));
+    const isProgressing = (group: number, move: Move): boolean =>
+      groupsWithLeader.has(group) && nowMs - move.startedAt < STALLED_MOVE_MS && allHealthy(move.to);
     for (const [group, to] of placements) {
-      const inTime = [...this.#moving].filter(([other, move]) => isInTime(other, move));
-      const isKnown = areSameNodes(to, this.#moving.get(group)?.to ?? []); // An active move keeps its start time.
-      if (!isKnown && (inTime.length < MOVES_MAX || isUnderWay.has(group))) this.#moving.set(group, { to, since: at });
+      const progressing = [...this.#activeMoves].filter(([other, move]) => isProgressing(other, move));
+      const isAlreadyActive = areSameNodes(to, this.#activeMoves.get(group)?.to ?? []); // An active move keeps its start time.
+      if (!isAlreadyActive && (progressing.length < CONCURRENT_MOVES_MAX || groupsWithLearners.has(group))) this.#activeMoves.set(group, { to, startedAt: nowMs });
     }
   }
 }

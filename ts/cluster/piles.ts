@@ -1,48 +1,48 @@
-import type { Holder } from './holders.js';
-import type { Home } from './homes.js';
+import type { CandidateNode } from './holders.js';
+import type { TargetPlacement } from './homes.js';
 
 /** The shards whose replica or leadership can be moved off one node. */
-export class Pile implements Iterable<Home> {
-  readonly #homes: Home[] = [];
-  #at = 0;
+export class MoveCandidates implements Iterable<TargetPlacement> {
+  readonly #targets: TargetPlacement[] = [];
+  #cursor = 0;
 
   /**
    * Iterates backward over all shards, resuming where the previous iteration stopped. Shards that were just rejected
    * are therefore tried last.
    */
-  *[Symbol.iterator](): Generator<Home> {
-    for (let left = this.#homes.length; left > 0; left--) {
-      this.#at = (this.#at === 0 ? this.#homes.length : this.#at) - 1;
-      const home = this.#homes[this.#at];
-      if (home !== undefined) yield home;
+  *[Symbol.iterator](): Generator<TargetPlacement> {
+    for (let remaining = this.#targets.length; remaining > 0; remaining--) {
+      this.#cursor = (this.#cursor === 0 ? this.#targets.length : this.#cursor) - 1;
+      const target = this.#targets[this.#cursor];
+      if (target !== undefined) yield target;
     }
   }
 
-  find(isWanted: (home: Home) => boolean): Home | undefined {
-    for (const home of this) if (isWanted(home)) return home;
+  find(predicate: (target: TargetPlacement) => boolean): TargetPlacement | undefined {
+    for (const target of this) if (predicate(target)) return target;
     return undefined;
   }
 
-  add(home: Home): void {
-    this.#homes.push(home);
+  add(target: TargetPlacement): void {
+    this.#targets.push(target);
   }
 
   /** Takes constant time for the shard at which the last iteration stopped. */
-  remove(home: Home): void {
-    const at = this.#homes[this.#at] === home ? this.#at : this.#homes.indexOf(home);
-    const last = this.#homes.pop();
-    if (last !== undefined && last !== home) this.#homes[at] = last;
+  remove(target: TargetPlacement): void {
+    const index = this.#targets[this.#cursor] === target ? this.#cursor : this.#targets.indexOf(target);
+    const last = this.#targets.pop();
+    if (last !== undefined && last !== target) this.#targets[index] = last;
   }
 }
 
-export class Piles {
-  readonly #piles = new Map<Holder, Pile>();
+export class MoveCandidatesByNode {
+  readonly #byNode = new Map<CandidateNode, MoveCandidates>();
 
-  of(holder: Holder): Pile {
-    const known = this.#piles.get(holder);
-    if (known !== undefined) return known;
-    const pile = new Pile();
-    this.#piles.set(holder, pile);
-    return pile;
+  forNode(node: CandidateNode): MoveCandidates {
+    const existing = this.#byNode.get(node);
+    if (existing !== undefined) return existing;
+    const candidates = new MoveCandidates();
+    this.#byNode.set(node, candidates);
+    return candidates;
   }
 }

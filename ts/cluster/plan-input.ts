@@ -9,11 +9,11 @@ export interface PlanNode {
   readonly machine: string;
   readonly zone: string;
   /** False if the node is being removed or is permanently lost. Its replicas are then moved to other nodes. */
-  readonly stays: boolean;
+  readonly remainsInCluster: boolean;
   /** Whether the node may receive more replicas. False if it is unreachable, or its disk was recently full or slow. */
-  readonly isFit: boolean;
+  readonly isHealthy: boolean;
   /** True if the node cannot reach some other node. It still gets replicas, but is not chosen as a leader. */
-  readonly hasBrokenLink?: boolean;
+  readonly isPartiallyPartitioned?: boolean;
 }
 
 export interface PlanShard {
@@ -25,5 +25,5 @@ export interface PlanShard {
   /** The nodes that must hold the shard, or null if any will do. Removed or unhealthy ones are substituted. */
   readonly pinned: readonly number[] | null;
   /** The node that should lead whenever it has a replica and is healthy, regardless of leader balance. */
-  readonly wantedLeader?: number | undefined;
+  readonly preferredLeader?: number | undefined;
 }

@@ -11,12 +11,12 @@
 // - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
 // - move-candidates.ts: the shards that can be moved off each node.
 
-import { evenOut } from './even-out.js';
-import { Holders } from './holders.js';
-import { Home } from './homes.js';
-import { Leaderships } from './leaderships.js';
+import { balance } from './even-out.js';
+import { CandidateNodes } from './holders.js';
+import { TargetPlacement } from './homes.js';
+import { LeaderBalance } from './leaderships.js';
 import type { PlanNode, PlanShard } from './plan-input.js';
-import { Replicas } from './replicas.js';
+import { ReplicaBalance } from './replicas.js';
 
 export interface Plan {
   /** The complete target node set of each shard that should move, with the most urgent move first. */
@@ -33,29 +33,29 @@ export interface Plan {
  * Only a node that already has a replica can become leader. After the replicas have moved, the next plan may therefore
  * change leaders, and the plan after that is empty.
  */
-export function planPlacement(nodes: readonly PlanNode[], shards: readonly PlanShard[], replicas: number): Plan {
-  const holders = new Holders(nodes);
-  const homes = [...shards].sort((a, b) => a.group - b.group).map((shard) => new Home(shard, holders, replicas));
-  for (const home of homes) home.settle(holders);
-  evenOut(holders, new Replicas(homes, holders, true)); // First, only moves that copy no additional data.
-  evenOut(holders, new Replicas(homes, holders, false));
-  for (const home of homes) home.settleLeader();
-  evenOut(holders, new Leaderships(homes));
-  return { placements: placementsOf(homes), leaders: leadersOf(homes) };
+export function planPlacement(nodes: readonly PlanNode[], shards: readonly PlanShard[], replicationFactor: number): Plan {
+  const candidates = new CandidateNodes(nodes);
+  const targets = [...shards].sort((a, b) => a.group - b.group).map((shard) => new TargetPlacement(shard, candidates, replicationFactor));
+  for (const target of targets) target.chooseNodes(candidates);
+  balance(candidates, new ReplicaBalance(targets, candidates, true)); // First, only moves that copy no additional data.
+  balance(candidates, new ReplicaBalance(targets, candidates, false));
+  for (const target of targets) target.chooseLeader();
+  balance(candidates, new LeaderBalance(targets));
+  return { placements: collectMoves(targets), leaders: collectLeaderChanges(targets) };
 }
 
 /** Orders the moves by priority, and then by fewest remaining replicas. */
-function placementsOf(homes: readonly Home[]): Plan['placements'] {
-  const moving = homes.filter((home) => home.isElsewhere).map((home) => ({ home, stage: home.stage }));
-  moving.sort((a, b) => a.stage - b.stage || a.home.before.length - b.home.before.length);
+function collectMoves(targets: readonly TargetPlacement[]): Plan['placements'] {
+  const moving = targets.filter((target) => target.needsMove).map((target) => ({ target, priority: target.movePriority }));
+  moving.sort((a, b) => a.priority - b.priority || a.target.currentNodes.length - b.target.currentNodes.length);
   return new Map(
-    moving.map(({ home }) => [home.shard.group, home.holders.map((holder) => holder.id).sort((a, b) => a - b)]),
+    moving.map(({ target }) => [target.shard.group, target.nodes.map((node) => node.id).sort((a, b) => a - b)]),
   );
 }
 
-function leadersOf(homes: readonly Home[]): Plan['leaders'] {
+function collectLeaderChanges(targets: readonly TargetPlacement[]): Plan['leaders'] {
   const leaders = new Map<number, number>();
-  for (const { leader, shard } of homes) {
+  for (const { leader, shard } of targets) {
     if (leader !== null && leader.id !== shard.leader) leaders.set(shard.group, leader.id);
   }
   return leaders;

@@ -1,67 +1,67 @@
-import type { Load, Offer, Take } from './even-out.js';
-import { crowding, type Holder, type Holders } from './holders.js';
-import type { Home } from './homes.js';
-import { type Pile, Piles } from './piles.js';
+import type { BalancedResource, MoveSearch, MoveVisitor } from './even-out.js';
+import { colocationPenalty, type CandidateNode, type CandidateNodes } from './holders.js';
+import type { TargetPlacement } from './homes.js';
+import { type MoveCandidates, MoveCandidatesByNode } from './piles.js';
 
 /** Replicas as a resource for `balance`. A replica may move to any healthy node with no higher colocation penalty. */
-export class Replicas implements Load {
-  readonly #piles = new Piles();
+export class ReplicaBalance implements BalancedResource {
+  readonly #candidates = new MoveCandidatesByNode();
   /** Healthy nodes only. */
-  readonly #zones = new Map<number, Holder[]>();
-  readonly #isFree: boolean;
+  readonly #nodesByZone = new Map<number, CandidateNode[]>();
+  readonly #noExtraCopies: boolean;
 
   /**
    * @param noExtraCopies - Allows only changes that copy no more data than is already planned: redirecting a planned
    *   new replica, or choosing a different existing replica to move.
    */
-  constructor(homes: readonly Home[], { fit }: Holders, isFree: boolean) {
-    this.#isFree = isFree;
-    for (const holder of fit) {
-      const zone = this.#zones.get(holder.zone);
-      if (zone === undefined) this.#zones.set(holder.zone, [holder]);
-      else zone.push(holder);
+  constructor(targets: readonly TargetPlacement[], { healthy }: CandidateNodes, noExtraCopies: boolean) {
+    this.#noExtraCopies = noExtraCopies;
+    for (const node of healthy) {
+      const zone = this.#nodesByZone.get(node.zone);
+      if (zone === undefined) this.#nodesByZone.set(node.zone, [node]);
+      else zone.push(node);
     }
-    const movable = isFree ? homes.filter((home) => home.holders !== home.before) : homes;
+    const movable = noExtraCopies ? targets.filter((target) => target.nodes !== target.currentNodes) : targets;
     // Candidates that are added last move first. Add leaders first, because moving one requires a leadership transfer.
-    for (const leads of [true, false]) {
-      for (const home of movable) {
-        for (const holder of home.holders) {
-          const isNext = (holder.id === home.shard.leader) === leads;
-          if (isNext && !home.pinned.includes(holder)) this.#piles.of(holder).add(home);
+    for (const leaderPass of [true, false]) {
+      for (const target of movable) {
+        for (const node of target.nodes) {
+          const belongsToPass = (node.id === target.shard.leader) === leaderPass;
+          if (belongsToPass && !target.pinned.includes(node)) this.#candidates.forNode(node).add(target);
         }
       }
     }
   }
 
-  of(holder: Holder): number {
-    return holder.replicas;
+  countOn(node: CandidateNode): number {
+    return node.replicaCount;
   }
 
-  pile(holder: Holder): Pile {
-    return this.#piles.of(holder);
+  candidatesOn(node: CandidateNode): MoveCandidates {
+    return this.#candidates.forNode(node);
   }
 
-  pass(home: Home, from: Holder, to: Holder): void {
-    home.exchange(from, to);
-    this.#piles.of(from).remove(home);
-    this.#piles.of(to).add(home);
+  move(target: TargetPlacement, from: CandidateNode, to: CandidateNode): void {
+    target.replaceNode(from, to);
+    this.#candidates.forNode(from).remove(target);
+    this.#candidates.forNode(to).add(target);
   }
 
-  mayPass(home: Home, from: Holder, to: Holder): boolean {
-    if (this.#isFree && home.before.includes(from) && !home.before.includes(to)) return false;
-    return crowding(to, home.holders, from) <= crowding(from, home.holders, from);
+  canMove(target: TargetPlacement, from: CandidateNode, to: CandidateNode): boolean {
+    if (this.#noExtraCopies && target.currentNodes.includes(from) && !target.currentNodes.includes(to)) return false;
+    return colocationPenalty(to, target.nodes, from) <= colocationPenalty(from, target.nodes, from);
   }
 
-  search(): Offer {
-    const unasked = [...this.#zones.values()];
-    return (from, take) => {
-      for (const home of this.#piles.of(from)) {
-        if (unasked.length === 0) return false;
-        const isTaken =
-          this.#isFree && home.before.includes(from)
-            ? home.before.some((to) => this.mayPass(home, from, to) && take(home, to))
-            : this.#offerToZones(unasked, home, from, take);
-        if (isTaken) return true;
+  startSearch(): MoveSearch {
+    const unvisited = [...this.#nodesByZone.values()];
+    return (from, visit) => {
+      for (const target of this.#candidates.forNode(from)) {
+        if (unvisited.length === 0) return false;
+        const found =
+          this.#noExtraCopies && target.currentNodes.includes(from)
+            ? target.currentNodes.some((to) => this.canMove(target, from, to) && visit(target, to))
+            : this.#visitZones(unvisited, target, from, visit);
+        if (found) return true;
       }
       return false;
     };
@@ -71,25 +71,25 @@ export class Replicas implements Load {
    * Visits the nodes in `unvisited` that can receive this replica, and removes them from that list. A zone that has too
    * many replicas of the shard is skipped as a whole. With as many zones as replicas, that skips all zones but one.
    */
-  #offerToZones(unasked: Holder[][], home: Home, from: Holder, take: Take): boolean {
-    const most = crowding(from, home.holders, from);
-    for (let i = unasked.length - 1; i >= 0; i--) {
-      const zone = unasked[i] ?? [];
-      if (countIn(zone[0]?.zone, home.holders, from) > most) continue;
-      const refused: Holder[] = [];
+  #visitZones(unvisited: CandidateNode[][], target: TargetPlacement, from: CandidateNode, visit: MoveVisitor): boolean {
+    const currentPenalty = colocationPenalty(from, target.nodes, from);
+    for (let i = unvisited.length - 1; i >= 0; i--) {
+      const zone = unvisited[i] ?? [];
+      if (countInZone(zone[0]?.zone, target.nodes, from) > currentPenalty) continue;
+      const ineligible: CandidateNode[] = [];
       for (const to of zone) {
-        if (!this.mayPass(home, from, to)) refused.push(to);
-        else if (take(home, to)) return true;
+        if (!this.canMove(target, from, to)) ineligible.push(to);
+        else if (visit(target, to)) return true;
       }
-      if (refused.length > 0) unasked[i] = refused;
-      else unasked.splice(i, 1);
+      if (ineligible.length > 0) unvisited[i] = ineligible;
+      else unvisited.splice(i, 1);
     }
     return false;
   }
 }
 
-function countIn(zone: number | undefined, holders: readonly Holder[], without: Holder): number {
+function countInZone(zone: number | undefined, nodes: readonly CandidateNode[], excluded: CandidateNode): number {
   let count = 0;
-  for (const holder of holders) if (holder.zone === zone && holder !== without) count += 1;
+  for (const node of nodes) if (node.zone === zone && node !== excluded) count += 1;
   return count;
 }

@@ -1,16 +1,16 @@
 import type { SystemCommand } from '../proto/system-frames.js';
 
 /** Access to the meta group's system keys, which have text values. They exist only after the first split. */
-export interface Rows {
+export interface SystemKeys {
   /** Returns the keys that start with `prefix` and their values, in ascending order unless `reverse` is set. */
   scan(prefix: string, limit?: number, reverse?: boolean): Promise<ReadonlyMap<string, string>>;
   /** Applies the commands atomically. Returns false, and changes nothing, if `ifAbsentKey` exists. */
-  write(commands: readonly SystemCommand[], absent?: string): Promise<boolean>;
+  write(commands: readonly SystemCommand[], ifAbsentKey?: string): Promise<boolean>;
   /** Increments a counter and returns it. No value is returned twice. */
-  next(counter: string): Promise<number>;
+  incrementCounter(counter: string): Promise<number>;
 }
 
 /** Formats a number with a fixed width, so that keys which contain it sort numerically. */
-export function digits(number: number): string {
-  return String(Math.max(0, number)).padStart(16, '0');
+export function zeroPad(value: number): string {
+  return String(Math.max(0, value)).padStart(16, '0');
 }

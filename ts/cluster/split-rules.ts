@@ -2,47 +2,47 @@
 import type { ShardDescriptor } from '../proto/group-words.js';
 import type { AutoSplitRequest } from '../proto/placement.js';
 import type { SplitLimits } from '../proto/splitting.js';
-import type { Choices } from './choices.js';
+import type { PlacementOverrides } from './choices.js';
 import type { PlanNode } from './plan-input.js';
 
 /** Load is temporary but splits are permanent, so load-based splits are capped. This many per node spread any load. */
-const BY_LOAD_OF_NODE_MAX = 4;
+const LOAD_SPLITS_PER_NODE_MAX = 4;
 
-export interface Circumstances {
+export interface SplitContext {
   readonly shards: readonly ShardDescriptor[];
   readonly nodes: readonly PlanNode[];
   /** The members of the meta group. */
   readonly members: { readonly voters: readonly number[]; readonly learners: readonly number[] };
-  readonly replicas: number;
+  readonly replicationFactor: number;
   readonly limits: SplitLimits;
-  readonly choices: Choices;
+  readonly overrides: PlacementOverrides;
 }
 
 /** Returns the reason why the shard must not be split automatically, or '' if it may be. */
-export function objectionTo({ by, limit, start, end }: AutoSplitRequest, shard: ShardDescriptor, now: Circumstances): string {
-  if (now.limits[by] !== limit) return 'the split limit has changed since the request';
-  if (shard.start !== keyOfBase64(start) || shard.end !== keyOfBase64(end)) return 'the shard has been split since the request';
-  if ((now.choices.pins.get(shard.group) ?? now.choices.leaders.get(shard.group)) !== undefined)
+export function checkAutoSplit({ by, limit, start, end }: AutoSplitRequest, shard: ShardDescriptor, context: SplitContext): string {
+  if (context.limits[by] !== limit) return 'the split limit has changed since the request';
+  if (shard.start !== base64ToLatin1Key(start) || shard.end !== base64ToLatin1Key(end)) return 'the shard has been split since the request';
+  if ((context.overrides.pinnedNodes.get(shard.group) ?? context.overrides.preferredLeaders.get(shard.group)) !== undefined)
     return 'the shard has a placement override that a new shard would not inherit. Release the shard, or split it manually';
-  if (now.shards.length === 1 && now.members.voters.length < 3 && now.members.learners.length > 0)
+  if (context.shards.length === 1 && context.members.voters.length < 3 && context.members.learners.length > 0)
     return 'the new shards would depend on a node that is only a learner. Use three voting nodes, or split the shard manually';
   if (by === 'size') return '';
-  const nodes = now.nodes.filter(({ stays, isFit }) => stays && isFit).length;
-  if (nodes <= now.replicas) return 'every node would still have a replica of both halves. Add nodes';
-  const made = now.shards.filter(({ origin }) => origin?.by === 'load').length;
-  return made < BY_LOAD_OF_NODE_MAX * nodes
+  const healthyNodeCount = context.nodes.filter(({ remainsInCluster, isHealthy }) => remainsInCluster && isHealthy).length;
+  if (healthyNodeCount <= context.replicationFactor) return 'every node would still have a replica of both halves. Add nodes';
+  const loadSplitCount = context.shards.filter(({ origin }) => origin?.by === 'load').length;
+  return loadSplitCount < LOAD_SPLITS_PER_NODE_MAX * healthyNodeCount
     ? ''
-    : `load-based splits have already created ${made} shards (limit ${BY_LOAD_OF_NODE_MAX} per healthy node). Add nodes, or split the shard manually`;
+    : `load-based splits have already created ${loadSplitCount} shards (limit ${LOAD_SPLITS_PER_NODE_MAX} per healthy node). Add nodes, or split the shard manually`;
 }
 
 /** Returns an error message if one of the shard's nodes is at its shard limit, and '' otherwise. */
-export function lackOfRoom({ nodes }: ShardDescriptor, shards: readonly ShardDescriptor[], ofNodeMax: number): string {
-  if (shards.length < ofNodeMax) return '';
-  const full = nodes.find((node) => shards.filter((other) => other.nodes.includes(node)).length >= ofNodeMax);
-  return full === undefined ? '' : `node ${full} has reached its limit of ${ofNodeMax} shards. Add nodes first`;
+export function checkShardLimit({ nodes }: ShardDescriptor, shards: readonly ShardDescriptor[], shardsPerNodeMax: number): string {
+  if (shards.length < shardsPerNodeMax) return '';
+  const fullNode = nodes.find((node) => shards.filter((other) => other.nodes.includes(node)).length >= shardsPerNodeMax);
+  return fullNode === undefined ? '' : `node ${fullNode} has reached its limit of ${shardsPerNodeMax} shards. Add nodes first`;
 }
 
 /** Decodes a key into the form that the shard map uses: a string with one code unit per byte. */
-export function keyOfBase64(base64: string): string {
+export function base64ToLatin1Key(base64: string): string {
   return Buffer.from(base64, 'base64').toString('latin1');
 }

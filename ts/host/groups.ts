@@ -1,4 +1,4 @@
-import { Atlas } from '../cluster/atlas.js';
+import { ShardMapCache } from '../cluster/atlas.js';
 import type { ControlMessage } from '../proto/group-words.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
 import type { RaftDriver } from './group.js';
@@ -34,7 +34,7 @@ export interface SchedulerOptions<Waiter> extends NodeContext<Waiter> {
 export class Scheduler<Waiter> {
   /** The replicas that run in the current or next turn. */
   readonly scheduled = new Set<Replica<Waiter>>();
-  readonly shardMap: Atlas;
+  readonly shardMap: ShardMapCache;
   readonly controlMessages: ControlMessageSender;
   readonly quiescence: Quiescence<Waiter>;
   readonly placementCommands: PlacementCommandHandler<Waiter>;
@@ -58,7 +58,7 @@ export class Scheduler<Waiter> {
     this.#options = options;
     const { id, metaReplica, network, clock, storage, nodes } = options;
     this.#replicas.set(metaReplica.group.id, metaReplica);
-    this.shardMap = new Atlas(id);
+    this.shardMap = new ShardMapCache(id);
     this.controlMessages = new ControlMessageSender(network, clock);
     const isConnected = (nodeId: number): boolean => network.connected(nodeId);
     this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
@@ -80,7 +80,7 @@ export class Scheduler<Waiter> {
       ...options,
       controlMessages: this.controlMessages,
       find: (group) => this.#replicas.get(group),
-      nodesOf: (group) => this.shardMap.holdersOf(group),
+      nodesOf: (group) => this.shardMap.nodesOf(group),
       onReplicaAdded: (replica) => this.#onReplicaAdded(replica),
       onReplicaRemoved: (replica) => this.#onReplicaRemoved(replica),
     });

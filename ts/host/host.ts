@@ -18,7 +18,7 @@
 // Start reading at `MultiRaft.#turn`, which shows the order of all steps.
 import { EraftError } from '../base/errors.js';
 import type { Labels } from '../base/labels.js';
-import type { Atlas } from '../cluster/atlas.js';
+import type { ShardMapCache } from '../cluster/atlas.js';
 import type { ControlMessage } from '../proto/group-words.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
@@ -161,7 +161,7 @@ export class MultiRaft<Waiter> {
     return [...this.#scheduler.all].map(({ group }) => group);
   }
 
-  get shardMap(): Atlas {
+  get shardMap(): ShardMapCache {
     return this.#scheduler.shardMap;
   }
 

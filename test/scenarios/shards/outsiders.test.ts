@@ -92,7 +92,7 @@ test('a non-member that receives a misrouted request names the leader of that sh
   const { shardMap: atlas } = sim.process(first).host ?? {};
   const facts = atlas?.find(id);
   assert.ok(facts !== undefined);
-  atlas?.learn({ ...facts, term: facts.term + 1, leader: second });
+  atlas?.merge({ ...facts, term: facts.term + 1, leader: second });
   const answer = new Asker(sim).ask(first, of(id, putFrame([{ key: '0', value: 'x' }])));
   assert.ok(answer.kind === 'error');
   assert.deepEqual([answer.error.code, answer.error.leader?.id], ['ERAFT_NOT_LEADER', facts.leader]);

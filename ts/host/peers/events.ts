@@ -79,10 +79,10 @@ export class PeerEvents<Waiter> implements NetworkHandler {
     scheduler.quiescence.onConnectionChange(node);
     if (connected) {
       this.#options.laggingFollowers.recount(scheduler.quiescence.activeReplicas);
-      scheduler.shardMap.onFound(node);
+      scheduler.shardMap.onNodeReachable(node);
       scheduler.antiEntropy.onConnected(node);
     } else {
-      scheduler.shardMap.onLost(node);
+      scheduler.shardMap.onNodeUnreachable(node);
       scheduler.partitionDetector.flapDetector.onDisconnected(node, this.#options.clock.now());
       for (const replica of scheduler.all) replica.onDisconnected(node);
     }

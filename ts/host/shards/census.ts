@@ -1,6 +1,6 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import type { Atlas } from '../../cluster/atlas.js';
+import type { ShardMapCache } from '../../cluster/atlas.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import type { ShardDescriptor } from '../../proto/group-words.js';
 import { nodeOf } from '../../proto/replica-ids.js';
@@ -15,7 +15,7 @@ const MEASURE_INTERVAL_MS = 5_000;
 export interface DescriptorBroadcastOptions {
   /** The id of this node. */
   readonly id: number;
-  readonly shardMap: Atlas;
+  readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
@@ -76,12 +76,12 @@ export class DescriptorBroadcast<Waiter> {
 
   /** Sends a descriptor to a node whose request has shown that its shard map is stale. */
   sendDescriptor(node: number, id: number): void {
-    const descriptor = this.#options.shardMap.knownOf(id);
+    const descriptor = this.#options.shardMap.rawDescriptor(id);
     if (descriptor) this.#options.controlMessages.send(node, { type: 'shard', ...descriptor });
   }
 
   onDescriptor(descriptor: ShardDescriptor): void {
-    this.#options.shardMap.learn(descriptor);
+    this.#options.shardMap.merge(descriptor);
     this.#retractLeadership(descriptor.group);
   }
 
@@ -95,7 +95,7 @@ export class DescriptorBroadcast<Waiter> {
    * If the shard map names this node as the leader but it has stepped down, broadcasts that. No other node may know it.
    */
   #retractLeadership(id: number): void {
-    const descriptor = this.#options.shardMap.knownOf(id);
+    const descriptor = this.#options.shardMap.rawDescriptor(id);
     if (descriptor?.leader !== this.#options.id || descriptor.hasSteppedDown || this.#options.find(id)?.raft.role === 'leader') return;
     this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
@@ -117,8 +117,8 @@ export class DescriptorBroadcast<Waiter> {
 
   #broadcast(descriptor: ShardDescriptor): void {
     const { shardMap, connectedPeers, controlMessages } = this.#options;
-    if (!shardMap.learn(descriptor)) return;
-    const merged = shardMap.knownOf(descriptor.group) ?? descriptor;
+    if (!shardMap.merge(descriptor)) return;
+    const merged = shardMap.rawDescriptor(descriptor.group) ?? descriptor;
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'shard', ...merged });
   }
 

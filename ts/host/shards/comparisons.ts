@@ -1,4 +1,4 @@
-import type { Atlas } from '../../cluster/atlas.js';
+import type { ShardMapCache } from '../../cluster/atlas.js';
 import type { ControlMessageSender } from '../peers/words.js';
 
 /** How often the digest of the whole shard map is sent to each peer. */
@@ -6,7 +6,7 @@ const DIGEST_INTERVAL_MS = 1_000;
 
 export interface AntiEntropyOptions {
   readonly metaGroupId: number;
-  readonly shardMap: Atlas;
+  readonly shardMap: ShardMapCache;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
 }
@@ -32,21 +32,21 @@ export class AntiEntropy {
     if (now - this.#lastSentAt < DIGEST_INTERVAL_MS) return;
     this.#lastSentAt = now;
     const { connectedPeers, shardMap } = this.#options;
-    if (shardMap.groups > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
+    if (shardMap.groupCount > 1) for (const node of connectedPeers()) this.#sendDigest(node, [shardMap.digest.total]);
   }
 
   /** Sends per-bucket digests to a newly connected peer, so that it returns the missed descriptors at once. */
   onConnected(node: number): void {
     const { shardMap } = this.#options;
-    if (shardMap.groups > 1) this.#sendDigest(node, shardMap.digest.parts);
+    if (shardMap.groupCount > 1) this.#sendDigest(node, shardMap.digest.buckets);
   }
 
   /** Handles a peer's digest. `sums` is either one digest of its whole shard map, or one digest per bucket. */
   onDigest(from: number, sums: readonly number[]): void {
     const { shardMap, controlMessages } = this.#options;
-    const { total, parts } = shardMap.digest;
-    if (sums.length > 1) for (const descriptor of shardMap.differing(sums)) controlMessages.send(from, { type: 'shard', ...descriptor });
-    else if (sums[0] !== total) this.#sendDigest(from, parts);
+    const { total, buckets } = shardMap.digest;
+    if (sums.length > 1) for (const descriptor of shardMap.descriptorsDifferingFrom(sums)) controlMessages.send(from, { type: 'shard', ...descriptor });
+    else if (sums[0] !== total) this.#sendDigest(from, buckets);
   }
 
   #sendDigest(node: number, sums: readonly number[]): void {

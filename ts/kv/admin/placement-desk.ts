@@ -1,5 +1,5 @@
 import type { EraftError } from '../../base/errors.js';
-import { Controller } from '../../cluster/controller.js';
+import { PlacementController } from '../../cluster/controller.js';
 import type { PlanNode } from '../../cluster/plan-input.js';
 import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
 import type { KvContext } from '../context.js';
@@ -28,23 +28,23 @@ interface DrainingNode {
 /** Handles shard placement requests by passing them to the placement controller. Runs on the meta group's leader. */
 export class PlacementHandler {
   readonly #context: KvContext;
-  readonly #controller: Controller;
+  readonly #controller: PlacementController;
   #drainingNodes: readonly DrainingNode[] = [];
 
   constructor(context: KvContext, segmentBytes: number) {
     const { multiRaft, logger, stateMachine, submit } = context;
     this.#context = context;
-    this.#controller = new Controller({
-      atlas: multiRaft.shardMap,
-      rows: new SystemKeyClient(submit),
-      first: multiRaft.group.id,
+    this.#controller = new PlacementController({
+      shardMap: multiRaft.shardMap,
+      systemKeys: new SystemKeyClient(submit),
+      metaGroup: multiRaft.group.id,
       conf: () => multiRaft.membership.conf,
-      shardsOfNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
+      shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
       isSharded: () => stateMachine.keyRange(multiRaft.group.id)?.system === true,
-      leads: () => multiRaft.group.isEstablishedLeader,
+      isLeader: () => multiRaft.group.isEstablishedLeader,
       nodes: () => this.#planNodes(),
-      order: (command) => multiRaft.sendPlacementCommand(command),
-      wake: () => multiRaft.requestTurn(),
+      sendCommand: (command) => multiRaft.sendPlacementCommand(command),
+      scheduleTick: () => multiRaft.requestTurn(),
       logger,
     });
   }
@@ -56,7 +56,7 @@ export class PlacementHandler {
     pending.dispatchState = 'in-doubt';
     pending.timeoutReason = () => this.#timeoutReason(request);
     const isWanted = (): boolean => !pending.releaseIfAbandoned();
-    this.#controller.ask(request, isWanted, (outcome) => {
+    this.#controller.submit(request, isWanted, (outcome) => {
       if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
       else if (request.type === 'outgrown')
         pending.fail(outcome); // an internal split request: the rejection metric counts only client requests
@@ -97,7 +97,7 @@ export class PlacementHandler {
 
   /** Returns whether any shard has a replica on `node`. */
   hostsShards(node: number): boolean {
-    return this.#controller.isUsed(node);
+    return this.#controller.isNodeInUse(node);
   }
 
   /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
@@ -112,7 +112,7 @@ export class PlacementHandler {
 
   /** Runs the controller if a request is waiting, so that the request is not delayed until the next tick. */
   beforeTurn(): void {
-    if (this.#controller.isAsked) this.#controller.tick(this.#context.clock.now());
+    if (this.#controller.hasPendingRequests) this.#controller.tick(this.#context.clock.now());
   }
 
   failAll(makeError: () => EraftError): void {
@@ -124,12 +124,12 @@ export class PlacementHandler {
     const { ids } = multiRaft.membership;
     const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
     // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
-    const canReplace = eligible.size >= this.#controller.replicas;
+    const canReplace = eligible.size >= this.#controller.replicationFactor;
     return ids.map((id) => {
       const isReplaced = canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
       const { machine = '', zone = '' } = multiRaft.labelsOf(id);
-      const stays = !isReplaced && !this.#isDraining(id);
-      return { id, machine, zone, stays, isFit: eligible.has(id), hasBrokenLink: multiRaft.hasBrokenLink(id) };
+      const remainsInCluster = !isReplaced && !this.#isDraining(id);
+      return { id, machine, zone, remainsInCluster, isHealthy: eligible.has(id), isPartiallyPartitioned: multiRaft.hasBrokenLink(id) };
     });
   }
 }

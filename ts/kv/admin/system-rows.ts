@@ -1,5 +1,5 @@
 import { EraftError } from '../../base/errors.js';
-import type { Rows } from '../../cluster/rows.js';
+import type { SystemKeys } from '../../cluster/rows.js';
 import { decodeError } from '../../proto/control-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
@@ -10,7 +10,7 @@ import type { Requester } from '../requester.js';
 const PAGE_KEYS_MAX = 1_000;
 
 /** Reads and writes system keys through the ordinary request path. Keys and values are strings. */
-export class SystemKeyClient implements Rows {
+export class SystemKeyClient implements SystemKeys {
   readonly #submit: (frame: Uint8Array, requester: Requester) => void;
 
   /** @param submit - Submits a request frame to this node, as a client would. */
@@ -41,7 +41,7 @@ export class SystemKeyClient implements Rows {
     return status !== COMMAND_STATUS.conditionFailed;
   }
 
-  async next(counter: string): Promise<number> {
+  async incrementCounter(counter: string): Promise<number> {
     const { number } = await this.#write([{ increment: counter }], '');
     return number;
   }

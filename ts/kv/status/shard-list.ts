@@ -1,6 +1,6 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import type { Atlas } from '../../cluster/atlas.js';
+import type { ShardMapCache } from '../../cluster/atlas.js';
 import type { MultiRaft } from '../../host/host.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
@@ -14,7 +14,7 @@ const LIST_BYTES_MAX = 2 * MiB;
 const estimateJsonBytes = (start: Uint8Array): number => 200 + 2 * 6 * start.length;
 
 /** Returns the shards in this node's shard map, and their total number. A very long list is truncated. */
-export function listShards(shardMap: Atlas): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
+export function listShards(shardMap: ShardMapCache): { readonly shards: readonly ShardStatus[]; readonly shardCount: number } {
   const { shards } = shardMap.map;
   const listed: ShardStatus[] = [];
   let bytes = 0;
