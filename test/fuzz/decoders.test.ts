@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
 import { issueCertificate, createAuthority } from '../../ts/cli/authority.js';
-import { materialOf } from '../../ts/tls/material.js';
+import { parseCredentials } from '../../ts/tls/material.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { SEED } from '../support/seeds.js';
@@ -28,7 +28,7 @@ test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_S
   for (const part of ['ca', 'cert'] as const) {
     const pemOf = (der: Buffer): string =>
       `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
-    const decode = (der: Buffer): number => materialOf({}, { ...texts, [part]: pemOf(der) }, 1).expiresAt;
+    const decode = (der: Buffer): number => parseCredentials({}, { ...texts, [part]: pemOf(der) }, 1).expiresAt;
     const { raw } = new X509Certificate(texts[part]);
     const endless = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
     assert.throws(() => decode(endless), goldenError(`invalid expiry date in ${part}`, 'ERAFT_TLS'));

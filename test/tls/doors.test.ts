@@ -157,8 +157,8 @@ storesTest('while TLS is optional, plaintext clients are served and counted', as
 test('a client that disconnects during the handshake frees its slot without waiting for a timeout', { timeout: timeoutMs }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await ofNode(1), { clock });
-  const gate = tls.gate({ callers: 'clients', pass: () => assert.fail('the connection must not be accepted'), refusal: String });
-  const server = createServer({ allowHalfOpen: true }, (socket) => gate.take(socket));
+  const gate = tls.createAcceptor({ accepts: 'clients', onAccepted: () => assert.fail('the connection must not be accepted'), encodeRejection: String });
+  const server = createServer({ allowHalfOpen: true }, (socket) => gate.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
   for (const bytes of ['', '\x16\x03\x01', 'plain'])
@@ -170,17 +170,17 @@ test('a client that disconnects during the handshake frees its slot without wait
 test('when too many handshakes are pending, an idle one is evicted for the new connection', { timeout: timeoutMs }, async () => {
   const clock = { ...systemClock({ keepAlive: false }), after: () => ({ cancel: () => undefined }) };
   const tls = await loadTls(await ofNode(1), { clock });
-  const gate = tls.gate({
-    callers: 'clients',
-    waitingMax: 2,
-    pass: () => assert.fail('the connection must not be accepted'),
-    refusal: String,
+  const gate = tls.createAcceptor({
+    accepts: 'clients',
+    pendingMax: 2,
+    onAccepted: () => assert.fail('the connection must not be accepted'),
+    encodeRejection: String,
   });
-  const server = createServer((socket) => gate.take(socket));
+  const server = createServer((socket) => gate.accept(socket));
   await once(server.listen(0, '127.0.0.1'), 'listening');
   const { port } = server.address() as AddressInfo;
   await Promise.race([1, 2, 3].map(() => once(connect(port, '127.0.0.1').resume(), 'close')));
-  assert.equal(gate.waiting.length, 2);
+  assert.equal(gate.pendingSockets.length, 2);
   gate.close();
   await once(server.close(), 'close');
 });

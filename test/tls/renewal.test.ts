@@ -68,10 +68,10 @@ describe('renewal', { concurrency: true }, () => {
     assertGolden('missing key file', await problem());
     await inFiles(dir, { ...old, ca }); // Simulates a partly written file that still lacks the second CA.
     await look();
-    assert.deepEqual(tls.material.texts, old);
+    assert.deepEqual(tls.credentials.pems, old);
     await inFiles(dir, next);
     assert.equal(await problem(), '');
-    assert.deepEqual(tls.material.texts, next);
+    assert.deepEqual(tls.credentials.pems, next);
   });
 
   for (const server of FRONTS) {

@@ -6,7 +6,7 @@ import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { TokenSource } from '../base/token.js';
 import { loadTls } from '../tls/load.js';
-import { type ClientTlsOptions, checkClientTls } from '../tls/options.js';
+import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.js';
 import { CALL_DEFAULTS, KeyValueClient } from './linked-key-value.js';
 import { NetworkTransport } from './network/cluster-link.js';
 import { parseEndpoints } from './network/endpoints.js';
@@ -298,7 +298,7 @@ function validateClientOptions(options: ClientOptions): void {
     if (options[name] !== undefined && typeof options[name] !== 'string')
       throw new TypeError(`${name} must be a string`);
   }
-  if (options.tls !== undefined) checkClientTls('Client.connect', options.tls);
+  if (options.tls !== undefined) validateClientTlsOptions('Client.connect', options.tls);
   for (const name of ['queueCommandsMax', 'queueBytesMax'] as const) {
     if (options[name] !== undefined) validateInteger(options[name], name, 1);
   }

@@ -8,8 +8,8 @@ import type { KvNode } from '../kv/replica.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
 import type { FrontChoice, Server } from '../server/server.js';
 import { loadTls } from '../tls/load.js';
-import { checkTls, type TlsOptions } from '../tls/options.js';
-import type { Tls } from '../tls/tls.js';
+import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
+import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import { validateExposure, type Protection } from '../transport/exposure.js';
 import { keepAlive } from './keep-alive.js';
@@ -86,7 +86,7 @@ export class Doors implements Serving {
   #opening: Promise<unknown> | undefined;
   #open: { readonly server: Server; readonly node: KvNode } | undefined;
   /** Set only if the server has its own certificate instead of the node's. */
-  #tls: Tls | undefined;
+  #tls: TlsContext | undefined;
   #retry: Timer | undefined;
   #closing: Promise<void> | undefined;
 
@@ -187,7 +187,7 @@ function check(options: ServeOptions, settings: DoorSettings): void {
   checkServerLimits({ ...SERVER_LIMITS, ...options.limits });
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server must be 'auto', 'uws' or 'ws', not ${server}`);
-  if (options.tls !== undefined) checkTls('serve', options.tls, false);
+  if (options.tls !== undefined) validateTlsOptions('serve', options.tls, false);
   checkAddress(listen, options, settings);
   if (options.redis !== undefined) checkAddress(options.redis, options, settings);
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);

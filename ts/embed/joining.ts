@@ -7,7 +7,7 @@ import { decodeError } from '../proto/control-frames.js';
 import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import { sendJoinRequest } from '../transport/guest.js';
 import { isLoopbackAddress, isOfOtherMachine, LoopbackRefusal } from './loopback.js';
 
@@ -30,11 +30,11 @@ type IsFar = (address: string) => Promise<boolean>;
 export async function askToJoin(
   endpoints: string | readonly string[],
   asker: JoinRequest,
-  tls?: Tls,
+  tls?: TlsContext,
   token?: string,
   isFar: IsFar = isOfOtherMachine,
 ): Promise<JoinResult> {
-  const newcomer = tls === undefined ? asker : { ...asker, id: tls.material.node };
+  const newcomer = tls === undefined ? asker : { ...asker, id: tls.credentials.nodeId };
   let failure: unknown;
   for (const timeoutMs of ATTEMPTS_MS) {
     try {
@@ -64,12 +64,12 @@ async function askAsClient(
   newcomer: JoinRequest,
   timeoutMs: number,
   isFar: IsFar,
-  tls?: Tls,
+  tls?: TlsContext,
   token?: string,
 ): Promise<MembersReply> {
   const client = await Client.connect(endpoints, {
     timeoutMs,
-    tls: tls?.material.texts,
+    tls: tls?.credentials.pems,
     token,
     name: 'joining node',
   }).catch((cause: unknown) => {
@@ -101,7 +101,7 @@ async function joinAtPeerPort(
   address: string,
   newcomer: JoinRequest,
   isFar: IsFar,
-  tls?: Tls,
+  tls?: TlsContext,
   token?: string,
 ): Promise<MembersReply | null> {
   if (!needsOneMachine(newcomer) || !(await isFar(address))) return await askAtPeerPort(address, newcomer, tls, token);
@@ -117,7 +117,7 @@ async function joinAtPeerPort(
 async function askAtPeerPort(
   address: string,
   newcomer: JoinRequest,
-  tls?: Tls,
+  tls?: TlsContext,
   token?: string,
 ): Promise<MembersReply | null> {
   const question = encodeMembersRequest({ type: 'join', ...newcomer }, token);

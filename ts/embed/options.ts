@@ -6,8 +6,8 @@ import type { Logger } from '../base/logger.js';
 import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
 import type { JoinRequest, KvNodeOptions } from '../kv/replica.js';
 import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
-import { checkTls, type TlsOptions } from '../tls/options.js';
-import type { Tls } from '../tls/tls.js';
+import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
+import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
 import { askToJoin } from './joining.js';
 
@@ -140,7 +140,7 @@ export function checkOptions(who: string, options: NodeOptions, more: readonly s
     throw new EraftError('ERAFT_CONFIG', `${why} when joining a cluster`);
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
-  if (options.tls !== undefined) checkTls(who, options.tls, listen !== undefined);
+  if (options.tls !== undefined) validateTlsOptions(who, options.tls, listen !== undefined);
   if (listen) validateExposure(listen, 'nodes', options);
 }
 
@@ -153,7 +153,7 @@ export function replicaOptionsOf(options: NodeOptions): KvNodeOptions {
   const join =
     endpoints === undefined
       ? undefined
-      : (newcomer: JoinRequest, tls?: Tls) => askToJoin(endpoints, newcomer, tls, joinToken);
+      : (newcomer: JoinRequest, tls?: TlsContext) => askToJoin(endpoints, newcomer, tls, joinToken);
   const logger = rest.logger && safeLogger(rest.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;

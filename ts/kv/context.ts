@@ -4,7 +4,7 @@ import type { Logger } from '../base/logger.js';
 import type { MultiRaft } from '../host/host.js';
 import type { NodeLimits } from '../host/options.js';
 import type { LogStore, StateMachine } from '../storage/index.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import type { PendingRequest } from './pending.js';
 import type { Requester } from './requester.js';
@@ -17,7 +17,7 @@ export interface KvContext {
   readonly stateMachine: StateMachine;
   readonly network: Network;
   /** The TLS configuration of the peer network. */
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   readonly clock: Clock;
   readonly random: Random;
   readonly logger: Logger;

@@ -19,10 +19,10 @@ import {
   type StorageOptions,
   type StorageTuning,
 } from '../storage/index.js';
-import { whyNotNode } from '../tls/identity.js';
+import { checkNodeIdentity } from '../tls/identity.js';
 import { loadTls } from '../tls/load.js';
 import type { TlsOptions } from '../tls/options.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import { isWildcard, parseHostPort } from '../transport/address.js';
 import type { Network } from '../transport/network.js';
 import { NoNetwork } from '../transport/no-network.js';
@@ -56,7 +56,7 @@ export interface KvNodeOptions {
    * Sends a join request to a running cluster. Called only if the data directory does not record a completed join.
    * Replaces `id` and `peers`, and requires `peerListen`.
    */
-  readonly join?: ((request: JoinRequest, tls?: Tls) => Promise<JoinResult>) | undefined;
+  readonly join?: ((request: JoinRequest, tls?: TlsContext) => Promise<JoinResult>) | undefined;
   /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
   readonly clusterName?: string | undefined;
   /** The kind of cluster. Data directories and peers of another kind are rejected. Default: 'store'. */
@@ -64,7 +64,7 @@ export interface KvNodeOptions {
   /** The address on which to listen for peers. Default: `peers[id]`. */
   readonly peerListen?: string | undefined;
   /** The certificate that the node presents to peers, and the authorities that it trusts. */
-  readonly tls?: TlsOptions | Tls | undefined;
+  readonly tls?: TlsOptions | TlsContext | undefined;
   /** The address at which clients reach this node. It is announced to clients and peers. */
   readonly clientAddress?: string | undefined;
   /**
@@ -103,7 +103,7 @@ export interface NodeSettings {
   readonly peers: ReadonlyMap<ReplicaId, string>;
   /** The node's peer address. Empty if it accepts no peer connections. */
   readonly listen: string;
-  readonly tls: Tls | undefined;
+  readonly tls: TlsContext | undefined;
   readonly limits: NodeLimits;
   readonly times: RaftTimeouts;
   readonly users: UserOptions;
@@ -151,15 +151,15 @@ export function createBusyPoller({ storage, environment }: KvNodeOptions, clock:
 
 /** @throws EraftError (rejects) ERAFT_TLS */
 export async function resolveTls(
-  tls: TlsOptions | Tls,
+  tls: TlsOptions | TlsContext,
   { peers = {}, peerListen, logger = SILENT_LOGGER }: KvNodeOptions,
-): Promise<Tls> {
+): Promise<TlsContext> {
   const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
-  return 'material' in tls ? tls : await loadTls(tls, { hasPeers, logger });
+  return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
 }
 
 /** @throws EraftError ERAFT_CONFIG */
-export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings {
+export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
   const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
   const hasNoPeers = peers.size === 0;
   const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
@@ -181,7 +181,7 @@ export function resolveSettings(options: KvNodeOptions, tls?: Tls): NodeSettings
   const network = (nodeId: ReplicaId): Network => {
     if (options.environment?.network !== undefined) return options.environment.network(nodeId);
     if (listen === '') return new NoNetwork();
-    const certificateProblem = tls === undefined ? '' : whyNotNode(tls.material.node, nodeId);
+    const certificateProblem = tls === undefined ? '' : checkNodeIdentity(tls.credentials.nodeId, nodeId);
     if (certificateProblem !== '') throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
     return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
   };

@@ -10,8 +10,8 @@ import type { BusyPoller } from '../host/vigil.js';
 import { META_GROUP } from '../proto/frame.js';
 import type { ReplicaId } from '../raft/messages.js';
 import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
-import { worstOf } from '../tls/status.js';
-import type { Tls } from '../tls/tls.js';
+import { mergeTlsStatus } from '../tls/status.js';
+import type { TlsContext } from '../tls/tls.js';
 import type { Network } from '../transport/network.js';
 import { openDataDir } from './data-folder.js';
 import { prepareShutdown } from './departure.js';
@@ -42,9 +42,9 @@ export class KvNode {
   readonly id: ReplicaId;
   readonly service: KvService;
   readonly events: EventEmitter<KvNodeEvents>;
-  readonly tls: Tls | undefined;
+  readonly tls: TlsContext | undefined;
   /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
-  readonly certificates: Set<Tls>;
+  readonly certificates: Set<TlsContext>;
   readonly #multiRaft: MultiRaft<PendingRequest>;
   readonly #storage: Storage;
   readonly #network: Network;
@@ -235,7 +235,7 @@ export class KvNode {
       logDamaged: this.#multiRaft.isRepairingLog ? 1 : 0,
       syncPendingSeconds: syncPendingMicros / 1e6,
       busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,
-      ...worstOf(this.certificates),
+      ...mergeTlsStatus(this.certificates),
       ...counts,
       ...this.#vitals?.resourceUsage(),
       committedEntries: entryCounts.committed,
@@ -304,6 +304,6 @@ interface KvNodeDeps {
   readonly counters: Counters;
   readonly vitals: VitalSigns | undefined;
   readonly busyPoller: BusyPoller | undefined;
-  readonly tls: Tls | undefined;
-  readonly certificates: Set<Tls>;
+  readonly tls: TlsContext | undefined;
+  readonly certificates: Set<TlsContext>;
 }

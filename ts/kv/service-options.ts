@@ -1,5 +1,5 @@
 import type { EraftError } from '../base/errors.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import type { UserOptions } from './access/user-desk.js';
 import type { KvContext } from './context.js';
 import type { HandshakeOptions } from './routing/greeting.js';
@@ -13,7 +13,7 @@ export interface KvServiceOptions
   /** The bootstrap id stored in the data directory. */
   readonly bootstrapId: string;
   /** The TLS configurations of all listeners. */
-  readonly certificates: ReadonlySet<Tls>;
+  readonly certificates: ReadonlySet<TlsContext>;
   /** Undefined in virtual time, where measurements of the real machine would break determinism. */
   readonly vitals: VitalSigns | undefined;
   /** The size of a WAL segment. */

@@ -10,7 +10,7 @@
 // Tested:  test/redis/commands.test.ts
 import type { Socket } from 'node:net';
 import { MiB } from '../base/limits.js';
-import { clientAt } from '../tls/identity.js';
+import { authenticatedClientName } from '../tls/identity.js';
 import type { Lane } from './command.js';
 import { answer, type Call, callOf, laneOf } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
@@ -70,7 +70,7 @@ export class Connection implements Line {
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
   constructor(socket: Socket, shared: Shared, onHeld: () => void) {
-    this.certificate = clientAt(socket);
+    this.certificate = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
     this.#shared = shared;

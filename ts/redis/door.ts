@@ -10,8 +10,8 @@ import { systemClock } from '../base/clock.js';
 import { MiB } from '../base/limits.js';
 import type { Logger } from '../base/logger.js';
 import { LocalTransport } from '../client/local-link.js';
-import type { Gate } from '../tls/gate.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsAcceptor } from '../tls/gate.js';
+import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, tryParseHostPort, isWildcard } from '../transport/address.js';
 import { Broker } from './broker.js';
 import { Connection } from './connection.js';
@@ -53,7 +53,7 @@ export interface RedisDoorOptions extends RedisAddresses {
    * connection that uses the most is closed.
    */
   readonly heldBytesMax: number;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   readonly drainMs: number;
   readonly logger: Logger;
 }
@@ -78,7 +78,7 @@ export class RedisDoor {
     keepAliveInitialDelay: KEEP_ALIVE_MS,
   });
   #port = 0;
-  #gate: Gate | undefined;
+  #gate: TlsAcceptor | undefined;
   #shared: Shared | undefined;
   #stopListening: (() => void) | undefined;
 
@@ -94,14 +94,14 @@ export class RedisDoor {
     await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
     const pass = (socket: Socket): void => this.#accept(socket);
-    const gate = this.#options.tls?.gate({
-      callers: 'clients',
-      waitingMax: this.#server.maxConnections / 4,
-      pass,
-      refusal: (why) => `-ERR ERAFT_TLS: ${why}\r\n`,
+    const gate = this.#options.tls?.createAcceptor({
+      accepts: 'clients',
+      pendingMax: this.#server.maxConnections / 4,
+      onAccepted: pass,
+      encodeRejection: (why) => `-ERR ERAFT_TLS: ${why}\r\n`,
     });
     this.#gate = gate;
-    this.#server.on('connection', gate === undefined ? pass : (socket) => gate.take(socket));
+    this.#server.on('connection', gate === undefined ? pass : (socket) => gate.accept(socket));
     this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
   }
 

@@ -16,7 +16,7 @@ import { KeyValueClient } from '../client/linked-key-value.js';
 import { LocalTransport } from '../client/local-link.js';
 import { SOCKET_PATH } from '../client/network/endpoints.js';
 import type { RedisAddresses, RedisDoor } from '../redis/door.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import { ConnectionHub } from './connection-hub.js';
 import { socketsPossible } from './descriptors.js';
@@ -49,7 +49,7 @@ export interface ServerOptions {
   /** If set, the server also listens for Redis clients. */
   readonly redis?: RedisAddresses | undefined;
   /** Applies to both the main port and the Redis port. */
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   readonly logger?: Logger;
   readonly limits?: Partial<ServerLimits>;
 }
@@ -190,7 +190,7 @@ async function openRedis(
   addresses: RedisAddresses,
   limits: ServerLimits,
   logger: Logger,
-  tls?: Tls,
+  tls?: TlsContext,
 ): Promise<RedisDoor> {
   const { RedisDoor } = await import('../redis/door.js');
   const connectionsMax = socketsPossible(limits.redisConnectionsMax, 2);

@@ -11,38 +11,38 @@
 import type { Socket } from 'node:net';
 import type { PeerCertificate, TLSSocket } from 'node:tls';
 
-const NODE_NAME = /^eraft-node-([1-9]\d{0,9})$/;
+const NODE_NAME_PATTERN = /^eraft-node-([1-9]\d{0,9})$/;
 /** The extended key usages serverAuth and clientAuth. A node needs both. */
-const NODE_USAGES = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
+const NODE_KEY_USAGE_OIDS = ['1.3.6.1.5.5.7.3.1', '1.3.6.1.5.5.7.3.2'];
 
-export function nodeName(id: number): string {
+export function nodeCommonName(id: number): string {
   return `eraft-node-${id}`;
 }
 
-export function isNodeName(name: string): boolean {
-  return NODE_NAME.test(name);
+export function isNodeCommonName(name: string): boolean {
+  return NODE_NAME_PATTERN.test(name);
 }
 
 /** Returns the certificate's common name, or '' if it has none or several. */
-export function nameIn({ subject }: PeerCertificate): string {
+export function commonNameOf({ subject }: PeerCertificate): string {
   return typeof subject?.CN === 'string' ? subject.CN : '';
 }
 
 /** Returns the node id in a certificate, or zero if it is not a node certificate. */
-export function nodeIn(certificate: PeerCertificate): number {
-  const usages = certificate.ext_key_usage ?? NODE_USAGES;
-  if (!NODE_USAGES.every((usage) => usages.includes(usage))) return 0;
-  return Number(NODE_NAME.exec(nameIn(certificate))?.[1] ?? 0);
+export function certificateNodeId(certificate: PeerCertificate): number {
+  const usages = certificate.ext_key_usage ?? NODE_KEY_USAGE_OIDS;
+  if (!NODE_KEY_USAGE_OIDS.every((usage) => usages.includes(usage))) return 0;
+  return Number(NODE_NAME_PATTERN.exec(commonNameOf(certificate))?.[1] ?? 0);
 }
 
 /**
  * Checks the node id in a certificate. An `expectedId` of zero accepts any node. Returns '' on success, and otherwise a
  * description to follow the words "the certificate".
  */
-export function whyNotNode(found: number, wanted: number): string {
-  if (found === 0)
+export function checkNodeIdentity(actualId: number, expectedId: number): string {
+  if (actualId === 0)
     return 'is not a node certificate, which needs the common name eraft-node-ID and the usages serverAuth and clientAuth. Create one with eraft cert node';
-  return wanted === 0 || found === wanted ? '' : `is for node ${found}, not for node ${wanted}`;
+  return expectedId === 0 || actualId === expectedId ? '' : `is for node ${actualId}, not for node ${expectedId}`;
 }
 
 export function isEncrypted(socket: Socket): socket is TLSSocket {
@@ -50,16 +50,16 @@ export function isEncrypted(socket: Socket): socket is TLSSocket {
 }
 
 /** Returns the node id in the remote side's verified certificate, or zero if there is none. */
-export function nodeAt(socket: Socket): number {
-  return isEncrypted(socket) && socket.authorized ? nodeIn(socket.getPeerCertificate()) : 0;
+export function authenticatedNodeId(socket: Socket): number {
+  return isEncrypted(socket) && socket.authorized ? certificateNodeId(socket.getPeerCertificate()) : 0;
 }
 
 /**
  * Returns the name in the remote side's verified client certificate, if any. A node certificate does not authenticate a
  * client, because that node may have been removed.
  */
-export function clientAt(socket: Socket): string | undefined {
+export function authenticatedClientName(socket: Socket): string | undefined {
   if (!isEncrypted(socket) || !socket.authorized) return undefined;
-  const name = nameIn(socket.getPeerCertificate());
-  return name === '' || isNodeName(name) ? undefined : name;
+  const name = commonNameOf(socket.getPeerCertificate());
+  return name === '' || isNodeCommonName(name) ? undefined : name;
 }

@@ -51,39 +51,39 @@ export interface TlsOptions {
   readonly requireClientCert?: boolean | undefined;
 }
 
-export const PARTS = ['ca', 'cert', 'key'] as const;
-const FLAGS = ['optional', 'requireClientCert'] as const;
+export const PEM_FIELDS = ['ca', 'cert', 'key'] as const;
+const BOOLEAN_FIELDS = ['optional', 'requireClientCert'] as const;
 
 export function isPath(pem: Pem | undefined): pem is string {
   return typeof pem === 'string' && !pem.includes('-----');
 }
 
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
-export function checkClientTls(who: string, tls: ClientTlsOptions, more: readonly string[] = []): void {
+export function validateClientTlsOptions(apiName: string, tls: ClientTlsOptions, extraFields: readonly string[] = []): void {
   if (typeof tls !== 'object' || tls === null) throw new TypeError('tls must be an object: { ca, cert, key }');
-  assertKnownOptions(who, tls, 'tls', { tls: [...PARTS, ...more] });
-  for (const part of PARTS) {
-    const pem = tls[part];
+  assertKnownOptions(apiName, tls, 'tls', { tls: [...PEM_FIELDS, ...extraFields] });
+  for (const field of PEM_FIELDS) {
+    const pem = tls[field];
     if (pem !== undefined && typeof pem !== 'string' && !(pem instanceof Uint8Array))
-      throw new TypeError(`tls.${part} must be PEM data or the path of a PEM file`);
+      throw new TypeError(`tls.${field} must be PEM data or the path of a PEM file`);
   }
   if ((tls.cert === undefined) !== (tls.key === undefined))
-    refuse('a certificate and its key must be set together: set both --tls-cert and --tls-key (tls.cert, tls.key)');
+    throwConfigError('a certificate and its key must be set together: set both --tls-cert and --tls-key (tls.cert, tls.key)');
 }
 
 /** @throws TypeError for a wrong type, or {@link EraftError} `ERAFT_CONFIG` for unknown or inconsistent options. */
-export function checkTls(who: string, tls: TlsOptions, hasPeers: boolean): void {
-  checkClientTls(who, tls, FLAGS);
-  for (const flag of FLAGS) {
+export function validateTlsOptions(apiName: string, tls: TlsOptions, hasPeers: boolean): void {
+  validateClientTlsOptions(apiName, tls, BOOLEAN_FIELDS);
+  for (const flag of BOOLEAN_FIELDS) {
     if (typeof (tls[flag] ?? false) !== 'boolean') throw new TypeError(`tls.${flag} must be true or false`);
   }
-  if (tls.cert === undefined) refuse('serving TLS requires --tls-cert and --tls-key (tls.cert, tls.key)');
+  if (tls.cert === undefined) throwConfigError('serving TLS requires --tls-cert and --tls-key (tls.cert, tls.key)');
   if (tls.ca === undefined && (hasPeers || tls.requireClientCert))
-    refuse(`verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`);
+    throwConfigError(`verifying the certificates of ${hasPeers ? 'other nodes' : 'clients'} requires --tls-ca (tls.ca)`);
   if (tls.optional && tls.requireClientCert)
-    refuse('TLS cannot be optional while client certificates are required: remove one of the two options');
+    throwConfigError('TLS cannot be optional while client certificates are required: remove one of the two options');
 }
 
-function refuse(why: string): never {
-  throw new EraftError('ERAFT_CONFIG', why);
+function throwConfigError(message: string): never {
+  throw new EraftError('ERAFT_CONFIG', message);
 }

@@ -15,8 +15,8 @@ export interface TlsStatus {
  * Merges the statuses of up to two TLS setups, because a store may use different certificates for clients and for
  * peers. Reports the certificate that expires first.
  */
-export function worstOf(all: Iterable<{ readonly status: TlsStatus }>): { tls?: TlsStatus } {
-  const [first, second] = [...all].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
+export function mergeTlsStatus(sources: Iterable<{ readonly status: TlsStatus }>): { tls?: TlsStatus } {
+  const [first, second] = [...sources].map(({ status }) => status).sort((a, b) => (a.expiresAt < b.expiresAt ? -1 : 1));
   if (first === undefined) return {};
   const plainConnections = first.plainConnections + (second?.plainConnections ?? 0);
   return { tls: { ...second, ...first, optional: first.optional || second?.optional === true, plainConnections } };

@@ -11,21 +11,21 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import { Gate, type GateOptions } from './gate.js';
-import { nodeIn, whyNotNode } from './identity.js';
-import { type Material, materialOf, readTexts, type Texts } from './material.js';
-import { type ClientTlsOptions, isPath, PARTS, type TlsOptions } from './options.js';
+import { TlsAcceptor, type TlsAcceptorOptions } from './gate.js';
+import { certificateNodeId, checkNodeIdentity } from './identity.js';
+import { type TlsCredentials, parseCredentials, readPems, type PemTexts } from './material.js';
+import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import type { TlsStatus } from './status.js';
-import { tryAsPeer } from './trial.js';
+import { verifyWithSelfHandshake } from './trial.js';
 
 /**
  * The files are polled, because only rereading them detects changes on every file system and through swapped symlinks.
  */
-const LOOK_MS = 1_000;
+const POLL_INTERVAL_MS = 1_000;
 
 export type AnyTlsOptions = ClientTlsOptions & Pick<TlsOptions, 'optional' | 'requireClientCert'>;
 
-export interface TlsSurroundings {
+export interface TlsDeps {
   /** Whether other nodes will verify this node's certificate. */
   readonly hasPeers: boolean;
   readonly clock: Clock;
@@ -33,35 +33,35 @@ export interface TlsSurroundings {
 }
 
 /** @param caRemoved - True if a CA is no longer trusted, so that existing connections must authenticate again. */
-export type OnRenewal = (trustsLess: boolean) => void;
+export type ReloadListener = (caRemoved: boolean) => void;
 
 /** The current certificate and trusted CAs of a node or client. They are reloaded when their files change. */
-export class Tls {
+export class TlsContext {
   readonly options: AnyTlsOptions;
   readonly clock: Clock;
   readonly logger: Logger;
-  material: Material;
+  credentials: TlsCredentials;
   /** The number of open plaintext connections, over all acceptors. */
   plainConnections = 0;
-  readonly #node: number | undefined;
-  readonly #watchers = new Set<OnRenewal>();
+  readonly #expectedNodeId: number | undefined;
+  readonly #watchers = new Set<ReloadListener>();
   #timer: Timer | undefined;
   /** The result of the last poll: the file contents, or the error message if they could not be read. */
-  #seen: Texts | string = '';
-  #problem = '';
+  #lastRead: PemTexts | string = '';
+  #reloadError = '';
 
-  private constructor(options: AnyTlsOptions, texts: Texts, { hasPeers, clock, logger }: TlsSurroundings) {
+  private constructor(options: AnyTlsOptions, pems: PemTexts, { hasPeers, clock, logger }: TlsDeps) {
     this.options = options;
     this.clock = clock;
     this.logger = logger;
-    this.material = materialOf(options, texts, hasPeers ? 0 : undefined);
-    this.#node = hasPeers ? this.material.node : undefined;
+    this.credentials = parseCredentials(options, pems, hasPeers ? 0 : undefined);
+    this.#expectedNodeId = hasPeers ? this.credentials.nodeId : undefined;
   }
 
   /** @throws {@link EraftError} `ERAFT_TLS` if the certificates are unusable. */
-  static async load(options: AnyTlsOptions, surroundings: TlsSurroundings): Promise<Tls> {
-    const tls = new Tls({ ...options }, await readTexts(options), surroundings);
-    if (surroundings.hasPeers) await tryAsPeer(tls.material);
+  static async load(options: AnyTlsOptions, deps: TlsDeps): Promise<TlsContext> {
+    const tls = new TlsContext({ ...options }, await readPems(options), deps);
+    if (deps.hasPeers) await verifyWithSelfHandshake(tls.credentials);
     return tls;
   }
 
@@ -71,11 +71,11 @@ export class Tls {
 
   get status(): TlsStatus {
     return {
-      name: this.material.name,
-      expiresAt: new Date(this.material.expiresAt).toISOString(),
+      name: this.credentials.commonName,
+      expiresAt: new Date(this.credentials.expiresAt).toISOString(),
       optional: this.isOptional,
       plainConnections: this.plainConnections,
-      ...(this.#problem === '' ? {} : { problem: this.#problem }),
+      ...(this.#reloadError === '' ? {} : { problem: this.#reloadError }),
     };
   }
 
@@ -83,10 +83,10 @@ export class Tls {
    * Registers a reload listener, and returns a function that removes it. The files are polled only while there is a
    * listener.
    */
-  watch(onRenewal: OnRenewal = () => undefined): () => void {
-    this.#watchers.add(onRenewal);
-    if (this.#timer === undefined && PARTS.some((part) => isPath(this.options[part]))) this.#lookLater();
-    return () => void this.#watchers.delete(onRenewal);
+  watch(onReload: ReloadListener = () => undefined): () => void {
+    this.#watchers.add(onReload);
+    if (this.#timer === undefined && PEM_FIELDS.some((field) => isPath(this.options[field]))) this.#schedulePoll();
+    return () => void this.#watchers.delete(onReload);
   }
 
   /**
@@ -95,31 +95,31 @@ export class Tls {
    * @param expectedNodeId - If nonzero, the certificate must be for this node, and the host name is not checked. If
    *   zero, it must be for any node and match the host. If omitted, it only has to match the host.
    */
-  connect(target: TcpSocketConnectOpts & { readonly host: string }, node?: number): TLSSocket {
+  connect(target: TcpSocketConnectOpts & { readonly host: string }, expectedNodeId?: number): TLSSocket {
     const check = (host: string, certificate: PeerCertificate): Error | undefined => {
-      const fault = node === undefined ? '' : whyNotNode(nodeIn(certificate), node);
-      if (fault !== '') return new EraftError('ERAFT_TLS', `its certificate ${fault}`);
-      return node ? undefined : checkServerIdentity(host, certificate);
+      const problem = expectedNodeId === undefined ? '' : checkNodeIdentity(certificateNodeId(certificate), expectedNodeId);
+      if (problem !== '') return new EraftError('ERAFT_TLS', `its certificate ${problem}`);
+      return expectedNodeId ? undefined : checkServerIdentity(host, certificate);
     };
     return connect({
       ...target,
       ...(isIP(target.host) === 0 ? { servername: target.host } : {}),
-      secureContext: this.material.context,
+      secureContext: this.credentials.context,
       rejectUnauthorized: true, // Overrides NODE_TLS_REJECT_UNAUTHORIZED.
       checkServerIdentity: check,
     }).setNoDelay(true);
   }
 
   /** Creates the acceptor for one listener. Close it together with the listener. */
-  gate(options: GateOptions): Gate {
-    return new Gate(this, options);
+  createAcceptor(options: TlsAcceptorOptions): TlsAcceptor {
+    return new TlsAcceptor(this, options);
   }
 
-  #lookLater(): void {
-    this.#timer = this.clock.after(LOOK_MS, async () => {
-      if (this.#watchers.size > 0) await this.#look();
+  #schedulePoll(): void {
+    this.#timer = this.clock.after(POLL_INTERVAL_MS, async () => {
+      if (this.#watchers.size > 0) await this.#pollFiles();
       this.#timer = undefined;
-      if (this.#watchers.size > 0) this.#lookLater();
+      if (this.#watchers.size > 0) this.#schedulePoll();
     });
   }
 
@@ -127,32 +127,32 @@ export class Tls {
    * Reloads the files once two consecutive polls read the same contents, because a partly written CA bundle can look
    * valid.
    */
-  async #look(): Promise<void> {
-    const before = this.#seen;
-    const seen = await readTexts(this.options).catch((error: Error) => error.message);
-    this.#seen = seen;
-    if (!isDeepStrictEqual(seen, before)) return;
-    const problem = typeof seen === 'string' ? seen : await this.#take(seen);
-    if (problem !== '' && problem !== this.#problem)
+  async #pollFiles(): Promise<void> {
+    const previous = this.#lastRead;
+    const current = await readPems(this.options).catch((error: Error) => error.message);
+    this.#lastRead = current;
+    if (!isDeepStrictEqual(current, previous)) return;
+    const problem = typeof current === 'string' ? current : await this.#reload(current);
+    if (problem !== '' && problem !== this.#reloadError)
       this.logger.warn('cannot load the changed TLS files; continuing with the previous ones', { why: problem });
-    this.#problem = problem;
+    this.#reloadError = problem;
   }
 
   /** Validates and activates new PEM texts. Returns an error message, or '' on success. */
-  async #take(texts: Texts): Promise<string> {
-    const old = this.material;
-    if (isDeepStrictEqual(texts, old.texts)) return '';
+  async #reload(pems: PemTexts): Promise<string> {
+    const old = this.credentials;
+    if (isDeepStrictEqual(pems, old.pems)) return '';
     try {
-      const material = materialOf(this.options, texts, this.#node);
-      if (this.#node !== undefined) await tryAsPeer(material);
-      this.material = material;
-      const trustsLess = old.authorities.some((each) => !this.material.authorities.includes(each));
-      for (const watcher of this.#watchers) watcher(trustsLess);
+      const credentials = parseCredentials(this.options, pems, this.#expectedNodeId);
+      if (this.#expectedNodeId !== undefined) await verifyWithSelfHandshake(credentials);
+      this.credentials = credentials;
+      const caRemoved = old.caFingerprints.some((fingerprint) => !this.credentials.caFingerprints.includes(fingerprint));
+      for (const watcher of this.#watchers) watcher(caRemoved);
     } catch (error) {
-      this.material = old; // The next poll then retries.
+      this.credentials = old; // The next poll then retries.
       return (error as Error).message;
     }
-    this.logger.info('reloaded the TLS files', { event: 'tls-reloaded', name: this.material.name });
+    this.logger.info('reloaded the TLS files', { event: 'tls-reloaded', name: this.credentials.commonName });
     return '';
   }
 }

@@ -4,41 +4,41 @@
 import { Duplex } from 'node:stream';
 import { connect, createServer } from 'node:tls';
 import { EraftError } from '../base/errors.js';
-import type { Material } from './material.js';
-import { faultOf } from './reasons.js';
+import type { TlsCredentials } from './material.js';
+import { describeCertificateError } from './reasons.js';
 
 /**
  * Runs a mutual TLS handshake over in-memory streams.
  *
  * @throws {@link EraftError} `ERAFT_TLS` if it fails.
  */
-export async function tryAsPeer({ texts, context }: Material): Promise<void> {
-  const near: Duplex = endTo(() => far);
-  const far: Duplex = endTo(() => near);
-  const fault = await new Promise<string>((resolve) => {
-    const failed = ({ code = 'UNSPECIFIED', message }: NodeJS.ErrnoException): void =>
+export async function verifyWithSelfHandshake({ pems, context }: TlsCredentials): Promise<void> {
+  const clientStream: Duplex = pipeTo(() => serverStream);
+  const serverStream: Duplex = pipeTo(() => clientStream);
+  const problem = await new Promise<string>((resolve) => {
+    const onError = ({ code = 'UNSPECIFIED', message }: NodeJS.ErrnoException): void =>
       resolve(code === 'UNSPECIFIED' ? message : code);
-    createServer({ ...texts, requestCert: true, rejectUnauthorized: false })
-      .on('secureConnection', (socket) => resolve(String(socket.on('error', failed).authorizationError ?? '')))
-      .on('tlsClientError', failed)
-      .emit('connection', far);
+    createServer({ ...pems, requestCert: true, rejectUnauthorized: false })
+      .on('secureConnection', (socket) => resolve(String(socket.on('error', onError).authorizationError ?? '')))
+      .on('tlsClientError', onError)
+      .emit('connection', serverStream);
     connect({
-      socket: near,
+      socket: clientStream,
       secureContext: context,
       rejectUnauthorized: true,
       checkServerIdentity: () => undefined,
-    }).on('error', failed);
+    }).on('error', onError);
   });
-  near.destroy();
-  far.destroy();
-  if (fault !== '')
+  clientStream.destroy();
+  serverStream.destroy();
+  if (problem !== '')
     throw new EraftError(
       'ERAFT_TLS',
-      `other nodes would reject the certificate, because it or one of its issuers ${faultOf(fault)}`,
+      `other nodes would reject the certificate, because it or one of its issuers ${describeCertificateError(problem)}`,
     );
 }
 
-function endTo(other: () => Duplex): Duplex {
+function pipeTo(other: () => Duplex): Duplex {
   return new Duplex({
     read: () => undefined,
     write(chunk, _encoding, done) {

@@ -2,8 +2,8 @@ import { connect } from 'node:net';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
-import { tlsReason } from '../tls/reasons.js';
-import type { Tls } from '../tls/tls.js';
+import { describeTlsError } from '../tls/reasons.js';
+import type { TlsContext } from '../tls/tls.js';
 import { parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import { TcpConnection } from './tcp-link.js';
@@ -15,7 +15,7 @@ import { TcpConnection } from './tcp-link.js';
  * @returns The client frame with the response.
  * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
  */
-export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs: number, tls?: Tls): Promise<Uint8Array> {
+export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs: number, tls?: TlsContext): Promise<Uint8Array> {
   return new Promise((resolve, reject) => {
     const target = parseHostPort(address);
     const socket = tls?.connect(target, 0) ?? connect(target);
@@ -29,7 +29,7 @@ export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs:
       onJoinFrame: (_, kind, frame) => (kind === PEER_FRAME.joinReply ? resolve(frame.slice()) : unexpected()),
       onInvalidFrame: (_, error) => reject(error),
       onClosed: ({ error }, reason) => {
-        const tlsError = tlsReason(error);
+        const tlsError = describeTlsError(error);
         reject(
           tlsError ? new EraftError('ERAFT_TLS', `${address}: ${tlsError}`) : new Error(reason || 'the connection was closed'),
         );

@@ -4,9 +4,9 @@ import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
-import type { Gate } from '../tls/gate.js';
-import { nodeAt } from '../tls/identity.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsAcceptor } from '../tls/gate.js';
+import { authenticatedNodeId } from '../tls/identity.js';
+import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, parseHostPort } from './address.js';
 import { FrameReader } from './frame-reader.js';
 import type { NetworkHandler } from './network.js';
@@ -19,7 +19,7 @@ export interface PeerListenerOptions {
   readonly clock: Clock;
   readonly logger: Logger;
   readonly keepAlive: boolean;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   /** The handlers for every accepted connection. */
   readonly events: ConnectionEvents;
   /** Called once per change, with the reason why the port is not listening, or with an empty string once it is. */
@@ -50,7 +50,7 @@ export class PeerListener {
   readonly #unauthenticated = new Set<TcpConnection>();
   readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
   readonly #sockets = new Set<Socket>(); // the server closes only after all of these have
-  #tlsGate: Gate | undefined;
+  #tlsGate: TlsAcceptor | undefined;
   #problem = '';
   #closed = false;
 
@@ -76,7 +76,7 @@ export class PeerListener {
       if (!TRANSIENT_ERRORS.has(code)) throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
       this.#retryListen(problem);
     }
-    this.#tlsGate = this.#options.tls?.gate({ callers: 'nodes', pass: (socket) => this.#startConnection(socket), refusal: encodeTlsRefusal });
+    this.#tlsGate = this.#options.tls?.createAcceptor({ accepts: 'nodes', onAccepted: (socket) => this.#startConnection(socket), encodeRejection: encodeTlsRefusal });
   }
 
   /** The bound port, which is useful if the OS chose it. Zero while not listening. */
@@ -100,7 +100,7 @@ export class PeerListener {
     this.#unauthenticated.delete(connection);
     this.#joinRequests.add(connection);
     handler.onJoinRequest(request, {
-      node: nodeAt(connection.socket),
+      node: authenticatedNodeId(connection.socket),
       get isOpen() {
         return connection.isOpen;
       },
@@ -176,7 +176,7 @@ export class PeerListener {
     socket.on('close', () => this.#sockets.delete(socket));
     if (this.#options.tls === undefined) this.#startConnection(socket);
     else if (this.#tlsGate === undefined) socket.destroy();
-    else this.#tlsGate.take(socket);
+    else this.#tlsGate.accept(socket);
   }
 
   #startConnection(socket: Socket): void {
@@ -187,7 +187,7 @@ export class PeerListener {
 
   #evictIfFull(): void {
     const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
-    const unauthenticated = [...(this.#tlsGate?.waiting ?? []), ...awaitingHello];
+    const unauthenticated = [...(this.#tlsGate?.pendingSockets ?? []), ...awaitingHello];
     if (unauthenticated.length < UNAUTHENTICATED_MAX) return;
     const byAddress = new Map<string | undefined, Socket[]>();
     for (const socket of unauthenticated) {

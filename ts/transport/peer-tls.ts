@@ -1,7 +1,7 @@
 // The TLS checks of the peer handshake. The safety argument is in ts/tls/identity.ts.
 import { stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { encodePeerRefusal, type PeerHello } from '../proto/peer-hello.js';
-import { isEncrypted, nodeAt, whyNotNode } from '../tls/identity.js';
+import { isEncrypted, authenticatedNodeId, checkNodeIdentity } from '../tls/identity.js';
 import type { TcpConnection } from './tcp-link.js';
 import type { Refusal } from './trouble.js';
 
@@ -10,7 +10,7 @@ import type { Refusal } from './trouble.js';
  * exist only if TLS is off or optional.
  */
 export function validateCertificate({ socket }: TcpConnection, { node }: PeerHello): Refusal | null {
-  const mismatch = isEncrypted(socket) ? whyNotNode(nodeAt(socket), node) : '';
+  const mismatch = isEncrypted(socket) ? checkNodeIdentity(authenticatedNodeId(socket), node) : '';
   const reason = `the connecting node's certificate ${mismatch}`;
   return mismatch === '' ? null : { code: 'ERAFT_TLS', subjectNode: 0, reason, publicReason: reason };
 }

@@ -13,7 +13,7 @@ import type { Logger } from '../base/logger.js';
 import { PEER_FRAME } from '../proto/peer-frames.js';
 import { PEER_HELLO_BYTES_MAX, type PeerHello } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Tls } from '../tls/tls.js';
+import type { TlsContext } from '../tls/tls.js';
 import { tryParseHostPort } from './address.js';
 import { Backoff } from './backoff.js';
 import { PeerErrorLog } from './complaints.js';
@@ -38,7 +38,7 @@ export interface TcpNetworkOptions {
   readonly queueBytesMax: number;
   /** If false, connections do not keep the process running. */
   readonly keepAlive: boolean;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   /** The interval of the watchdog, which also sends keep-alives on idle connections. */
   readonly pingMs?: number;
 }

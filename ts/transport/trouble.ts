@@ -1,7 +1,7 @@
 import type { ErrorCode } from '../base/errors.js';
 import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
 import { isEncrypted } from '../tls/identity.js';
-import { tlsReason } from '../tls/reasons.js';
+import { describeTlsError } from '../tls/reasons.js';
 import type { HostPort } from './address.js';
 import type { TcpConnection } from './tcp-link.js';
 
@@ -35,7 +35,7 @@ export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuth
 
 /** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
 export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
-  const tlsError = tlsReason(connection.error);
+  const tlsError = describeTlsError(connection.error);
   if (tlsError !== undefined) return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
   const cause = closedDuringTlsHandshake(connection)
     ? TLS_HANGUP_MESSAGE

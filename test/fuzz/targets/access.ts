@@ -6,7 +6,7 @@ import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv
 import { decodeJoinToken } from '../../../ts/proto/members.js';
 import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
 import { rightsOf } from '../../../ts/server/http/users.js';
-import { nodeIn, nodeName } from '../../../ts/tls/identity.js';
+import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, type Target, withCode } from '../decoder.js';
 import { ID, inTable, jsonOf, textOf, UID } from './forms.js';
 
@@ -64,8 +64,8 @@ export const ACCESS: Target = {
     isRefusal: withCode('ERAFT_CONFIG'),
   }),
   'node-name': decoder({
-    samples: [nodeName(12)],
-    decode: (name) => nodeIn({ subject: { CN: textOf(name) } } as PeerCertificate) || undefined,
-    check: (node, name) => assert.equal(nodeName(node), textOf(name)),
+    samples: [nodeCommonName(12)],
+    decode: (name) => certificateNodeId({ subject: { CN: textOf(name) } } as PeerCertificate) || undefined,
+    check: (node, name) => assert.equal(nodeCommonName(node), textOf(name)),
   }),
 };

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
-import { isNodeName, nodeName } from '../../tls/identity.js';
+import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
 import type { CertAndKey, CertificateSubject } from '../authority.js';
 import type { CommandAction } from '../exit.js';
@@ -33,7 +33,7 @@ function nodeCertificateRequest(id: number, hostLists: readonly string[]): Certi
   const hosts = hostLists.flatMap((list) => list.split(','));
   const invalidHost = hosts.find((host) => isWildcard(host) || (isIP(host) === 0 && !/^(\*\.)?\w[\w.-]{0,250}$/.test(host)));
   if (invalidHost === undefined)
-    return { baseName: `node-${id}`, name: nodeName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
+    return { baseName: `node-${id}`, name: nodeCommonName(id), hosts: [...new Set([...hosts, ...LOOPBACK])] };
   throw new UsageError(
     `${JSON.stringify(invalidHost)} is not a valid host`,
     'a certificate lists the hosts that clients connect to',
@@ -42,7 +42,7 @@ function nodeCertificateRequest(id: number, hostLists: readonly string[]): Certi
 }
 
 function clientCertificateRequest(name: string): CertificateRequest {
-  if (/^[\w.@-]{1,64}$/.test(name) && !isNodeName(name)) return { baseName: `client-${name}`, name, hosts: [] };
+  if (/^[\w.@-]{1,64}$/.test(name) && !isNodeCommonName(name)) return { baseName: `client-${name}`, name, hosts: [] };
   throw new UsageError(
     `${JSON.stringify(name)} is not a valid client name`,
     'a name has up to 64 letters, digits or the characters . _ @ -, and eraft-node-ID is reserved for nodes',

@@ -6,7 +6,7 @@ import { formatCount } from '../../base/words.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
-import { tlsReason } from '../../tls/reasons.js';
+import { describeTlsError } from '../../tls/reasons.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
@@ -36,7 +36,7 @@ async function probe(address: string, options: HttpGetOptions): Promise<Probe & 
     if (EraftError.is(error) && error.code === 'ERAFT_CONFIG')
       return { address, failure: error.message, clientError: error };
     if ((error as Error).name === 'AbortError') return { address, failure: `no response within ${options.timeoutMs} ms` };
-    const tlsFailure = tlsReason(error);
+    const tlsFailure = describeTlsError(error);
     return { address, failure: tlsFailure ?? describeNetworkError(error as Error), isTlsFailure: tlsFailure !== undefined };
   }
 }

@@ -6,7 +6,7 @@ import type { FrontChoice } from '../../server/fronts/fronts.js';
 import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
 import { validateTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
-import { checkTls, type TlsOptions } from '../../tls/options.js';
+import { validateTlsOptions, type TlsOptions } from '../../tls/options.js';
 import { type HostPort, isWildcard, parseHostPort } from '../../transport/address.js';
 import { validateExposure } from '../../transport/exposure.js';
 import { UsageError } from '../exit.js';
@@ -134,7 +134,7 @@ function checkListeners(
   { listen, peerListen, advertise, tls }: ServeConfig,
   settingValue: (name: string) => OptionValue | undefined,
 ): void {
-  if (tls !== undefined) checkTls('eraft serve', tls, peerListen !== undefined);
+  if (tls !== undefined) validateTlsOptions('eraft serve', tls, peerListen !== undefined);
   const protection = { tls, auth: settingValue('auth') === true, insecure: settingValue('insecure') === true };
   for (const address of [settingValue('listen'), settingValue('redisListen')]) {
     if (address !== undefined) validateExposure(String(address), 'clients', protection);

@@ -12,7 +12,7 @@ import { type JoinResult, type JoinRequest, KvNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
 import { loadOsScheduler } from '../../storage/index.js';
 import { loadTls } from '../../tls/load.js';
-import type { Tls } from '../../tls/tls.js';
+import type { TlsContext } from '../../tls/tls.js';
 import { SERVING_MARKER } from '../cluster/replica.js';
 import { SERVE_POLL_MICROS } from '../config/options.js';
 import type { ServeConfig } from '../config/replica.js';
@@ -157,7 +157,7 @@ function createJoinCallback(
   endpoints: string,
   token: string | undefined,
   logger: Logger,
-): (joinRequest: JoinRequest, tls?: Tls) => Promise<JoinResult> {
+): (joinRequest: JoinRequest, tls?: TlsContext) => Promise<JoinResult> {
   return async (joinRequest, tls) => {
     logger.info(`requesting to join the cluster at ${endpoints}`);
     try {

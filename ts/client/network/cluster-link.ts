@@ -20,7 +20,7 @@
 import type { Clock, Random, Timer } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { FEATURE, type Features, type Leader, type Welcome } from '../../proto/control-frames.js';
-import type { Tls } from '../../tls/tls.js';
+import type { TlsContext } from '../../tls/tls.js';
 import { Backoff } from '../backoff.js';
 import type { ClientTransport, TransportEvents } from '../link.js';
 import { isEndpoint } from './endpoints.js';
@@ -38,7 +38,7 @@ export interface NetworkTransportOptions {
   readonly clock: Clock;
   readonly random: Random;
   readonly dial: Dial;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
 }
 
 /** Receives the connection changes from which `Client` derives its public state and events. */

@@ -6,8 +6,8 @@ import { validateToken, type TokenSource } from '../../base/token.js';
 import { decodeError, decodeWelcome, encodeHello, type Features, type Welcome } from '../../proto/control-frames.js';
 import { FRAME, frameBody, PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
 import { malformed } from '../../proto/table.js';
-import { tlsReason } from '../../tls/reasons.js';
-import type { Tls } from '../../tls/tls.js';
+import { describeTlsError } from '../../tls/reasons.js';
+import type { TlsContext } from '../../tls/tls.js';
 import { SOCKET_PATH } from './endpoints.js';
 import { HandshakeRejectedError } from './handshake.js';
 import { WebSocketClient, type WebSocketEvents, type WebSocketOptions } from './web-socket.js';
@@ -55,7 +55,7 @@ export interface SocketOptions {
   readonly silenceMs: number;
   readonly clock: Clock;
   readonly dial: Dial;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   /** The optional protocol features to request. Default: none. */
   readonly features?: Features | undefined;
 }
@@ -200,7 +200,7 @@ function connectionError(address: string, reason: string, cause?: unknown): Eraf
   if (cause instanceof HandshakeRejectedError && cause.status === 401)
     return new EraftError('ERAFT_UNAUTHENTICATED', `${address}: ${reason}`);
   const forbidden = cause instanceof HandshakeRejectedError && cause.status === 403;
-  if (tlsReason(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
+  if (describeTlsError(cause) !== undefined || (forbidden && reason.startsWith('ERAFT_TLS: ')))
     return new EraftError('ERAFT_TLS', `${address}: ${reason.replace('ERAFT_TLS: ', '')}`);
   return new EraftError(forbidden ? 'ERAFT_CONFIG' : 'ERAFT_UNAVAILABLE', `${address}: ${reason}`, { cause });
 }

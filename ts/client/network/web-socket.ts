@@ -13,8 +13,8 @@ import { randomBytes } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
 import { describeNetworkError } from '../../base/network-reason.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
-import { tlsReason } from '../../tls/reasons.js';
-import type { Tls } from '../../tls/tls.js';
+import { describeTlsError } from '../../tls/reasons.js';
+import type { TlsContext } from '../../tls/tls.js';
 import { validateUpgradeResponse, HEADERS_END, RESPONSE_BYTES_MAX, rejectionBodyBytes, buildUpgradeRequest } from './handshake.js';
 import { MessageReader, type MessageSink, OPCODE, WebSocketProtocolError } from './message-reader.js';
 
@@ -39,7 +39,7 @@ export interface WebSocketOptions {
   readonly path: string;
   /** The maximum size of a received message. */
   readonly messageBytesMax: number;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
 }
 
 /** The size of the buffer in which the messages of one tick are combined into one write. */
@@ -99,7 +99,7 @@ export class WebSocketClient implements MessageSink {
     const readyEvent = tls === undefined ? 'connect' : 'secureConnect';
     this.#socket.on(readyEvent, () => this.#socket.write(buildUpgradeRequest(address, path, this.#key, options.token), 'latin1'));
     this.#socket.on('error', (error) =>
-      this.#reportClosed(tlsReason(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
+      this.#reportClosed(describeTlsError(error) ?? this.#earlyCloseHint(error) ?? describeNetworkError(error), error),
     );
     this.#socket.on('close', () => this.#reportClosed(this.#earlyCloseHint() ?? 'the connection was closed'));
   }

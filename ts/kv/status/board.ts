@@ -4,7 +4,7 @@ import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
 import { confStateOf } from '../../proto/group-conf.js';
 import { effectiveSplitLimits } from '../../proto/splitting.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import { worstOf } from '../../tls/status.js';
+import { mergeTlsStatus } from '../../tls/status.js';
 import type { PeerError } from '../../transport/trouble.js';
 import type { Requester } from '../requester.js';
 import type { KvServiceOptions } from '../service-options.js';
@@ -83,7 +83,7 @@ export class StatusCollector {
       version,
       featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
       ...problem,
-      ...worstOf(this.#options.certificates),
+      ...mergeTlsStatus(this.#options.certificates),
       ...(this.#options.users.auth && { auth: true }),
       ...this.extraFields(),
       peers: this.#peerStatuses(),

@@ -4,7 +4,7 @@
 // test/server/front.test.ts runs against both. Neither depends on eraft's protocol, which server.ts supplies as
 // BackendHandlers.
 
-import type { Tls } from '../../tls/tls.js';
+import type { TlsContext } from '../../tls/tls.js';
 import type { Held } from '../held.js';
 
 export type FrontKind = 'uws' | 'ws';
@@ -13,7 +13,7 @@ export interface FrontOptions {
   readonly host: string;
   /** Zero lets the system choose a port; see `HttpBackend.port`. */
   readonly port: number;
-  readonly tls?: Tls | undefined;
+  readonly tls?: TlsContext | undefined;
   /** The path that accepts WebSocket connections. */
   readonly socketPath: string;
   /**

@@ -11,7 +11,7 @@
 import { type AddressInfo, createServer } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
-import type { Tls } from '../../tls/tls.js';
+import type { TlsContext } from '../../tls/tls.js';
 import { cannotListen } from './errors.js';
 import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
@@ -189,7 +189,7 @@ class UwsFront implements Front {
 }
 
 /** @throws EraftError ERAFT_CONFIG if uWebSockets.js does not support the TLS options. */
-function filesOf({ options }: Tls): Parameters<Uws['SSLApp']>[0] {
+function filesOf({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
   const { cert, key, optional, requireClientCert } = options;
   if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
     return { cert_file_name: cert, key_file_name: key };

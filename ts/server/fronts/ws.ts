@@ -3,8 +3,8 @@ import { createServer, IncomingMessage, type Server, type ServerResponse } from 
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
-import type { Gate } from '../../tls/gate.js';
-import { clientAt } from '../../tls/identity.js';
+import type { TlsAcceptor } from '../../tls/gate.js';
+import { authenticatedClientName } from '../../tls/identity.js';
 import { cannotListen } from './errors.js';
 import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
@@ -51,7 +51,7 @@ class NodeFront implements Front {
   readonly #heartbeat: NodeJS.Timeout;
   /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
   readonly #names = new WeakMap<Socket, string | undefined>();
-  #gate: Gate | undefined;
+  #gate: TlsAcceptor | undefined;
   #closed: Promise<void> | undefined;
 
   constructor(options: FrontOptions, handlers: FrontHandlers) {
@@ -109,16 +109,16 @@ class NodeFront implements Front {
    */
   #guard(): void {
     const ofHttp = this.#http.listeners('connection');
-    const gate = this.#options.tls?.gate({
-      callers: 'clients',
-      waitingMax: this.#options.socketsMax / 4,
-      pass: (socket) => {
-        this.#names.set(socket, clientAt(socket));
+    const gate = this.#options.tls?.createAcceptor({
+      accepts: 'clients',
+      pendingMax: this.#options.socketsMax / 4,
+      onAccepted: (socket) => {
+        this.#names.set(socket, authenticatedClientName(socket));
         for (const listener of ofHttp) listener.call(this.#http, socket);
       },
-      refusal: (why) => refusalOf({ status: 403, body: `ERAFT_TLS: ${why}\n` }),
+      encodeRejection: (why) => refusalOf({ status: 403, body: `ERAFT_TLS: ${why}\n` }),
     });
-    if (gate !== undefined) this.#http.removeAllListeners('connection').on('connection', (socket) => gate.take(socket));
+    if (gate !== undefined) this.#http.removeAllListeners('connection').on('connection', (socket) => gate.accept(socket));
     this.#gate = gate;
   }
 
@@ -169,7 +169,7 @@ class NodeFront implements Front {
     const path = splitUrl(request.url ?? '').path;
     const refusal =
       path === this.#options.socketPath
-        ? this.#handlers.refusal(new NodeRequest(request, this.#options, clientAt(request.socket)))
+        ? this.#handlers.refusal(new NodeRequest(request, this.#options, authenticatedClientName(request.socket)))
         : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
     if (refusal !== undefined) {
       // The timeouts of node:http no longer apply to this socket.
@@ -216,7 +216,7 @@ class NodeConnection implements FrontConnection {
     );
     this.remote = request.socket.remoteAddress ?? '';
     this.authorization = request.headers.authorization ?? '';
-    this.certificate = clientAt(request.socket);
+    this.certificate = authenticatedClientName(request.socket);
     this.#onWritten = () => {
       if (this.#open) this.#events?.drained();
     };
