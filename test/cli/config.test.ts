@@ -11,7 +11,7 @@ import { flagName, OPTIONS, environmentVariableName } from '../../ts/cli/config/
 import { buildServeConfig } from '../../ts/cli/config/replica.js';
 import { EXIT, exitCodeOf, UsageError } from '../../ts/cli/exit.js';
 import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
-import { SERVER_LIMITS } from '../../ts/server/limits.js';
+import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { STORAGE_DEFAULTS } from '../../ts/storage/options.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
@@ -149,7 +149,7 @@ test('a misspelled ERAFT_ variable causes a warning, and unrelated variables do 
 test('every storage, node and server setting has an option with the same default', () => {
   const byName = new Map(OPTIONS.map((option) => [option.name, option]));
   assert.equal(byName.size, OPTIONS.length, 'option names must be unique');
-  for (const [name, value] of Object.entries({ ...STORAGE_DEFAULTS, ...DEFAULT_NODE_LIMITS, ...SERVER_LIMITS })) {
+  for (const [name, value] of Object.entries({ ...STORAGE_DEFAULTS, ...DEFAULT_NODE_LIMITS, ...DEFAULT_SERVER_LIMITS })) {
     assert.ok(byName.has(name), name);
     // The default of pollMicros depends on the machine.
     if (name !== 'pollMicros') assert.equal(byName.get(name)?.default, value, name);
@@ -157,7 +157,7 @@ test('every storage, node and server setting has an option with the same default
   const config = buildServeConfig(load());
   assert.deepEqual(config.storage, STORAGE_DEFAULTS);
   assert.deepEqual(config.limits, DEFAULT_NODE_LIMITS);
-  assert.deepEqual(config.serverLimits, SERVER_LIMITS);
+  assert.deepEqual(config.serverLimits, DEFAULT_SERVER_LIMITS);
 });
 
 test('every default is unchanged after it is formatted and parsed again', () => {

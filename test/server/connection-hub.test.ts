@@ -7,13 +7,13 @@ import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { encodeHello } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
 import { ConnectionHub } from '../../ts/server/connection-hub.js';
-import type { FrontConnection } from '../../ts/server/fronts/front.js';
-import { SERVER_LIMITS, Server } from '../../ts/server/server.js';
+import type { BackendSocket } from '../../ts/server/fronts/front.js';
+import { DEFAULT_SERVER_LIMITS, Server } from '../../ts/server/server.js';
 import { FakeReplica, HELLO, work } from './fake-replica.js';
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
   const writes: number[][] = [];
-  const front: FrontConnection = {
+  const front: BackendSocket = {
     remote: '',
     bufferedBytes: 0,
     send: (frames) => writes.push(frames.map((frame) => readFrameHeader(frame).request)) > 0,
@@ -22,39 +22,39 @@ test('responses of the same turn share one socket write, and those of the next t
     close: () => undefined,
     terminate: () => undefined,
   };
-  const hub = new ConnectionHub(SERVER_LIMITS, SILENT_LOGGER);
+  const hub = new ConnectionHub(DEFAULT_SERVER_LIMITS, SILENT_LOGGER);
   const replica = new FakeReplica();
-  hub.serve(replica);
+  hub.attach(replica);
   const connection = hub.open(front);
-  connection.frame(encodeHello(HELLO), true);
-  for (const n of [1, 2, 3, 4]) connection.frame(work(n), true);
+  connection.onFrame(encodeHello(HELLO), true);
+  for (const n of [1, 2, 3, 4]) connection.onFrame(work(n), true);
   await new Promise(setImmediate);
   for (const held of replica.held.slice(0, 3)) held.answer();
   await new Promise(setImmediate);
   replica.held[3]?.answer();
   await new Promise(setImmediate);
   assert.deepEqual(writes, [[0, 0], [1, 2, 3], [4]]);
-  connection.closed(1000);
+  connection.onClose(1000);
 });
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
-  const hub = new ConnectionHub({ ...SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT_LOGGER);
+  const hub = new ConnectionHub({ ...DEFAULT_SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT_LOGGER);
   const replica = new FakeReplica();
-  hub.serve(replica);
+  hub.attach(replica);
   const connect = () => {
     const nothing = (): undefined => undefined;
     const front = { remote: '', bufferedBytes: 0, send: () => true, pause: nothing, resume: nothing };
     const connection = hub.open({ ...front, close: nothing, terminate: nothing });
-    connection.frame(encodeHello(HELLO), true);
+    connection.onFrame(encodeHello(HELLO), true);
     return connection;
   };
   const greedy = [connect(), connect(), connect(), connect()];
-  for (const connection of greedy) for (let n = 1; n <= 100; n += 1) connection.frame(work(n, KiB), true);
+  for (const connection of greedy) for (let n = 1; n <= 100; n += 1) connection.onFrame(work(n, KiB), true);
   const modest = connect();
-  modest.frame(work(1, KiB), true);
+  modest.onFrame(work(1, KiB), true);
   assert.equal(replica.held.at(-1)?.from, modest);
-  for (const connection of [...greedy, modest]) connection.closed(1000);
-  assert.equal(hub.held.bytes, 0);
+  for (const connection of [...greedy, modest]) connection.onClose(1000);
+  assert.equal(hub.requestMemory.usedBytes, 0);
 });
 
 test('invalid or contradictory limits are rejected with an error that names the limit', async () => {

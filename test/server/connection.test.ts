@@ -5,7 +5,7 @@ import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
-import { ITEM_BYTES } from '../../ts/server/held.js';
+import { ITEM_OVERHEAD_BYTES } from '../../ts/server/held.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
@@ -181,7 +181,7 @@ for (const kind of FRONTS) {
         await replica.holds(3);
         client.ws.terminate();
       });
-      const total = { bytesInFlightMax: 8 * MiB, bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_BYTES + 100 };
+      const total = { bytesInFlightMax: 8 * MiB, bytesInFlightTotalMax: LIMITS.clientFrameBytesMax + ITEM_OVERHEAD_BYTES + 100 };
       await withServer(total, async (server, replica) => {
         const one = await greeted(server);
         const other = await greeted(server);

@@ -8,7 +8,7 @@ import { AccessControl, ALLOW_ALL_POLICY } from '../../ts/kv/access/access.js';
 import { AuditLog } from '../../ts/kv/access/audit.js';
 import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/proto/control-frames.js';
 import { FRAME, type FrameHeader, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
-import type { MetricsSnapshot, Requester, ServedLeader, ServedReplica, ServedService } from '../../ts/server/served.js';
+import type { MetricsSnapshot, Requester, LeaderInfo, ServedNode, ServedService } from '../../ts/server/served.js';
 
 export const CLUSTER = '0123456789abcdef0123456789abcdef';
 
@@ -21,11 +21,11 @@ export interface HeldFrame {
 
 const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
-export class FakeReplica implements ServedReplica, ServedService {
+export class FakeReplica implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
   readonly clusterId = CLUSTER;
   readonly nodeId = 7;
-  leader: ServedLeader = { id: 7, address: '127.0.0.1:2460' };
+  leader: LeaderInfo = { id: 7, address: '127.0.0.1:2460' };
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
   readonly held: HeldFrame[] = [];
@@ -35,7 +35,7 @@ export class FakeReplica implements ServedReplica, ServedService {
     compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
   };
   #onHeld: (() => void) | undefined;
-  readonly #listeners = new Set<(leader: ServedLeader, endpoints: string) => void>();
+  readonly #listeners = new Set<(leader: LeaderInfo, endpoints: string) => void>();
 
   get service(): ServedService {
     return this;
@@ -87,12 +87,12 @@ export class FakeReplica implements ServedReplica, ServedService {
     return false;
   }
 
-  setLeader(leader: ServedLeader): void {
+  setLeader(leader: LeaderInfo): void {
     this.leader = leader;
     for (const listener of this.#listeners) listener(leader, this.endpoints);
   }
 
-  onLeaderChange(listener: (leader: ServedLeader, endpoints: string) => void): () => void {
+  onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void {
     this.#listeners.add(listener);
     return () => this.#listeners.delete(listener);
   }

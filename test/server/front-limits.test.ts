@@ -4,13 +4,13 @@ import { once } from 'node:events';
 import { connect, type Socket } from 'node:net';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { Front, FrontOptions, FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
-import { openFront } from '../../ts/server/fronts/fronts.js';
+import type { HttpBackend, BackendOptions, BackendRequest, BackendResponse } from '../../ts/server/fronts/front.js';
+import { openBackend } from '../../ts/server/fronts/fronts.js';
 import { HttpProblem } from '../../ts/server/http/problem.js';
 import { TEST_MS } from '../support/directories.js';
 import { FRONT_OPTIONS, FRONTS, http, Messages, raw, signal } from '../support/http.js';
 
-type Answer = (request: FrontRequest, response: FrontResponse) => void;
+type Answer = (request: BackendRequest, response: BackendResponse) => void;
 
 const OK: Answer = (_, response) => response.send(200, {}, 'ok');
 
@@ -26,13 +26,13 @@ async function readUntil(socket: Socket, end: RegExp): Promise<string> {
 
 for (const kind of FRONTS) {
   const withFront = async (
-    request: Answer,
-    body: (front: Front) => Promise<void>,
-    options: Partial<FrontOptions> = {},
+    onRequest: Answer,
+    body: (front: HttpBackend) => Promise<void>,
+    options: Partial<BackendOptions> = {},
   ): Promise<void> => {
-    const open = () => ({ frame: () => undefined, drained: () => undefined, closed: () => undefined });
-    const handlers = { request, refusal: () => undefined, open };
-    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, handlers, SILENT_LOGGER);
+    const onOpen = () => ({ onFrame: () => undefined, onDrain: () => undefined, onClose: () => undefined });
+    const handlers = { onRequest, checkUpgrade: () => undefined, onOpen };
+    const front = await openBackend(kind, { ...FRONT_OPTIONS, ...options }, handlers, SILENT_LOGGER);
     try {
       await body(front);
     } finally {
@@ -156,14 +156,14 @@ for (const kind of FRONTS) {
           response.send(408, { Connection: 'close' }, 'late');
         });
       };
-      const body = async (front: Front): Promise<void> => {
+      const body = async (front: HttpBackend): Promise<void> => {
         const socket = await raw(front.port);
         socket.write('PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 9\r\n\r\nslow');
         const error = await failed.promise;
         assert.ok(error instanceof HttpProblem && error.status === 408);
         assert.match(await readUntil(socket, /late/), /^HTTP\/1.1 408 /);
         await once(socket, 'close');
-        assert.equal(FRONT_OPTIONS.held.bytes, 0);
+        assert.equal(FRONT_OPTIONS.requestMemory.usedBytes, 0);
       };
       await withFront(answer, body, { httpRequestMs: 50 });
     });
@@ -192,7 +192,7 @@ for (const kind of FRONTS) {
 
     test('the idle timeout does not close a connection that is waiting for its response', () => {
       const slow: Answer = (_, response) => void setTimeout(() => response.send(200, {}, 'at last'), 150);
-      const body = async (front: Front): Promise<void> => {
+      const body = async (front: HttpBackend): Promise<void> => {
         assert.equal((await http(front.port, '/')).body.toString(), 'at last');
       };
       return withFront(slow, body, { httpIdleMs: 50 });
@@ -210,7 +210,7 @@ for (const kind of FRONTS) {
           }
           void response.finished().then(() => over.fire(response.aborted));
         };
-        const body = async (front: Front): Promise<void> => {
+        const body = async (front: HttpBackend): Promise<void> => {
           const socket = await raw(front.port);
           socket.pause();
           socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');

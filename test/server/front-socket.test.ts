@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { ConnectionEvents, Front, FrontConnection } from '../../ts/server/fronts/front.js';
-import { openFront } from '../../ts/server/fronts/fronts.js';
+import type { ConnectionEvents, HttpBackend, BackendSocket } from '../../ts/server/fronts/front.js';
+import { openBackend } from '../../ts/server/fronts/fronts.js';
 import { TEST_MS } from '../support/directories.js';
 import { FRONT_OPTIONS, FRONTS, fronted, Messages, NO_EVENTS, signal } from '../support/http.js';
 
@@ -12,15 +12,15 @@ for (const kind of FRONTS) {
 
   describe(`backend ${kind}: WebSocket`, { timeout: TEST_MS }, () => {
     test('frames that are sent in batches arrive in order', async () => {
-      const open = (connection: FrontConnection): ConnectionEvents => ({
+      const onOpen = (connection: BackendSocket): ConnectionEvents => ({
         ...NO_EVENTS,
-        frame: (bytes, binary) => {
+        onFrame: (bytes, binary) => {
           assert.equal(binary, true);
           const copies = [0, 1, 2].map((i) => Buffer.concat([Buffer.from([i]), bytes]));
           assert.equal(connection.send(copies), true);
         },
       });
-      await withFront({ open }, async (front) => {
+      await withFront({ onOpen }, async (front) => {
         const client = await Messages.open(front.port);
         for (let n = 0; n < 100; n += 1) client.send(Buffer.from([n]));
         for (let n = 0; n < 100; n += 1) {
@@ -32,13 +32,13 @@ for (const kind of FRONTS) {
     });
 
     test('a paused connection delivers no frames, and delivers all of them after resume', async () => {
-      const paused = signal<FrontConnection>();
+      const paused = signal<BackendSocket>();
       const all = signal();
       const seen: number[] = [];
       let isPaused = false;
-      const open = (connection: FrontConnection): ConnectionEvents => ({
+      const onOpen = (connection: BackendSocket): ConnectionEvents => ({
         ...NO_EVENTS,
-        frame: (bytes) => {
+        onFrame: (bytes) => {
           assert.equal(isPaused, false);
           seen.push(bytes[0] ?? -1);
           if (seen.length === 1 || seen.length === 5) {
@@ -50,11 +50,11 @@ for (const kind of FRONTS) {
           if (seen.length === 10) all.fire();
         },
       });
-      const resume = (connection: FrontConnection): void => {
+      const resume = (connection: BackendSocket): void => {
         isPaused = false;
         connection.resume();
       };
-      await withFront({ open }, async (front) => {
+      await withFront({ onOpen }, async (front) => {
         const client = await Messages.open(front.port);
         for (let n = 0; n < 10; n += 1) client.send(Buffer.from([n]));
         const connection = await paused.promise;
@@ -68,35 +68,35 @@ for (const kind of FRONTS) {
 
     test('an oversized frame closes the connection', async () => {
       const closed = signal<number>();
-      const open = (): ConnectionEvents => ({
-        frame: () => assert.fail('an oversized frame arrived'),
-        drained: () => undefined,
-        closed: closed.fire,
+      const onOpen = (): ConnectionEvents => ({
+        onFrame: () => assert.fail('an oversized frame arrived'),
+        onDrain: () => undefined,
+        onClose: closed.fire,
       });
-      const body = async (front: Front): Promise<void> => {
+      const body = async (front: HttpBackend): Promise<void> => {
         const client = await Messages.open(front.port);
         client.send(Buffer.alloc(10_001));
         const { code } = await client.closed();
         assert.equal(code, kind === 'ws' ? 1009 : 1006);
         await closed.promise;
       };
-      await withFront({ open }, body, { frameBytesMax: 10_000 });
+      await withFront({ onOpen }, body, { frameBytesMax: 10_000 });
     });
 
     test('when the client does not read, send returns false and the connection is closed', async () => {
       const closed = signal<number>();
       const refused = signal();
       let taken = 0;
-      const open = (connection: FrontConnection): ConnectionEvents => ({
-        frame: () => {
+      const onOpen = (connection: BackendSocket): ConnectionEvents => ({
+        onFrame: () => {
           const frame = Buffer.alloc(1024 * 1024);
           while (connection.send([frame])) taken += 1;
           refused.fire();
         },
-        drained: () => undefined,
-        closed: closed.fire,
+        onDrain: () => undefined,
+        onClose: closed.fire,
       });
-      const body = async (front: Front): Promise<void> => {
+      const body = async (front: HttpBackend): Promise<void> => {
         const client = await Messages.open(front.port);
         client.ws.pause();
         client.send('go');
@@ -106,23 +106,23 @@ for (const kind of FRONTS) {
         await client.closed();
         assert.ok(client.kept <= taken);
       };
-      await withFront({ open }, body, { bufferedBytesMax: 4 * 1024 * 1024 });
+      await withFront({ onOpen }, body, { bufferedBytesMax: 4 * 1024 * 1024 });
     });
 
     test('bufferedBytes grows while the client does not read, and a drain is reported once it does', async () => {
-      const buffered = signal<FrontConnection>();
+      const buffered = signal<BackendSocket>();
       const drained = signal();
-      const open = (connection: FrontConnection): ConnectionEvents => ({
-        frame: () => {
+      const onOpen = (connection: BackendSocket): ConnectionEvents => ({
+        onFrame: () => {
           while (connection.bufferedBytes === 0) connection.send([Buffer.alloc(1024 * 1024)]);
           buffered.fire(connection);
         },
-        drained: () => {
+        onDrain: () => {
           if (connection.bufferedBytes === 0) drained.fire();
         },
-        closed: () => undefined,
+        onClose: () => undefined,
       });
-      await withFront({ open }, async (front) => {
+      await withFront({ onOpen }, async (front) => {
         const client = await Messages.open(front.port);
         client.ws.pause();
         client.send('go');
@@ -134,24 +134,24 @@ for (const kind of FRONTS) {
     });
 
     test('a rejected upgrade gets the status from the handler, and an upgrade at another path gets 404', async () => {
-      await withFront({ refusal: () => ({ status: 503, body: 'full\n' }) }, async (front) => {
+      await withFront({ checkUpgrade: () => ({ status: 503, body: 'full\n' }) }, async (front) => {
         assert.equal(await Messages.refused(front.port), 503);
         assert.equal(await Messages.refused(front.port, '/other'), 404);
       });
     });
 
     test('close sends its code and reason, and later calls are no-ops', async () => {
-      const closed = signal<FrontConnection>();
-      const open = (connection: FrontConnection): ConnectionEvents => ({
-        frame: (_, binary) => {
+      const closed = signal<BackendSocket>();
+      const onOpen = (connection: BackendSocket): ConnectionEvents => ({
+        onFrame: (_, binary) => {
           assert.equal(binary, false);
           connection.send([Buffer.from('last words')]);
           connection.close(1008, 'because');
         },
-        drained: () => undefined,
-        closed: () => closed.fire(connection),
+        onDrain: () => undefined,
+        onClose: () => closed.fire(connection),
       });
-      await withFront({ open }, async (front) => {
+      await withFront({ onOpen }, async (front) => {
         const client = await Messages.open(front.port);
         client.send('text');
         assert.equal((await client.next()).toString(), 'last words');
@@ -167,15 +167,15 @@ for (const kind of FRONTS) {
     });
 
     test('closing the backend ends every connection, is idempotent and frees the port', async () => {
-      const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-      const front = await openFront(kind, FRONT_OPTIONS, handlers, SILENT_LOGGER);
+      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
+      const front = await openBackend(kind, FRONT_OPTIONS, handlers, SILENT_LOGGER);
       const client = await Messages.open(front.port);
       const { port } = front;
       front.stopListening();
       await front.close();
       await front.close();
       await client.closed();
-      const again = await openFront(kind, { ...FRONT_OPTIONS, port }, handlers, SILENT_LOGGER);
+      const again = await openBackend(kind, { ...FRONT_OPTIONS, port }, handlers, SILENT_LOGGER);
       await again.close();
     });
   });

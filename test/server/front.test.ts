@@ -5,14 +5,14 @@ import { request as httpRequest } from 'node:http';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
-import type { FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
-import { openFront } from '../../ts/server/fronts/fronts.js';
+import type { BackendRequest, BackendResponse } from '../../ts/server/fronts/front.js';
+import { openBackend } from '../../ts/server/fronts/fronts.js';
 import { TEST_MS } from '../support/directories.js';
 import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from '../support/http.js';
 
 test('auto selects uWebSockets.js when it can be loaded', async () => {
-  const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-  const front = await openFront('auto', FRONT_OPTIONS, handlers, SILENT_LOGGER);
+  const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
+  const front = await openBackend('auto', FRONT_OPTIONS, handlers, SILENT_LOGGER);
   assert.equal(front.kind, 'uws');
   await front.close();
 });
@@ -22,11 +22,11 @@ for (const kind of FRONTS) {
 
   describe(`backend ${kind}: HTTP`, { timeout: TEST_MS }, () => {
     test('the handler receives the method, path, query and headers unchanged', async () => {
-      const request = (r: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
         const seen = [r.method, r.path, r.query, r.header('if-match'), r.header('if-none-match')];
         response.send(201, { 'X-Test': 'a' }, JSON.stringify(seen));
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const answer = await http(front.port, '/v1/kv/a%2Fb//c%20%00?x=1&y', {
           method: 'DELETE',
           headers: { 'If-Match': '"7"' },
@@ -40,17 +40,17 @@ for (const kind of FRONTS) {
     });
 
     test('a path with the longest valid key, percent-encoded, is accepted', async () => {
-      await withFront({ request: (r, response) => response.send(200, {}, String(r.path.length)) }, async (front) => {
+      await withFront({ onRequest: (r, response) => response.send(200, {}, String(r.path.length)) }, async (front) => {
         const path = `/${'%41'.repeat(4_096)}`;
         assert.equal((await http(front.port, path)).body.toString(), String(path.length));
       });
     });
 
     test('a handler can read the whole body and respond asynchronously', async () => {
-      const request = (r: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
         void r.body(1_000_000).then((body) => response.send(200, {}, body));
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const body = Buffer.alloc(700_000, 'eraft');
         const answer = await http(front.port, '/', { method: 'PUT', body });
         assert.equal(Buffer.compare(answer.body, body), 0);
@@ -61,13 +61,13 @@ for (const kind of FRONTS) {
 
     test('a body over the limit is rejected, with or without Content-Length', async () => {
       const errors: unknown[] = [];
-      const request = (r: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
         r.body(1_000).catch((error: unknown) => {
           errors.push(error);
           response.send(413, {}, '');
         });
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const announced = await http(front.port, '/', { method: 'PUT', body: Buffer.alloc(1_001) });
         assert.equal(announced.status, 413);
         const large = await http(front.port, '/', { method: 'PUT', body: Buffer.alloc(20_000_000) });
@@ -91,13 +91,13 @@ for (const kind of FRONTS) {
     });
 
     test('an aborted stream delivers its final chunk, but no chunked terminator', async () => {
-      const request = async (_: FrontRequest, response: FrontResponse): Promise<void> => {
+      const onRequest = async (_: BackendRequest, response: BackendResponse): Promise<void> => {
         response.start(200, {});
         response.write('a'.repeat(100_000));
         await response.drained();
-        response.breakOff('last words');
+        response.abortStream('last words');
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const socket = await raw(front.port);
         socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
         let text = '';
@@ -112,14 +112,14 @@ for (const kind of FRONTS) {
     test('a client that disconnects in the middle of its body makes the read fail with ERAFT_ABORTED', async () => {
       const started = signal();
       const failed = signal<unknown>();
-      const request = (r: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
         r.body(1_000).catch((error: unknown) => {
           response.send(200, {}, 'nobody hears this');
           failed.fire(error);
         });
         started.fire();
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const socket = await raw(front.port);
         socket.write('PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 500\r\n\r\nhalf');
         await started.promise;
@@ -130,13 +130,13 @@ for (const kind of FRONTS) {
     });
 
     test('a disconnect before the response is reported to the handler, and a late response is ignored', async () => {
-      const arrived = signal<FrontResponse>();
+      const arrived = signal<BackendResponse>();
       const aborted = signal();
-      const request = (_: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (_: BackendRequest, response: BackendResponse): void => {
         response.onAborted = () => aborted.fire();
         arrived.fire(response);
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         const socket = await raw(front.port);
         socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
         const response = await arrived.promise;
@@ -157,7 +157,7 @@ for (const kind of FRONTS) {
       const blocked = signal();
       const chunk = Buffer.alloc(256 * 1024, 'abcdefgh');
       let chunks = 0;
-      const request = async (_: FrontRequest, response: FrontResponse): Promise<void> => {
+      const request = async (_: BackendRequest, response: BackendResponse): Promise<void> => {
         response.start(200, { 'Content-Type': 'text/plain' });
         let wasBlocked = false;
         while (chunks < 64 || !wasBlocked) {
@@ -169,7 +169,7 @@ for (const kind of FRONTS) {
         }
         response.end();
       };
-      await withFront({ request: (r, response) => void request(r, response) }, async (front) => {
+      await withFront({ onRequest: (r, response) => void request(r, response) }, async (front) => {
         const call = httpRequest({ host: '127.0.0.1', port: front.port, agent: false }).end();
         const [response] = await once(call, 'response');
         await blocked.promise; // Start reading only after the writer has seen backpressure.
@@ -180,18 +180,18 @@ for (const kind of FRONTS) {
     });
 
     test('a response that is destroyed midway causes an error at the client', async () => {
-      const request = (_: FrontRequest, response: FrontResponse): void => {
+      const onRequest = (_: BackendRequest, response: BackendResponse): void => {
         response.start(200, {});
         response.write('part');
         response.destroy();
       };
-      await withFront({ request }, async (front) => {
+      await withFront({ onRequest }, async (front) => {
         await assert.rejects(http(front.port, '/'));
       });
     });
 
     test('bytes that are not HTTP close only their own connection', async () => {
-      await withFront({ request: (_, response) => response.send(200, {}, 'ok') }, async (front) => {
+      await withFront({ onRequest: (_, response) => response.send(200, {}, 'ok') }, async (front) => {
         const socket = await raw(front.port);
         socket.resume();
         socket.write('\x00\x01\x02\xff garbage\r\n\r\n');
@@ -203,8 +203,8 @@ for (const kind of FRONTS) {
     test('a port in use fails with ERAFT_PORT_IN_USE, a cause and a next step', async () => {
       await withFront({}, async (front) => {
         for (const other of FRONTS) {
-          const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
-          await assert.rejects(openFront(other, { ...FRONT_OPTIONS, port: front.port }, handlers, SILENT_LOGGER), (error) => {
+          const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
+          await assert.rejects(openBackend(other, { ...FRONT_OPTIONS, port: front.port }, handlers, SILENT_LOGGER), (error) => {
             assert.ok(EraftError.is(error));
             assert.equal(error.code, 'ERAFT_PORT_IN_USE');
             assert.match(error.message, /why:.*\n.*do:/);
@@ -215,9 +215,9 @@ for (const kind of FRONTS) {
     });
 
     test('listening on an address of another machine fails with ERAFT_IO', async () => {
-      const handlers = { request: () => undefined, refusal: () => undefined, open: () => NO_EVENTS };
+      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
       const options = { ...FRONT_OPTIONS, host: '192.0.2.1' };
-      await assert.rejects(openFront(kind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
+      await assert.rejects(openBackend(kind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
     });
   });
 }

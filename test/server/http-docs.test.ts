@@ -3,8 +3,8 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
-import { answerOf } from '../../ts/server/http/problem.js';
-import { SERVER_LIMITS } from '../../ts/server/limits.js';
+import { errorResponse } from '../../ts/server/http/problem.js';
+import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 
 const text = readFileSync('docs/http.md', 'utf8');
 
@@ -17,25 +17,25 @@ test('every error code maps to the HTTP status that docs/http.md lists for it', 
     }
   }
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
-    assert.equal(documented.get(code) ?? 500, answerOf(new EraftError(code, 'x')).status, code);
+    assert.equal(documented.get(code) ?? 500, errorResponse(new EraftError(code, 'x')).status, code);
   }
 });
 
 test('an error body has code, outcome and retryable; an unknown outcome is retryable only with an Idempotency-Key', () => {
   const body = (repeatable: boolean): Record<string, unknown> => {
     const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'lost', { leader: { id: 2, address: 'a:1' } });
-    return JSON.parse(String(answerOf(error, repeatable).body));
+    return JSON.parse(String(errorResponse(error, repeatable).body));
   };
   const leader = { id: 2, address: 'a:1' };
   const plain = { code: 'ERAFT_OUTCOME_UNKNOWN', message: 'lost', outcome: 'unknown', retryable: false, leader };
   assert.deepEqual(body(false), plain);
   assert.deepEqual(body(true), { ...plain, retryable: true });
-  const stranger = JSON.parse(String(answerOf(new Error('a defect')).body));
+  const stranger = JSON.parse(String(errorResponse(new Error('a defect')).body));
   assert.deepEqual([stranger.code, stranger.outcome], ['ERAFT_FAILED', 'unknown']);
 });
 
 test("docs/http.md states the server's default limits", () => {
   const digits = (value: number): string => value.toLocaleString('en-US');
-  assert.ok(text.includes(`${digits(SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
-  assert.ok(text.includes(`${digits(SERVER_LIMITS.connectionsMax)} WebSocket connections`));
+  assert.ok(text.includes(`${digits(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
+  assert.ok(text.includes(`${digits(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
 });

@@ -1,7 +1,7 @@
 // Tests the checks of Origin, Host and Sec-Fetch-* headers that protect against cross-site requests and DNS rebinding.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { forbidden } from '../../ts/server/http/origin.js';
+import { checkOrigin } from '../../ts/server/http/origin.js';
 
 const from = (origin: string, host = origin.replace(/.*\/\//, '')) => ({ origin, host });
 const site = (relation: string, dest = 'empty') => ({ 'sec-fetch-site': relation, 'sec-fetch-dest': dest });
@@ -25,6 +25,6 @@ const CASES: readonly (readonly [string, boolean, Record<string, string>])[] = [
 
 for (const [who, isTaken, headers] of CASES) {
   test(`a request from ${who} is ${isTaken ? 'allowed' : 'rejected'} on a non-loopback listener`, () => {
-    assert.equal(forbidden({ header: (name) => headers[name] ?? '' }, false, () => 'db1:2460') === undefined, isTaken);
+    assert.equal(checkOrigin({ header: (name) => headers[name] ?? '' }, false, () => 'db1:2460') === undefined, isTaken);
   });
 }

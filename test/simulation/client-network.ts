@@ -5,9 +5,9 @@ import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { copySlice } from '../../ts/proto/table.js';
-import type { ConnectionEvents, FrontConnection } from '../../ts/server/fronts/front.js';
+import type { ConnectionEvents, BackendSocket } from '../../ts/server/fronts/front.js';
 import { FrameInbox, INBOX_FULL } from '../../ts/server/fronts/inbox.js';
-import type { Held } from '../../ts/server/held.js';
+import type { RequestMemory } from '../../ts/server/held.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
@@ -153,12 +153,12 @@ class Connection extends Wire implements MessageSocket {
 
   #accept(): void {
     const { hub } = this.#network.doorsOf(this.replica);
-    const refusal = hub.refusal();
+    const refusal = hub.checkUpgrade();
     if (refusal !== undefined) {
       this.back(() => this.break(`HTTP status ${refusal.status}`));
       return;
     }
-    this.#end = new ServerEnd(this, this.#network.options.limits, hub.held);
+    this.#end = new ServerEnd(this, this.#network.options.limits, hub.requestMemory);
     this.#end.attach(hub.open(this.#end));
     this.back(() => this.#events.onOpen());
   }
@@ -227,7 +227,7 @@ class Connection extends Wire implements MessageSocket {
 const ABNORMAL = 1006;
 
 /** The server's side of a WebSocket, as the connection layer sees it. */
-class ServerEnd implements FrontConnection {
+class ServerEnd implements BackendSocket {
   readonly remote: string;
   /** Bytes that were sent but have not reached the client yet. */
   bufferedBytes = 0;
@@ -237,11 +237,11 @@ class ServerEnd implements FrontConnection {
   #events: ConnectionEvents | null = null;
   #paused = false;
 
-  constructor(wire: Connection, { pausedBytesMax, bufferedBytesMax }: ServerLimits, held: Held) {
+  constructor(wire: Connection, { pausedBytesMax, bufferedBytesMax }: ServerLimits, held: RequestMemory) {
     this.#wire = wire;
     this.#bytesMax = bufferedBytesMax;
     this.remote = `client ${wire.client}`;
-    this.#inbox = new FrameInbox(pausedBytesMax, held, (bytes, binary) => this.#events?.frame(bytes, binary));
+    this.#inbox = new FrameInbox(pausedBytesMax, held, (bytes, binary) => this.#events?.onFrame(bytes, binary));
   }
 
   attach(events: ConnectionEvents): void {
@@ -249,14 +249,14 @@ class ServerEnd implements FrontConnection {
   }
 
   arrived(frame: Uint8Array): void {
-    if (!this.#inbox.take(frame, true)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+    if (!this.#inbox.receive(frame, true)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
   }
 
   left(code = ABNORMAL): void {
     const events = this.#events;
     this.#events = null;
     this.#inbox.clear();
-    events?.closed(code);
+    events?.onClose(code);
   }
 
   send(frames: readonly Uint8Array[]): boolean {
@@ -266,7 +266,7 @@ class ServerEnd implements FrontConnection {
       this.bufferedBytes += length;
       this.#wire.carry(frame, () => {
         this.bufferedBytes -= length;
-        if (this.#paused || this.bufferedBytes === 0) this.#wire.told(() => this.#events?.drained());
+        if (this.#paused || this.bufferedBytes === 0) this.#wire.told(() => this.#events?.onDrain());
       });
     }
     if (this.bufferedBytes <= this.#bytesMax) return true;

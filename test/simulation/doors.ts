@@ -5,7 +5,7 @@ import { KeyValueClient } from '../../ts/client/linked-key-value.js';
 import { type FrameService, LocalTransport } from '../../ts/client/local-link.js';
 import type { KvService } from '../../ts/kv/service.js';
 import { ConnectionHub } from '../../ts/server/connection-hub.js';
-import type { FrontRequest, FrontResponse } from '../../ts/server/fronts/front.js';
+import type { BackendRequest, BackendResponse } from '../../ts/server/fronts/front.js';
 import { HttpApi } from '../../ts/server/http/api.js';
 import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
 import { keyValueWriter } from '../../ts/server/http/writes.js';
@@ -32,23 +32,23 @@ export class Doors {
   constructor(options: DoorsOptions) {
     this.#o = options;
     const { service, clock, random, limits, onSettle } = options;
-    const soon = (run: () => void): void => {
+    const defer = (run: () => void): void => {
       if (this.#soon.push(run) === 1) clock.endOfTurn(() => this.#flush());
     };
-    this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, soon });
-    this.hub.serve(service);
-    const { unread } = this.hub;
-    unread.onRead = () => service.resumeReads();
-    this.http = new HttpApi(limits, unread, SILENT_LOGGER, true);
+    this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
+    this.hub.attach(service);
+    const { responseMemory } = this.hub;
+    responseMemory.onRead = () => service.resumeReads();
+    this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, true);
     const settling = settlingClock(clock, onSettle);
     const watched = watchedService(options);
     const kv = new KeyValueClient({
-      transport: new LocalTransport(watched, () => unread.roomFor(0)),
+      transport: new LocalTransport(watched, () => responseMemory.sendCapacityFor(0)),
       clock: settling,
       keepAliveClock: settling,
       random,
     });
-    this.http.serve({
+    this.http.attach({
       service,
       kv,
       cluster: kv.cluster,
@@ -61,8 +61,8 @@ export class Doors {
     });
   }
 
-  request(request: FrontRequest, response: FrontResponse): void {
-    this.http.request(request, response);
+  request(request: BackendRequest, response: BackendResponse): void {
+    this.http.handleRequest(request, response);
     if (request.path === '/v1/snapshot') this.#settleUntilDone();
   }
 
@@ -71,7 +71,7 @@ export class Doors {
    */
   #settleUntilDone(): void {
     this.#o.onSettle();
-    if (this.http.counts.inFlightNow > 0) this.#o.clock.after(1, () => this.#settleUntilDone());
+    if (this.http.stats.inFlight > 0) this.#o.clock.after(1, () => this.#settleUntilDone());
   }
 
   /** Shuts down gracefully: sends the pending responses, then closes the connections. */

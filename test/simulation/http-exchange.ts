@@ -1,6 +1,6 @@
 // One simulated HTTP request and its response, on a dedicated connection.
 import { EraftError } from '../../ts/base/errors.js';
-import type { FrontRequest, FrontResponse, ResponseHeaders } from '../../ts/server/fronts/front.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/fronts/front.js';
 import type { Replica } from './replica.js';
 import { Wire, type WireOptions } from './wire.js';
 
@@ -21,7 +21,7 @@ export interface HttpResponse {
 
 /** The part of the client network that an exchange uses. */
 export interface HttpPlace {
-  serve(replica: Replica, request: FrontRequest, response: FrontResponse): void;
+  serve(replica: Replica, request: BackendRequest, response: BackendResponse): void;
   /** Adds delivered bytes to the trace. */
   note(from: number, to: number, bytes: Uint8Array): void;
   forget(wire: Wire): void;
@@ -78,7 +78,7 @@ export class HttpExchange extends Wire {
   }
 }
 
-class Request implements FrontRequest {
+class Request implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
@@ -103,7 +103,7 @@ class Request implements FrontRequest {
 }
 
 /** Buffers the body, and delivers the response as a whole when it ends. */
-class Response implements FrontResponse {
+class Response implements BackendResponse {
   aborted = false;
   started = false;
   onAborted: (() => void) | undefined;
@@ -144,7 +144,7 @@ class Response implements FrontResponse {
     this.#close(null);
   }
 
-  breakOff(): void {
+  abortStream(): void {
     this.#close(null);
   }
 

@@ -20,7 +20,7 @@
 // - invariants/, disk-image.ts: the invariants, and the model of a disk that they use
 // - liveness-phase.ts: the second phase
 // - linearizability/: the checker for the clients' history
-import { SERVER_LIMITS } from '../../ts/server/limits.js';
+import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { Prng } from '../../ts/simulation/chance.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { NetworkFaults } from '../../ts/simulation/weather.js';
@@ -176,7 +176,7 @@ export class Simulation implements Stage {
         answered: (connection, frame) => this.watch.answered(connection, frame),
       },
       latencyMs,
-      limits: { ...SERVER_LIMITS, pauseBytes: options.pauseBytes },
+      limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes },
       random: new Prng(options.seed, 'servers').next,
       onSettle: this.#pace.settle,
     });

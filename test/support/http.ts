@@ -7,26 +7,26 @@ import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type {
   ConnectionEvents,
-  Front,
-  FrontHandlers,
-  FrontKind,
-  FrontOptions,
-  FrontRequest,
-  FrontResponse,
+  HttpBackend,
+  BackendHandlers,
+  BackendKind,
+  BackendOptions,
+  BackendRequest,
+  BackendResponse,
 } from '../../ts/server/fronts/front.js';
-import { openFront } from '../../ts/server/fronts/fronts.js';
-import { Held } from '../../ts/server/held.js';
+import { openBackend } from '../../ts/server/fronts/fronts.js';
+import { RequestMemory } from '../../ts/server/held.js';
 
 /**
  * Every server test runs on each of these backends. uWebSockets.js is a dev dependency, so it must load wherever the
  * tests run.
  */
-export const FRONTS: readonly FrontKind[] = ['uws', 'ws'];
+export const FRONTS: readonly BackendKind[] = ['uws', 'ws'];
 
-export const FRONT_OPTIONS: FrontOptions = {
+export const FRONT_OPTIONS: BackendOptions = {
   host: '127.0.0.1',
   port: 0,
-  socketPath: '/v1/ws',
+  webSocketPath: '/v1/ws',
   frameBytesMax: LIMITS.clientFrameBytesMax,
   bufferedBytesMax: 32 * MiB,
   pausedBytesMax: 8 * MiB,
@@ -34,7 +34,7 @@ export const FRONT_OPTIONS: FrontOptions = {
   httpIdleMs: 30_000,
   httpRequestMs: 60_000,
   socketsMax: 1_000,
-  held: new Held(64 * MiB),
+  requestMemory: new RequestMemory(64 * MiB),
 };
 
 export interface HttpAnswer {
@@ -167,25 +167,25 @@ export function signal<T = void>(): { readonly promise: Promise<T>; readonly fir
 }
 
 export const NO_EVENTS: ConnectionEvents = {
-  frame: () => undefined,
-  drained: () => undefined,
-  closed: () => undefined,
+  onFrame: () => undefined,
+  onDrain: () => undefined,
+  onClose: () => undefined,
 };
 
 /**
  * Returns a function that starts an HTTP backend of this kind with the given handlers, runs `body` and closes the
  * backend.
  */
-export function fronted(kind: FrontKind) {
+export function fronted(kind: BackendKind) {
   return async (
-    handlers: Partial<FrontHandlers>,
-    body: (front: Front) => Promise<void>,
-    options: Partial<FrontOptions> = {},
+    handlers: Partial<BackendHandlers>,
+    body: (front: HttpBackend) => Promise<void>,
+    options: Partial<BackendOptions> = {},
   ): Promise<void> => {
-    const refusal = (): undefined => undefined;
-    const request = (_: FrontRequest, response: FrontResponse): void => response.send(404, {}, '');
-    const all = { request, refusal, open: () => NO_EVENTS, ...handlers };
-    const front = await openFront(kind, { ...FRONT_OPTIONS, ...options }, all, SILENT_LOGGER);
+    const checkUpgrade = (): undefined => undefined;
+    const onRequest = (_: BackendRequest, response: BackendResponse): void => response.send(404, {}, '');
+    const all = { onRequest, checkUpgrade, onOpen: () => NO_EVENTS, ...handlers };
+    const front = await openBackend(kind, { ...FRONT_OPTIONS, ...options }, all, SILENT_LOGGER);
     try {
       await body(front);
     } finally {

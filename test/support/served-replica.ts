@@ -1,6 +1,6 @@
 // Test fixture: a real node behind a real server, in a temporary data directory.
 import { KvNode } from '../../ts/kv/replica.js';
-import type { FrontKind } from '../../ts/server/fronts/front.js';
+import type { BackendKind } from '../../ts/server/fronts/front.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { withFolder } from './directories.js';
 
@@ -12,7 +12,7 @@ export interface Served {
 
 /** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
 export async function withServed(
-  kind: FrontKind,
+  kind: BackendKind,
   body: (served: Served) => Promise<void>,
   limits: Partial<ServerLimits> = {},
 ): Promise<void> {
@@ -28,7 +28,7 @@ export async function withServed(
 
 /** Starts a standalone node and its server. With port 0, the OS chooses the port. */
 export async function serve(
-  kind: FrontKind,
+  kind: BackendKind,
   dir: string,
   limits: Partial<ServerLimits> = {},
   port = 0,

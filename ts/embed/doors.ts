@@ -5,8 +5,8 @@ import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import type { KvNode } from '../kv/replica.js';
-import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
-import type { FrontChoice, Server } from '../server/server.js';
+import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
+import type { BackendChoice, Server } from '../server/server.js';
 import { loadTls } from '../tls/load.js';
 import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
@@ -43,7 +43,7 @@ export interface ServeOptions {
    * The HTTP backend: `'uws'` for uWebSockets.js, or `'ws'` for `node:http` with `ws`. The default, `'auto'`, uses
    * uWebSockets.js if it is installed, except with TLS or in a worker thread.
    */
-  readonly server?: FrontChoice | undefined;
+  readonly server?: BackendChoice | undefined;
   /** Overrides the limits on connections, requests in flight and unread responses. See docs/configuration.md. */
   readonly limits?: Partial<ServerLimits> | undefined;
 }
@@ -128,7 +128,7 @@ export class Doors implements Serving {
 
   /** Transfers leadership and then closes the server. Called before the node closes. */
   async leave(): Promise<void> {
-    await this.#open?.server.leave(this.#open.node);
+    await this.#open?.server.transferAndClose(this.#open.node);
     await this.close();
   }
 
@@ -177,14 +177,14 @@ const NAMES = {
   limits: true,
 } satisfies Record<keyof ServeOptions, true>;
 
-const KNOWN = { '': Object.keys(NAMES), limits: Object.keys(SERVER_LIMITS) };
+const KNOWN = { '': Object.keys(NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
 
 function check(options: ServeOptions, settings: DoorSettings): void {
   if (typeof options?.listen !== 'string')
     throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
   assertKnownOptions('serve', options, '', KNOWN);
   assertKnownOptions('serve', options.limits, 'limits', KNOWN);
-  checkServerLimits({ ...SERVER_LIMITS, ...options.limits });
+  validateServerLimits({ ...DEFAULT_SERVER_LIMITS, ...options.limits });
   const { listen, advertise = settings.advertise, server = 'auto' } = options;
   if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server must be 'auto', 'uws' or 'ws', not ${server}`);
   if (options.tls !== undefined) validateTlsOptions('serve', options.tls, false);

@@ -1,104 +1,104 @@
 import type { Clock, Timer } from '../base/clock.js';
 import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/room.js';
-import type { FrontConnection } from './fronts/front.js';
+import type { BackendSocket } from './fronts/front.js';
 import type { ServerLimits } from './limits.js';
-import type { Unread } from './unread.js';
+import type { ResponseMemory } from './unread.js';
 
-export interface AnswersShared {
+export interface ResponseWriterDeps {
   readonly limits: ServerLimits;
   /** Timers of this clock must not keep the process alive. */
   readonly clock: Clock;
-  readonly unread: Unread;
-  paused(remote: string, bufferedBytes: number): void;
-  tooSlow(remote: string): void;
+  readonly responseMemory: ResponseMemory;
+  onClientPaused(remote: string, bufferedBytes: number): void;
+  onClientTooSlow(remote: string): void;
 }
 
 /**
  * Writes response frames to one WebSocket client, with one socket write per event-loop turn. If the client does not
  * read its responses, the writer first stops reading its requests, and eventually disconnects it.
  */
-export class Answers {
+export class ResponseWriter {
   isPaused = false;
-  readonly #hub: AnswersShared;
-  readonly #front: FrontConnection;
-  #gathered: Uint8Array[] = [];
-  #gatheredBytes = 0;
+  readonly #hub: ResponseWriterDeps;
+  readonly #socket: BackendSocket;
+  #pendingFrames: Uint8Array[] = [];
+  #pendingBytes = 0;
   /** Bytes in the socket's send buffer at the last check. */
-  #unread = 0;
+  #bufferedBytes = 0;
   /** Total bytes passed to the socket. */
   #sentBytes = 0;
-  #isCutOff = false;
-  #timer: Timer | undefined;
+  #isDisconnected = false;
+  #slowReaderTimer: Timer | undefined;
 
-  constructor(hub: AnswersShared, front: FrontConnection) {
+  constructor(hub: ResponseWriterDeps, socket: BackendSocket) {
     this.#hub = hub;
-    this.#front = front;
+    this.#socket = socket;
   }
 
-  get room(): SendCapacity {
-    const { limits, unread } = this.#hub;
-    const bytes = this.#unread + this.#gatheredBytes;
-    return bytes < limits.pauseBytes ? unread.roomFor(bytes) : 'none';
+  get sendCapacity(): SendCapacity {
+    const { limits, responseMemory } = this.#hub;
+    const bytes = this.#bufferedBytes + this.#pendingBytes;
+    return bytes < limits.pauseBytes ? responseMemory.sendCapacityFor(bytes) : 'none';
   }
 
   /**
    * Queues a frame. Returns true if it is the first one since the last flush, in which case the caller must schedule a
    * flush.
    */
-  put(frame: Uint8Array): boolean {
-    this.#gatheredBytes += frame.length;
-    return this.#gathered.push(frame) === 1;
+  enqueue(frame: Uint8Array): boolean {
+    this.#pendingBytes += frame.length;
+    return this.#pendingFrames.push(frame) === 1;
   }
 
   flush(): void {
-    if (this.#gathered.length === 0) return;
-    const frames = this.#gathered;
-    const bytes = this.#gatheredBytes;
-    this.#gathered = [];
-    this.#gatheredBytes = 0;
+    if (this.#pendingFrames.length === 0) return;
+    const frames = this.#pendingFrames;
+    const bytes = this.#pendingBytes;
+    this.#pendingFrames = [];
+    this.#pendingBytes = 0;
     this.#sentBytes += bytes;
-    if (!this.#front.send(frames)) {
-      this.#cutOff();
+    if (!this.#socket.send(frames)) {
+      this.#disconnectSlowClient();
       return;
     }
-    this.#look();
-    if (bytes >= SMALL_RESPONSE_BYTES && this.#unread === 0) this.#hub.unread.onRead();
-    if (!this.isPaused && this.#unread > this.#hub.limits.pauseBytes) this.#pause();
+    this.#updateBufferedBytes();
+    if (bytes >= SMALL_RESPONSE_BYTES && this.#bufferedBytes === 0) this.#hub.responseMemory.onRead();
+    if (!this.isPaused && this.#bufferedBytes > this.#hub.limits.pauseBytes) this.#pause();
   }
 
   /** Called when the socket's send buffer has shrunk. Returns true if the connection was paused and can now resume. */
-  drained(): boolean {
-    this.#look();
-    if (!this.isPaused || this.#front.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
+  onDrain(): boolean {
+    this.#updateBufferedBytes();
+    if (!this.isPaused || this.#socket.bufferedBytes > this.#hub.limits.pauseBytes / 2) return false;
     this.stopTimer();
     this.isPaused = false;
     return true;
   }
 
   stopTimer(): void {
-    this.#timer?.cancel();
-    this.#timer = undefined;
+    this.#slowReaderTimer?.cancel();
+    this.#slowReaderTimer = undefined;
   }
 
   /** Releases the timer and the accounted memory after the connection has closed. */
-  end(): void {
+  dispose(): void {
     this.stopTimer();
-    this.#hub.unread.set(this, 0, () => undefined);
-    this.#gathered = [];
+    this.#hub.responseMemory.set(this, 0, () => undefined);
+    this.#pendingFrames = [];
   }
 
-  #look(): void {
-    const now = this.#front.bufferedBytes;
-    if (now === this.#unread) return;
-    this.#unread = now;
-    this.#hub.unread.set(this, now, () => this.#cutOff());
+  #updateBufferedBytes(): void {
+    const bufferedBytes = this.#socket.bufferedBytes;
+    if (bufferedBytes === this.#bufferedBytes) return;
+    this.#bufferedBytes = bufferedBytes;
+    this.#hub.responseMemory.set(this, bufferedBytes, () => this.#disconnectSlowClient());
   }
 
-  #cutOff(): void {
-    if (this.#isCutOff) return;
-    this.#isCutOff = true;
-    this.#hub.tooSlow(this.#front.remote);
-    this.#front.terminate();
+  #disconnectSlowClient(): void {
+    if (this.#isDisconnected) return;
+    this.#isDisconnected = true;
+    this.#hub.onClientTooSlow(this.#socket.remote);
+    this.#socket.terminate();
   }
 
   /**
@@ -107,22 +107,22 @@ export class Answers {
    */
   #pause(): void {
     this.isPaused = true;
-    this.#front.pause();
-    this.#hub.paused(this.#front.remote, this.#unread);
-    this.#watch();
+    this.#socket.pause();
+    this.#hub.onClientPaused(this.#socket.remote, this.#bufferedBytes);
+    this.#startSlowReaderTimer();
   }
 
   /** Disconnects the client unless it reads at least `slowReaderBytes` every `slowReaderMs`. */
-  #watch(): void {
+  #startSlowReaderTimer(): void {
     const { slowReaderMs, slowReaderBytes } = this.#hub.limits;
-    const before = this.#readBytes;
-    this.#timer = this.#hub.clock.after(slowReaderMs, () => {
-      if (this.#readBytes - before >= slowReaderBytes) this.#watch();
-      else this.#cutOff();
+    const deliveredBefore = this.#deliveredBytes;
+    this.#slowReaderTimer = this.#hub.clock.after(slowReaderMs, () => {
+      if (this.#deliveredBytes - deliveredBefore >= slowReaderBytes) this.#startSlowReaderTimer();
+      else this.#disconnectSlowClient();
     });
   }
 
-  get #readBytes(): number {
-    return this.#sentBytes - this.#front.bufferedBytes;
+  get #deliveredBytes(): number {
+    return this.#sentBytes - this.#socket.bufferedBytes;
   }
 }

@@ -15,21 +15,21 @@ import { framePermissions } from '../kv/access/frame-needs.js';
 import type { Requester } from '../kv/requester.js';
 import { encodeError } from '../proto/control-frames.js';
 import { META_GROUP, FRAME, type FrameHeader, readFrameHeader, readRequestId } from '../proto/frame.js';
-import { Answers, type AnswersShared } from './answers.js';
-import type { ConnectionEvents, FrontConnection } from './fronts/front.js';
+import { ResponseWriter, type ResponseWriterDeps } from './answers.js';
+import type { ConnectionEvents, BackendSocket } from './fronts/front.js';
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
-export const CLOSE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
+export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;
 
 /** Responses of this size are flushed at once, because copying them costs more than a separate socket write. */
-const LARGE_BYTES = 64 * 1024;
+const LARGE_FRAME_BYTES = 64 * 1024;
 
 /** The services that ConnectionHub provides to each connection. */
-export interface ConnectionShared extends AnswersShared {
+export interface ConnectionDeps extends ResponseWriterDeps {
   /** Authenticates the client. `onRevoked` is called if its token or rights change later. */
-  identify(front: FrontConnection, dismiss: () => void): Caller | EraftError;
+  identify(socket: BackendSocket, onRevoked: () => void): Caller | EraftError;
   /** Passes a request frame to the key-value service. */
-  handle(frame: Uint8Array, from: Requester): void;
+  handle(frame: Uint8Array, requester: Requester): void;
   /** Returns the encoded frame that announces the current leader. */
   leaderFrame(): Uint8Array;
   /**
@@ -38,103 +38,103 @@ export interface ConnectionShared extends AnswersShared {
    * @param connectionBytes - The bytes that the same connection already has in flight.
    * @returns The error to respond with, or undefined if the frame is admitted.
    */
-  admit(bytes: number, before: number): EraftError | undefined;
-  answered(bytes: number): void;
+  admit(bytes: number, connectionBytes: number): EraftError | undefined;
+  onResponded(bytes: number): void;
   /** Calls the connection's `flush` before control returns to the event loop. */
-  flushLater(connection: ClientConnection): void;
+  scheduleFlush(connection: ClientConnection): void;
   /** Calls the connection's `onTurnEnd` at the end of this event-loop turn, after other connections were served. */
-  turnLater(connection: ClientConnection): void;
-  refused(code: ErrorCode): void;
+  scheduleTurnEnd(connection: ClientConnection): void;
+  countRejection(code: ErrorCode): void;
   /** The connection's last call. `frames` and `bytes` count the requests that were still in flight. */
-  ended(connection: ClientConnection, frames: number, bytes: number, code: number): void;
+  onConnectionClosed(connection: ClientConnection, frames: number, bytes: number, code: number): void;
 }
 
 export class ClientConnection implements ConnectionEvents, Requester {
-  readonly #hub: ConnectionShared;
-  readonly #front: FrontConnection;
-  readonly #answers: Answers;
+  readonly #hub: ConnectionDeps;
+  readonly #socket: BackendSocket;
+  readonly #writer: ResponseWriter;
   #state: 'new' | 'greeting' | 'open' | 'closing' | 'closed' = 'new';
   /**
    * The authenticated client. It counts against its user's limits even before the handshake. If authentication failed,
    * it is undefined and `#authError` is the response to the hello frame.
    */
   readonly caller: Caller | undefined;
-  readonly #denial: EraftError | undefined;
-  readonly #acts = new FrameAuditor();
+  readonly #authError: EraftError | undefined;
+  readonly #audit = new FrameAuditor();
   /** Maps the number of each request in flight to the size of its frame. */
   readonly #inFlight = new NumberMap<number>();
   #inFlightBytes = 0;
   /** The requests in flight that are watches. */
   readonly #watches = new NumberMap<true>();
-  #taken = 0;
-  #leaving = false;
-  #leaderTold = false;
-  #timer: Timer | undefined;
+  #framesThisTurn = 0;
+  #isDraining = false;
+  #leaderSent = false;
+  #handshakeTimer: Timer | undefined;
 
-  constructor(hub: ConnectionShared, front: FrontConnection) {
+  constructor(hub: ConnectionDeps, socket: BackendSocket) {
     this.#hub = hub;
-    this.#front = front;
-    this.#answers = new Answers(hub, front);
-    const caller = hub.identify(front, () => this.#dismiss());
-    if (EraftError.is(caller)) this.#denial = caller;
+    this.#socket = socket;
+    this.#writer = new ResponseWriter(hub, socket);
+    const caller = hub.identify(socket, () => this.#closeIfAuditDone());
+    if (EraftError.is(caller)) this.#authError = caller;
     else this.caller = caller;
-    this.#timer = hub.clock.after(hub.limits.handshakeMs, () => this.#handshakeTooLate());
+    this.#handshakeTimer = hub.clock.after(hub.limits.handshakeMs, () => this.#onHandshakeTimeout());
   }
 
   // ---- ConnectionEvents: called by the HTTP backend
 
-  frame(bytes: Uint8Array, binary: boolean): void {
+  onFrame(bytes: Uint8Array, binary: boolean): void {
     if (!this.alive || this.caller?.isClosed) return;
     if (!binary) {
-      this.close(CLOSE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
+      this.close(CLOSE_CODE.unsupported, 'text messages are not supported: send binary frames (see docs/protocol.md)');
       return;
     }
     let header: FrameHeader;
     try {
       header = readFrameHeader(bytes);
     } catch (error) {
-      this.#refuseConnection(error as EraftError, CLOSE.protocol);
+      this.#closeWithError(error as EraftError, CLOSE_CODE.protocol);
       return;
     }
-    this.#count();
-    if (this.#state === 'open' && this.caller !== undefined) this.#take(this.caller, header, bytes);
-    else this.#greet(header, bytes);
+    this.#countFrame();
+    if (this.#state === 'open' && this.caller !== undefined) this.#handleRequest(this.caller, header, bytes);
+    else this.#handleHello(header, bytes);
   }
 
   /**
    * Pauses the socket until the next turn once the client has sent `framesInFlightMax` frames in this one. One socket
    * read can deliver tens of thousands of small frames, and even rejecting them would starve other connections.
    */
-  #count(): void {
-    this.#taken += 1;
-    if (this.#taken === 1) this.#hub.turnLater(this);
-    if (this.#rests()) this.#front.pause();
+  #countFrame(): void {
+    this.#framesThisTurn += 1;
+    if (this.#framesThisTurn === 1) this.#hub.scheduleTurnEnd(this);
+    if (this.#hasExhaustedTurn()) this.#socket.pause();
   }
 
-  #rests(): boolean {
-    return this.#taken >= this.#hub.limits.framesInFlightMax;
+  #hasExhaustedTurn(): boolean {
+    return this.#framesThisTurn >= this.#hub.limits.framesInFlightMax;
   }
 
   /** Resets the per-turn frame count, and resumes the socket if that count had paused it. */
-  turned(): void {
-    const rested = this.#rests();
-    this.#taken = 0;
-    if (rested && !this.#answers.isPaused) this.#front.resume();
+  onTurnEnd(): void {
+    const wasThrottled = this.#hasExhaustedTurn();
+    this.#framesThisTurn = 0;
+    if (wasThrottled && !this.#writer.isPaused) this.#socket.resume();
   }
 
-  drained(): void {
-    if (this.#answers.drained() && !this.#rests()) this.#front.resume();
+  onDrain(): void {
+    if (this.#writer.onDrain() && !this.#hasExhaustedTurn()) this.#socket.resume();
   }
 
-  closed(code: number): void {
+  onClose(code: number): void {
     if (this.#state === 'closed') return;
     this.#state = 'closed';
-    this.#acts.abandon();
+    this.#audit.abandon();
     this.caller?.fairShare?.adjustUsage(this.#hub, -this.#inFlightBytes);
     this.caller?.close();
-    this.#stopTimer();
-    this.#hub.ended(this, this.#inFlight.size, this.#inFlightBytes, code);
-    this.#answers.end();
+    this.#stopHandshakeTimer();
+    this.#hub.onConnectionClosed(this, this.#inFlight.size, this.#inFlightBytes, code);
+    this.#writer.dispose();
     this.#inFlight.clear();
   }
 
@@ -145,35 +145,35 @@ export class ClientConnection implements ConnectionEvents, Requester {
   }
 
   get sendCapacity(): SendCapacity {
-    return this.#answers.room;
+    return this.#writer.sendCapacity;
   }
 
   reply(frame: Uint8Array): void {
     if (!this.alive) return;
     const kind = frame[0];
     if (this.#state === 'greeting') {
-      this.#greeted(frame, kind === FRAME.welcome);
+      this.#handleHelloResponse(frame, kind === FRAME.welcome);
       return;
     }
-    if (!this.#acts.onResponse(frame) && this.caller?.isClosed) return;
+    if (!this.#audit.onResponse(frame) && this.caller?.isClosed) return;
     this.caller?.recordBytesSent(frame.length);
-    if (kind === FRAME.leader) this.#leaderTold = true;
+    if (kind === FRAME.leader) this.#leaderSent = true;
     else this.#release(readRequestId(frame));
-    if (frame.length < LARGE_BYTES || this.#front.copies !== true) this.#put(Buffer.from(frame));
+    if (frame.length < LARGE_FRAME_BYTES || this.#socket.copiesOnSend !== true) this.#enqueue(Buffer.from(frame));
     else {
-      this.#put(frame);
+      this.#enqueue(frame);
       this.flush(); // `frame` is valid only during this call
     }
-    if (this.#leaving) this.leave();
-    if (this.caller?.isClosed) this.#dismiss();
+    if (this.#isDraining) this.closeWhenIdle();
+    if (this.caller?.isClosed) this.#closeIfAuditDone();
   }
 
   /**
    * Closes the connection after its credentials were revoked. Responses to pending administrative requests are sent
    * first, because one of those requests may have caused the revocation.
    */
-  #dismiss(): void {
-    if (this.#acts.isEmpty) this.close(CLOSE.policy, 'the token or the rights of this user have changed');
+  #closeIfAuditDone(): void {
+    if (this.#audit.isEmpty) this.close(CLOSE_CODE.policy, 'the token or the rights of this user have changed');
   }
 
   // ---- Called by ConnectionHub
@@ -183,108 +183,108 @@ export class ClientConnection implements ConnectionEvents, Requester {
    * modified.
    */
   push(frame: Uint8Array): void {
-    if (this.#state === 'open') this.#put(frame);
+    if (this.#state === 'open') this.#enqueue(frame);
   }
 
   /** Sends the responses that were queued in this turn. */
   flush(): void {
-    if (this.#state !== 'closed') this.#answers.flush();
+    if (this.#state !== 'closed') this.#writer.flush();
   }
 
   /**
    * Closes the connection as soon as only watches are in flight, so that the client can move to another node without
    * waiting for other connections to drain.
    */
-  leave(): void {
-    this.#leaving = true;
-    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE.goingAway, 'the server is shutting down');
+  closeWhenIdle(): void {
+    this.#isDraining = true;
+    if (this.#inFlight.size === this.#watches.size) this.close(CLOSE_CODE.goingAway, 'the server is shutting down');
   }
 
   close(code: number, reason: string): void {
     if (!this.alive) return;
     this.flush();
-    this.#stopTimer();
-    this.#answers.stopTimer();
+    this.#stopHandshakeTimer();
+    this.#writer.stopTimer();
     if (this.#state !== 'closed') this.#state = 'closing';
-    this.#front.close(code, reason);
+    this.#socket.close(code, reason);
   }
 
   terminate(): void {
-    this.#front.terminate();
+    this.#socket.terminate();
   }
 
   // ---- Handshake
 
-  #greet(header: FrameHeader, bytes: Uint8Array): void {
+  #handleHello(header: FrameHeader, bytes: Uint8Array): void {
     if (this.#state !== 'new' || header.kind !== FRAME.hello) {
       const error = new EraftError(
         'ERAFT_BAD_REQUEST',
         'the first frame must be hello, and no other frame may be sent before the welcome',
       );
-      this.#refuseConnection(error, CLOSE.protocol);
+      this.#closeWithError(error, CLOSE_CODE.protocol);
       return;
     }
-    if (this.#denial !== undefined) {
-      this.#refuseConnection(this.#denial, CLOSE.policy);
+    if (this.#authError !== undefined) {
+      this.#closeWithError(this.#authError, CLOSE_CODE.policy);
       return;
     }
     this.#state = 'greeting';
     this.#hub.handle(bytes, this);
-    this.#tellLeader();
+    this.#sendLeader();
   }
 
-  #greeted(answer: Uint8Array, welcome: boolean): void {
-    if (!welcome) {
-      this.#put(Buffer.from(answer));
-      this.close(CLOSE.policy, 'hello rejected; see the error frame');
+  #handleHelloResponse(response: Uint8Array, isWelcome: boolean): void {
+    if (!isWelcome) {
+      this.#enqueue(Buffer.from(response));
+      this.close(CLOSE_CODE.policy, 'hello rejected; see the error frame');
       return;
     }
-    this.#stopTimer();
+    this.#stopHandshakeTimer();
     this.#state = 'open';
-    this.#put(Buffer.from(answer));
+    this.#enqueue(Buffer.from(response));
   }
 
   /** Announces the leader after the welcome frame, unless the service has already done so. */
-  #tellLeader(): void {
-    if (this.#state === 'open' && !this.#leaderTold) this.#put(this.#hub.leaderFrame());
+  #sendLeader(): void {
+    if (this.#state === 'open' && !this.#leaderSent) this.#enqueue(this.#hub.leaderFrame());
   }
 
-  #handshakeTooLate(): void {
-    const text = `no hello frame received within ${this.#hub.limits.handshakeMs} ms`;
-    this.#refuseConnection(new EraftError('ERAFT_BAD_REQUEST', text), CLOSE.policy);
+  #onHandshakeTimeout(): void {
+    const message = `no hello frame received within ${this.#hub.limits.handshakeMs} ms`;
+    this.#closeWithError(new EraftError('ERAFT_BAD_REQUEST', message), CLOSE_CODE.policy);
   }
 
   // ---- Requests
 
-  #take(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
+  #handleRequest(caller: Caller, header: FrameHeader, bytes: Uint8Array): void {
     const { limits } = this.#hub;
     if (header.kind === FRAME.hello || header.request === 0 || this.#inFlight.has(header.request)) {
-      const why = header.kind === FRAME.hello ? 'duplicate hello frame' : `request number ${header.request} is 0 or already in use`;
-      this.#refuseConnection(new EraftError('ERAFT_BAD_REQUEST', why), CLOSE.protocol);
+      const reason = header.kind === FRAME.hello ? 'duplicate hello frame' : `request number ${header.request} is 0 or already in use`;
+      this.#closeWithError(new EraftError('ERAFT_BAD_REQUEST', reason), CLOSE_CODE.protocol);
       return;
     }
     const isWatch = header.kind === FRAME.watch;
     if (isWatch && this.#watches.size >= limits.watchesMax) {
-      this.#overloaded(header, `this connection has reached its limit of ${limits.watchesMax} watches`);
+      this.#rejectOverloaded(header, `this connection has reached its limit of ${limits.watchesMax} watches`);
       return;
     }
     if (!isWatch && this.#inFlight.size - this.#watches.size >= limits.framesInFlightMax) {
-      this.#overloaded(header, `this connection has reached its limit of ${limits.framesInFlightMax} frames in flight`);
+      this.#rejectOverloaded(header, `this connection has reached its limit of ${limits.framesInFlightMax} frames in flight`);
       return;
     }
     if (this.#inFlightBytes + bytes.length > limits.bytesInFlightMax) {
-      this.#overloaded(header, `this connection would exceed its limit of ${limits.bytesInFlightMax} bytes in flight`);
+      this.#rejectOverloaded(header, `this connection would exceed its limit of ${limits.bytesInFlightMax} bytes in flight`);
       return;
     }
-    const refusal =
+    const rejection =
       caller.authorize(framePermissions, bytes, bytes.length) ??
       (isWatch ? caller.checkWatchLimit(1) : undefined) ??
       this.#hub.admit(bytes.length, Math.max(this.#inFlightBytes, caller.fairShare?.requiredReserve(this.#hub) ?? 0));
-    if (refusal !== undefined) {
-      this.#answerError(header, refusal);
+    if (rejection !== undefined) {
+      this.#rejectRequest(header, rejection);
       return;
     }
-    this.#acts.onRequest(caller, bytes);
+    this.#audit.onRequest(caller, bytes);
     if (isWatch) {
       this.#watches.add(header.request, true);
       caller.setWatchCount(this.#watches.size);
@@ -295,13 +295,13 @@ export class ClientConnection implements ConnectionEvents, Requester {
     this.#hub.handle(bytes, this);
   }
 
-  #overloaded(header: FrameHeader, why: string): void {
-    this.#answerError(header, new EraftError('ERAFT_OVERLOADED', `${why}; wait for responses before sending more`));
+  #rejectOverloaded(header: FrameHeader, reason: string): void {
+    this.#rejectRequest(header, new EraftError('ERAFT_OVERLOADED', `${reason}; wait for responses before sending more`));
   }
 
-  #answerError(header: FrameHeader, error: EraftError): void {
-    this.#hub.refused(error.code);
-    this.#put(encodeError(error, header.group, header.request));
+  #rejectRequest(header: FrameHeader, error: EraftError): void {
+    this.#hub.countRejection(error.code);
+    this.#enqueue(encodeError(error, header.group, header.request));
   }
 
   #release(request: number): void {
@@ -310,23 +310,23 @@ export class ClientConnection implements ConnectionEvents, Requester {
     if (this.#watches.remove(request)) this.caller?.setWatchCount(this.#watches.size);
     this.#inFlightBytes -= bytes;
     this.caller?.fairShare?.adjustUsage(this.#hub, -bytes);
-    this.#hub.answered(bytes);
+    this.#hub.onResponded(bytes);
   }
 
   // ---- Responses
 
-  #put(frame: Uint8Array): void {
-    if (this.#answers.put(frame)) this.#hub.flushLater(this);
+  #enqueue(frame: Uint8Array): void {
+    if (this.#writer.enqueue(frame)) this.#hub.scheduleFlush(this);
   }
 
-  #refuseConnection(error: EraftError, code: number): void {
-    this.#hub.refused(error.code);
-    this.#put(encodeError(error, META_GROUP, 0));
+  #closeWithError(error: EraftError, code: number): void {
+    this.#hub.countRejection(error.code);
+    this.#enqueue(encodeError(error, META_GROUP, 0));
     this.close(code, error.message.slice(0, 120));
   }
 
-  #stopTimer(): void {
-    this.#timer?.cancel();
-    this.#timer = undefined;
+  #stopHandshakeTimer(): void {
+    this.#handshakeTimer?.cancel();
+    this.#handshakeTimer = undefined;
   }
 }

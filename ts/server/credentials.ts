@@ -4,10 +4,10 @@ import type { Credentials } from '../kv/access/access.js';
  * Parses a `Basic` (RFC 7617) or `Bearer` (RFC 6750) Authorization header. Falls back to the client certificate if the
  * header is missing or malformed. Returns undefined if neither is usable.
  */
-export function credentialsOf(authorization: string, certificate?: string): Credentials | undefined {
+export function parseCredentials(authorization: string, certificate?: string): Credentials | undefined {
   const [, scheme, token] = /^(basic|bearer) +(\S+)$/i.exec(authorization) ?? [];
   if (token === undefined) return certificate === undefined ? undefined : { user: '', secret: '', certificate };
   if (scheme?.toLowerCase() === 'bearer') return { user: '', secret: token };
-  const [user = '', ...rest] = Buffer.from(token, 'base64').toString().split(':');
-  return { user, secret: rest.join(':') };
+  const [user = '', ...secretParts] = Buffer.from(token, 'base64').toString().split(':');
+  return { user, secret: secretParts.join(':') };
 }

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
  * The fraction of file descriptors reserved for the WAL, the store, snapshots, peer connections and the rest of the
  * process.
  */
-const RESERVED_SHARE = 0.25;
+const RESERVED_FRACTION = 0.25;
 
 /**
  * Returns `requested`, capped so that client connections use at most three quarters of the process's file descriptors.
@@ -13,14 +13,14 @@ const RESERVED_SHARE = 0.25;
  *
  * @param listenerCount - The number of listeners that share the descriptors equally.
  */
-export function socketsPossible(wanted: number, ports = 1): number {
+export function clampToDescriptorLimit(requested: number, listenerCount = 1): number {
   let limits: string;
   try {
     limits = readFileSync('/proc/self/limits', 'latin1');
   } catch {
-    return wanted;
+    return requested;
   }
   // 'unlimited' does not match
-  const most = Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY);
-  return Math.min(wanted, Math.max(1, Math.floor((most * (1 - RESERVED_SHARE)) / ports)));
+  const openFilesMax = Number(/^Max open files\s+(\d+)/m.exec(limits)?.[1] ?? Number.POSITIVE_INFINITY);
+  return Math.min(requested, Math.max(1, Math.floor((openFilesMax * (1 - RESERVED_FRACTION)) / listenerCount)));
 }

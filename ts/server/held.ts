@@ -1,15 +1,15 @@
 // Accounts for the memory that buffered and unanswered client requests use.
 
 /** The estimated overhead of one frame or request: its object, its list entry and its callback. */
-export const ITEM_BYTES = 256;
+export const ITEM_OVERHEAD_BYTES = 256;
 
 /**
  * One memory limit for the requests of all connections. As in `ResponseMemory`, a connection may use only as much as
  * remains free, so a new connection can still make progress while others are at their limit.
  */
-export class Held {
+export class RequestMemory {
   readonly bytesMax: number;
-  bytes = 0;
+  usedBytes = 0;
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax;
@@ -20,13 +20,13 @@ export class Held {
    *
    * @param connectionBytes - The bytes that the same connection has already reserved.
    */
-  take(bytes: number, before: number): boolean {
-    if (this.bytes + before + bytes > this.bytesMax) return false;
-    this.bytes += bytes;
+  tryReserve(usedBytes: number, connectionBytes: number): boolean {
+    if (this.usedBytes + connectionBytes + usedBytes > this.bytesMax) return false;
+    this.usedBytes += usedBytes;
     return true;
   }
 
-  give(bytes: number): void {
-    this.bytes -= bytes;
+  release(usedBytes: number): void {
+    this.usedBytes -= usedBytes;
   }
 }

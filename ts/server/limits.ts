@@ -57,7 +57,7 @@ export interface ServerLimits {
   readonly drainMs: number;
 }
 
-export const SERVER_LIMITS: ServerLimits = {
+export const DEFAULT_SERVER_LIMITS: ServerLimits = {
   connectionsMax: 4_096,
   socketsMax: 8_192,
   handshakeMs: 5_000,
@@ -84,21 +84,21 @@ export const SERVER_LIMITS: ServerLimits = {
 };
 
 /** @throws EraftError ERAFT_CONFIG if a limit is invalid or conflicts with another one. */
-export function checkServerLimits(limits: ServerLimits): void {
+export function validateServerLimits(limits: ServerLimits): void {
   for (const [name, value] of Object.entries(limits)) {
     assertSetting(Number.isSafeInteger(value) && value > 0, `${name} must be a positive integer, not ${value}`);
   }
-  const frame = LIMITS.clientFrameBytesMax;
-  assertSetting(limits.bytesInFlightMax >= frame, `bytesInFlightMax must be at least ${frame}, the maximum frame size`);
-  assertSetting(limits.bytesInFlightTotalMax >= frame, `bytesInFlightTotalMax must be at least ${frame}, the maximum frame size`);
+  const frameBytesMax = LIMITS.clientFrameBytesMax;
+  assertSetting(limits.bytesInFlightMax >= frameBytesMax, `bytesInFlightMax must be at least ${frameBytesMax}, the maximum frame size`);
+  assertSetting(limits.bytesInFlightTotalMax >= frameBytesMax, `bytesInFlightTotalMax must be at least ${frameBytesMax}, the maximum frame size`);
   assertSetting(
     limits.socketsMax > limits.connectionsMax,
     'socketsMax must exceed connectionsMax, so that sockets remain for HTTP health checks',
   );
-  assertSetting(limits.pausedBytesMax >= frame, `pausedBytesMax must be at least ${frame}, the maximum frame size`);
+  assertSetting(limits.pausedBytesMax >= frameBytesMax, `pausedBytesMax must be at least ${frameBytesMax}, the maximum frame size`);
   assertSetting(
-    limits.bufferedBytesMax >= limits.pauseBytes + frame,
-    `bufferedBytesMax must exceed pauseBytes by at least ${frame}, the maximum frame size, so that a slow client is paused before it is disconnected`,
+    limits.bufferedBytesMax >= limits.pauseBytes + frameBytesMax,
+    `bufferedBytesMax must exceed pauseBytes by at least ${frameBytesMax}, the maximum frame size, so that a slow client is paused before it is disconnected`,
   );
   assertSetting(
     limits.idleSeconds % 4 === 0 && limits.idleSeconds >= 8 && limits.idleSeconds <= 960,

@@ -7,10 +7,10 @@ import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
 import type { RedisCounts } from '../redis/door.js';
-import type { ConnectionCounts } from './connection-hub.js';
-import type { HttpCounts } from './http/api.js';
-import type { MetricsSnapshot, ServedReplica } from './served.js';
-import type { Unread } from './unread.js';
+import type { ConnectionStats } from './connection-hub.js';
+import type { HttpStats } from './http/api.js';
+import type { MetricsSnapshot, ServedNode } from './served.js';
+import type { ResponseMemory } from './unread.js';
 
 interface Sample {
   readonly value: number;
@@ -18,8 +18,8 @@ interface Sample {
   readonly metricName?: string;
 }
 
-type Stats = NonNullable<MetricsSnapshot['storage']>;
-type Kind = 'counter' | 'gauge' | 'histogram';
+type StorageStats = NonNullable<MetricsSnapshot['storage']>;
+type MetricType = 'counter' | 'gauge' | 'histogram';
 
 /**
  * A histogram with non-cumulative counts. `bounds` holds the upper bounds, and `counts` has one more element for the
@@ -36,14 +36,14 @@ interface Buckets {
  * A metric for prom-client's registry that gets its samples from a callback. prom-client's own classes store their
  * values.
  */
-class ReadMetric {
+class CallbackMetric {
   readonly name: string;
   readonly help: string;
-  readonly type: Kind;
+  readonly type: MetricType;
   readonly aggregator = 'sum';
   readonly #read: () => readonly Sample[];
 
-  constructor(name: string, help: string, type: Kind, read: () => readonly Sample[]) {
+  constructor(name: string, help: string, type: MetricType, read: () => readonly Sample[]) {
     this.name = name;
     this.help = help;
     this.type = type;
@@ -57,11 +57,11 @@ class ReadMetric {
 }
 
 export interface MetricsSources {
-  readonly replica: ServedReplica;
-  readonly connections: ConnectionCounts;
-  readonly http: HttpCounts;
+  readonly node: ServedNode;
+  readonly connections: ConnectionStats;
+  readonly http: HttpStats;
   readonly redis: RedisCounts | undefined;
-  readonly unread: Unread;
+  readonly responseMemory: ResponseMemory;
   readonly logger: Logger;
 }
 
@@ -70,7 +70,7 @@ const ROLES = ['leader', 'follower', 'candidate', 'preCandidate', 'blank', 'unkn
  * These series are exported from the start, because Prometheus cannot detect an increase in the first sample of a
  * series.
  */
-const NONE_REJECTED: Partial<Record<ErrorCode, number>> = {
+const INITIAL_REJECTIONS: Partial<Record<ErrorCode, number>> = {
   ERAFT_OVERLOADED: 0,
   ERAFT_UNAVAILABLE: 0,
   ERAFT_DISK_FULL: 0,
@@ -80,24 +80,24 @@ const NONE_REJECTED: Partial<Record<ErrorCode, number>> = {
 export class Metrics {
   readonly #registry = new Registry();
   readonly #sources: MetricsSources;
-  #now: MetricsSnapshot;
+  #snapshot: MetricsSnapshot;
 
   constructor(sources: MetricsSources) {
     this.#sources = sources;
-    this.#now = sources.replica.metrics();
-    this.#registry.setDefaultLabels({ replica: String(sources.replica.service.nodeId) });
+    this.#snapshot = sources.node.metrics();
+    this.#registry.setDefaultLabels({ replica: String(sources.node.service.nodeId) });
     this.#registerRaft();
-    this.#registerWork();
+    this.#registerRequests();
     this.#registerStorage();
     this.#registerServer();
     this.#registerProcess();
-    if (this.#now.tls !== undefined) this.#registerTls();
+    if (this.#snapshot.tls !== undefined) this.#registerTls();
     if (sources.redis !== undefined) this.#registerRedis(sources.redis);
   }
 
   /** Renders all metrics from one snapshot of the node's counters. */
   async read(): Promise<{ type: string; text: string }> {
-    this.#now = this.#sources.replica.metrics();
+    this.#snapshot = this.#sources.node.metrics();
     return { type: this.#registry.contentType, text: await this.#registry.metrics() };
   }
 
@@ -112,139 +112,139 @@ export class Metrics {
   }
 
   #registerRaft(): void {
-    const role = (): Sample[] =>
-      ROLES.map((name) => ({ value: this.#now.role === name ? 1 : 0, labels: { role: name } }));
-    this.#add('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', role);
-    this.#gauge('eraft_term', 'Raft term', (now) => now.term);
-    this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (now) => now.leader);
-    this.#gauge('eraft_commit_index', 'Last log index known to be committed', (now) => now.commitIndex);
-    this.#gauge('eraft_applied_index', 'Last log index applied to the store', (now) => now.appliedIndex);
-    this.#gauge('eraft_last_index', 'Last log index', (now) => now.lastIndex);
-    this.#gauge('eraft_revision', 'Last revision applied', (now) => now.revision);
-    this.#gauge('eraft_shards_held', 'Shards of which this node has a replica', (now) => now.shardsHeld);
-    this.#gauge('eraft_shards_led', 'Shards that this node leads', (now) => now.shardsLed);
+    const roleSamples = (): Sample[] =>
+      ROLES.map((name) => ({ value: this.#snapshot.role === name ? 1 : 0, labels: { roleSamples: name } }));
+    this.#add('eraft_role', '1 for the current role of this node, 0 for the other roles', 'gauge', roleSamples);
+    this.#gauge('eraft_term', 'Raft term', (snapshot) => snapshot.term);
+    this.#gauge('eraft_leader_id', 'Node id of the leader, or 0 if no leader is known', (snapshot) => snapshot.leader);
+    this.#gauge('eraft_commit_index', 'Last log index known to be committed', (snapshot) => snapshot.commitIndex);
+    this.#gauge('eraft_applied_index', 'Last log index applied to the store', (snapshot) => snapshot.appliedIndex);
+    this.#gauge('eraft_last_index', 'Last log index', (snapshot) => snapshot.lastIndex);
+    this.#gauge('eraft_revision', 'Last revision applied', (snapshot) => snapshot.revision);
+    this.#gauge('eraft_shards_held', 'Shards of which this node has a replica', (snapshot) => snapshot.shardsHeld);
+    this.#gauge('eraft_shards_led', 'Shards that this node leads', (snapshot) => snapshot.shardsLed);
     this.#gauge(
       'eraft_shards_behind',
       'Shards whose replica on this node has no leader or has not caught up',
-      (now) => now.shardsBehind,
+      (snapshot) => snapshot.shardsBehind,
     );
     this.#gauge(
       'eraft_shards_leaderless',
       'Shards for which this node has no known leader, if the store has several shards',
-      (now) => now.shardsLeaderless,
+      (snapshot) => snapshot.shardsLeaderless,
     );
-    this.#counter('eraft_leader_changes_total', 'Leader changes in all shards on this node', (now) => now.leaderChanges);
-    const peers = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
-      this.#now.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
+    this.#counter('eraft_leader_changes_total', 'Leader changes in all shards on this node', (snapshot) => snapshot.leaderChanges);
+    const perPeer = (read: (peer: MetricsSnapshot['peers'][number]) => number) => (): Sample[] =>
+      this.#snapshot.peers.map((peer) => ({ value: read(peer), labels: { peer: peer.id } }));
     this.#add(
       'eraft_peer_connected',
       '1 while the peer is connected',
       'gauge',
-      peers((p) => (p.connected ? 1 : 0)),
+      perPeer((peer) => (peer.connected ? 1 : 0)),
     );
     this.#add(
       'eraft_peer_sent_bytes_total',
       'Bytes sent to the peer',
       'counter',
-      peers((p) => p.sentBytes),
+      perPeer((peer) => peer.sentBytes),
     );
     this.#add(
       'eraft_peer_received_bytes_total',
       'Bytes received from the peer',
       'counter',
-      peers((p) => p.receivedBytes),
+      perPeer((peer) => peer.receivedBytes),
     );
-    const dropped = 'Messages to the peer that were dropped because it was disconnected or its queue was full';
+    const droppedHelp = 'Messages to the peer that were dropped because it was disconnected or its queue was full';
     this.#add(
       'eraft_peer_dropped_messages_total',
-      dropped,
+      droppedHelp,
       'counter',
-      peers((p) => p.droppedMessages),
+      perPeer((peer) => peer.droppedMessages),
     );
     this.#add(
       'eraft_peer_malformed_frames_total',
       'Malformed frames from the peer',
       'counter',
-      peers((p) => p.invalidFrames),
+      perPeer((peer) => peer.invalidFrames),
     );
   }
 
-  #registerWork(): void {
-    this.#counter('eraft_proposals_total', 'Log entries proposed', (now) => now.proposals);
-    this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (now) => now.proposedBatches);
-    this.#counter('eraft_proposed_commands_total', 'Commands proposed', (now) => now.proposedCommands);
-    this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (now) => now.proposedBytes);
-    this.#counter('eraft_committed_records_total', 'Log entries committed', (now) => now.committedEntries);
-    this.#counter('eraft_applied_records_total', 'Log entries applied', (now) => now.appliedEntries);
-    this.#counter('eraft_read_batches_total', 'Read batches', (now) => now.reads);
-    this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (now) => now.readKeys);
-    this.#counter('eraft_read_rounds_total', 'ReadIndex rounds that confirmed linearizable reads', (now) => now.readRounds);
-    this.#counter('eraft_scan_pages_total', 'Scan pages', (now) => now.scans);
-    this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (now) => now.forwarded);
-    this.#counter('eraft_forwards_received_total', 'Frames that other nodes forwarded to this node', (now) => now.forwardsReceived);
-    this.#gauge('eraft_proposals_in_flight', 'Proposed batches awaiting a response', (now) => now.proposalsInFlight);
-    this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (now) => now.readsWaiting);
-    this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (now) => now.watchers);
+  #registerRequests(): void {
+    this.#counter('eraft_proposals_total', 'Log entries proposed', (snapshot) => snapshot.proposals);
+    this.#counter('eraft_proposed_batches_total', 'Client batches proposed', (snapshot) => snapshot.proposedBatches);
+    this.#counter('eraft_proposed_commands_total', 'Commands proposed', (snapshot) => snapshot.proposedCommands);
+    this.#counter('eraft_proposed_bytes_total', 'Bytes of proposed log entries', (snapshot) => snapshot.proposedBytes);
+    this.#counter('eraft_committed_records_total', 'Log entries committed', (snapshot) => snapshot.committedEntries);
+    this.#counter('eraft_applied_records_total', 'Log entries applied', (snapshot) => snapshot.appliedEntries);
+    this.#counter('eraft_read_batches_total', 'Read batches', (snapshot) => snapshot.reads);
+    this.#counter('eraft_read_keys_total', 'Keys read, excluding scans', (snapshot) => snapshot.readKeys);
+    this.#counter('eraft_read_rounds_total', 'ReadIndex rounds that confirmed linearizable reads', (snapshot) => snapshot.readRounds);
+    this.#counter('eraft_scan_pages_total', 'Scan pages', (snapshot) => snapshot.scans);
+    this.#counter('eraft_forwards_sent_total', 'Frames forwarded to the leader', (snapshot) => snapshot.forwarded);
+    this.#counter('eraft_forwards_received_total', 'Frames that other nodes forwarded to this node', (snapshot) => snapshot.forwardsReceived);
+    this.#gauge('eraft_proposals_in_flight', 'Proposed batches awaiting a response', (snapshot) => snapshot.proposalsInFlight);
+    this.#gauge('eraft_reads_waiting', 'Read batches awaiting a response', (snapshot) => snapshot.readsWaiting);
+    this.#gauge('eraft_watchers', 'Watches and lock requests waiting for a change', (snapshot) => snapshot.watchers);
     this.#gauge(
       'eraft_frames_waiting_for_leader',
       'Frames waiting for a leader',
-      (now) => now.framesWaitingForLeader,
+      (snapshot) => snapshot.framesWaitingForLeader,
     );
-    this.#gauge('eraft_forwards_pending', 'Forwarded frames awaiting a response', (now) => now.forwardsPending);
+    this.#gauge('eraft_forwards_pending', 'Forwarded frames awaiting a response', (snapshot) => snapshot.forwardsPending);
     this.#histogram(
       'eraft_commit_duration_seconds',
       'Write latency from proposal to response',
-      (now) => now.commitSeconds,
+      (snapshot) => snapshot.commitSeconds,
     );
-    this.#histogram('eraft_batch_commands', 'Commands per log entry', (now) => now.batchCommands);
+    this.#histogram('eraft_batch_commands', 'Commands per log entry', (snapshot) => snapshot.batchCommands);
     this.#add('eraft_rejected_requests_total', 'Rejected requests, by error code', 'counter', () =>
-      this.#rejected(),
+      this.#rejectionSamples(),
     );
   }
 
   #registerStorage(): void {
-    this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (now) => now.logBytes);
-    this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (now) => now.storeBytes);
-    this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (now) => now.snapshotBytes);
-    this.#gauge('eraft_snapshot_index', 'Last log index in the last snapshot, or 0', (now) => now.snapshotIndex);
-    this.#gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', (now) => now.snapshotStreams);
-    this.#gauge('eraft_snapshot_installing', '1 while a snapshot is being installed', (now) => now.snapshotInstalling);
-    this.#counter('eraft_snapshots_made_total', 'Snapshots created', (now) => now.snapshotsMade);
-    this.#counter('eraft_snapshots_sent_total', 'Snapshots sent to and accepted by followers', (now) => now.snapshotsSent);
-    this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (now) => now.snapshotsInstalled);
-    this.#counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', (now) => now.snapshotSentBytes);
+    this.#gauge('eraft_log_bytes', 'Bytes of the log on disk', (snapshot) => snapshot.logBytes);
+    this.#gauge('eraft_store_bytes', 'Bytes of the store on disk', (snapshot) => snapshot.storeBytes);
+    this.#gauge('eraft_snapshot_bytes', 'Bytes of the last complete snapshot', (snapshot) => snapshot.snapshotBytes);
+    this.#gauge('eraft_snapshot_index', 'Last log index in the last snapshot, or 0', (snapshot) => snapshot.snapshotIndex);
+    this.#gauge('eraft_snapshot_streams', 'Snapshots being sent to followers', (snapshot) => snapshot.snapshotStreams);
+    this.#gauge('eraft_snapshot_installing', '1 while a snapshot is being installed', (snapshot) => snapshot.snapshotInstalling);
+    this.#counter('eraft_snapshots_made_total', 'Snapshots created', (snapshot) => snapshot.snapshotsMade);
+    this.#counter('eraft_snapshots_sent_total', 'Snapshots sent to and accepted by followers', (snapshot) => snapshot.snapshotsSent);
+    this.#counter('eraft_snapshots_installed_total', 'Snapshots installed', (snapshot) => snapshot.snapshotsInstalled);
+    this.#counter('eraft_snapshot_sent_bytes_total', 'Bytes of snapshots sent', (snapshot) => snapshot.snapshotSentBytes);
     this.#counter(
       'eraft_snapshot_received_bytes_total',
       'Bytes of snapshots received',
-      (now) => now.snapshotReceivedBytes,
+      (snapshot) => snapshot.snapshotReceivedBytes,
     );
-    this.#gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', (now) => now.queuedBytes);
+    this.#gauge('eraft_log_queued_bytes', 'Log bytes that are not yet durable', (snapshot) => snapshot.queuedBytes);
     this.#gauge(
       'eraft_log_damaged',
       '1 while a corrupted log prevents this node from voting',
-      (now) => now.logDamaged,
+      (snapshot) => snapshot.logDamaged,
     );
-    this.#gauge('eraft_disk_size_bytes', 'Size of the file system that holds the data directory', (now) => now.disk?.bytes);
-    this.#gauge('eraft_disk_available_bytes', 'Free space on the file system that holds the data directory', (now) => now.disk?.freeBytes);
-    this.#gauge('eraft_disk_full', '1 while writes are rejected because the disk is full', (now) => now.diskFull);
-    const pending = 'Time that the current WAL sync has been running, or 0 if none is in progress';
-    this.#gauge('eraft_log_sync_pending_seconds', pending, (now) => now.syncPendingSeconds);
-    this.#histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', (now) =>
-      syncSeconds(now.storage),
+    this.#gauge('eraft_disk_size_bytes', 'Size of the file system that holds the data directory', (snapshot) => snapshot.disk?.bytes);
+    this.#gauge('eraft_disk_available_bytes', 'Free space on the file system that holds the data directory', (snapshot) => snapshot.disk?.freeBytes);
+    this.#gauge('eraft_disk_full', '1 while writes are rejected because the disk is full', (snapshot) => snapshot.diskFull);
+    const syncPendingHelp = 'Time that the current WAL sync has been running, or 0 if none is in progress';
+    this.#gauge('eraft_log_sync_pending_seconds', syncPendingHelp, (snapshot) => snapshot.syncPendingSeconds);
+    this.#histogram('eraft_log_sync_duration_seconds', 'Duration of WAL syncs', (snapshot) =>
+      syncDurationBuckets(snapshot.storage),
     );
-    const part = (name: string, help: string, read: (stats: Stats) => number): void =>
+    const storageGauge = (name: string, help: string, read: (stats: StorageStats) => number): void =>
       this.#gauge(name, help, ({ storage }) => storage && read(storage));
-    part('eraft_log_segments', 'WAL segment files', (stats) => stats.logSegments);
-    part(
+    storageGauge('eraft_log_segments', 'WAL segment files', (stats) => stats.logSegments);
+    storageGauge(
       'eraft_store_memtable_bytes',
       'Memory used by RocksDB memtables',
       (stats) => stats.storeMemtableBytes,
     );
-    part('eraft_store_cache_bytes', 'Memory used by the RocksDB block cache', (stats) => stats.storeCacheBytes);
-    part('eraft_store_keys_estimate', 'Estimated number of keys', (stats) => stats.storeKeysEstimate);
-    part('eraft_store_compaction_pending_bytes', 'Bytes awaiting RocksDB compaction', (stats) => stats.storeCompactionPendingBytes);
-    part('eraft_store_stalled', '1 during a RocksDB write stall', (stats) => (stats.storeStalled ? 1 : 0));
-    part('eraft_store_views', 'Open read snapshots of scans', (stats) => stats.storeViews);
+    storageGauge('eraft_store_cache_bytes', 'Memory used by the RocksDB block cache', (stats) => stats.storeCacheBytes);
+    storageGauge('eraft_store_keys_estimate', 'Estimated number of keys', (stats) => stats.storeKeysEstimate);
+    storageGauge('eraft_store_compaction_pending_bytes', 'Bytes awaiting RocksDB compaction', (stats) => stats.storeCompactionPendingBytes);
+    storageGauge('eraft_store_stalled', '1 during a RocksDB write stall', (stats) => (stats.storeStalled ? 1 : 0));
+    storageGauge('eraft_store_views', 'Open read snapshots of scans', (stats) => stats.storeViews);
   }
 
   #registerRedis(redis: RedisCounts): void {
@@ -259,21 +259,21 @@ export class Metrics {
 
   #registerServer(): void {
     const { connections: ws, http } = this.#sources;
-    this.#gauge('eraft_connections', 'Open WebSocket connections', () => ws.connectionsNow);
+    this.#gauge('eraft_connections', 'Open WebSocket connections', () => ws.openConnections);
     this.#counter('eraft_connections_opened_total', 'WebSocket connections opened', () => ws.opened);
-    const slow = 'Connections closed because the client did not read its responses';
-    this.#counter('eraft_connections_closed_slow_total', slow, () => ws.closedSlow);
+    const closedSlowHelp = 'Connections closed because the client did not read its responses';
+    this.#counter('eraft_connections_closed_slow_total', closedSlowHelp, () => ws.closedSlow);
     this.#counter('eraft_connections_paused_total', 'Times that a connection was paused because the client read too slowly', () => ws.paused);
     this.#counter('eraft_client_frames_total', 'Frames received from clients', () => ws.frames);
-    this.#gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', () => ws.framesInFlightNow);
-    this.#gauge('eraft_client_in_flight_bytes', 'Bytes of client frames awaiting a response', () => ws.bytesInFlightNow);
+    this.#gauge('eraft_client_frames_in_flight', 'Client frames awaiting a response', () => ws.framesInFlight);
+    this.#gauge('eraft_client_in_flight_bytes', 'Bytes of client frames awaiting a response', () => ws.bytesInFlight);
     this.#gauge(
       'eraft_client_unread_bytes',
       'Bytes of WebSocket and HTTP responses that clients have not yet read',
-      () => this.#sources.unread.bytes,
+      () => this.#sources.responseMemory.usedBytes,
     );
     this.#counter('eraft_http_requests_total', 'HTTP requests', () => http.requests);
-    this.#gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', () => http.inFlightNow);
+    this.#gauge('eraft_http_requests_in_flight', 'HTTP requests awaiting a response', () => http.inFlight);
     this.#counter(
       'eraft_log_lines_dropped_total',
       'Log lines dropped because standard error did not accept them',
@@ -298,18 +298,18 @@ export class Metrics {
     this.#counter(
       'eraft_event_loop_polling_seconds_total',
       'Part of the busy time that the event loop spent busy polling (see pollMicros)',
-      (now) => now.busyPollSeconds,
+      (snapshot) => snapshot.busyPollSeconds,
     );
     this.#gauge('process_start_time_seconds', 'Start time of the process, in seconds since the Unix epoch', () => performance.timeOrigin / 1e3);
     this.#gauge('process_resident_memory_bytes', 'Resident memory of the process', () => process.memoryUsage.rss());
     const cpu = (): number => (process.cpuUsage().user + process.cpuUsage().system) / 1e6;
     this.#counter('process_cpu_seconds_total', 'CPU time of the process', cpu);
-    this.#gauge('process_open_fds', 'Open file descriptors', (now) => now.files?.open);
-    this.#gauge('process_max_fds', 'Maximum number of open file descriptors', (now) => now.files?.max);
+    this.#gauge('process_open_fds', 'Open file descriptors', (snapshot) => snapshot.files?.open);
+    this.#gauge('process_max_fds', 'Maximum number of open file descriptors', (snapshot) => snapshot.files?.max);
   }
 
-  #rejected(): Sample[] {
-    const sum = new Map<string, number>(Object.entries({ ...NONE_REJECTED, ...this.#now.rejected }));
+  #rejectionSamples(): Sample[] {
+    const sum = new Map<string, number>(Object.entries({ ...INITIAL_REJECTIONS, ...this.#snapshot.rejected }));
     for (const [code, count] of this.#sources.connections.rejected) sum.set(code, (sum.get(code) ?? 0) + count);
     const { rejected } = this.#sources.http;
     if (rejected > 0) sum.set('ERAFT_OVERLOADED', (sum.get('ERAFT_OVERLOADED') ?? 0) + rejected);
@@ -317,28 +317,28 @@ export class Metrics {
   }
 
   /** Registers a gauge, which has no sample while `read` returns undefined. */
-  #gauge(name: string, help: string, read: (now: MetricsSnapshot) => number | undefined): void {
+  #gauge(name: string, help: string, read: (snapshot: MetricsSnapshot) => number | undefined): void {
     this.#add(name, help, 'gauge', () => {
-      const value = read(this.#now);
+      const value = read(this.#snapshot);
       return value === undefined ? [] : [{ value, labels: {} }];
     });
   }
 
-  #counter(name: string, help: string, read: (now: MetricsSnapshot) => number): void {
-    this.#add(name, help, 'counter', () => [{ value: read(this.#now), labels: {} }]);
+  #counter(name: string, help: string, read: (snapshot: MetricsSnapshot) => number): void {
+    this.#add(name, help, 'counter', () => [{ value: read(this.#snapshot), labels: {} }]);
   }
 
-  #histogram(name: string, help: string, read: (now: MetricsSnapshot) => Buckets | undefined): void {
-    this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#now)));
+  #histogram(name: string, help: string, read: (snapshot: MetricsSnapshot) => Buckets | undefined): void {
+    this.#add(name, help, 'histogram', () => histogramSamples(name, read(this.#snapshot)));
   }
 
-  #add(name: string, help: string, type: Kind, read: () => readonly Sample[]): void {
+  #add(name: string, help: string, type: MetricType, read: () => readonly Sample[]): void {
     // The cast is safe, because `get()` is the only method of `Metric` that the registry calls.
-    this.#registry.registerMetric(new ReadMetric(name, help, type, read) as unknown as Metric);
+    this.#registry.registerMetric(new CallbackMetric(name, help, type, read) as unknown as Metric);
   }
 }
 
-function syncSeconds(stats: Stats | undefined): Buckets | undefined {
+function syncDurationBuckets(stats: StorageStats | undefined): Buckets | undefined {
   if (stats === undefined) return undefined;
   const bounds = stats.syncBucketMicros.map((micros: number) => micros / 1e6);
   return { bounds, counts: stats.syncBuckets, sum: stats.syncMicros / 1e6, count: stats.syncCount };
@@ -348,10 +348,10 @@ function syncSeconds(stats: Stats | undefined): Buckets | undefined {
 function histogramSamples(name: string, buckets: Buckets | undefined): Sample[] {
   if (buckets === undefined) return [];
   const samples: Sample[] = [];
-  let below = 0;
+  let cumulative = 0;
   for (let i = 0; i < buckets.bounds.length; i += 1) {
-    below += buckets.counts[i] ?? 0;
-    samples.push({ metricName: `${name}_bucket`, value: below, labels: { le: buckets.bounds[i] ?? 0 } });
+    cumulative += buckets.counts[i] ?? 0;
+    samples.push({ metricName: `${name}_bucket`, value: cumulative, labels: { le: buckets.bounds[i] ?? 0 } });
   }
   samples.push({ metricName: `${name}_bucket`, value: buckets.count, labels: { le: '+Inf' } });
   samples.push({ metricName: `${name}_sum`, value: buckets.sum, labels: {} });

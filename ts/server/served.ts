@@ -6,7 +6,7 @@ import type { Requester } from '../kv/requester.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
 
-export interface ServedLeader {
+export interface LeaderInfo {
   /** The leader's node id, or zero if no leader is known. */
   readonly id: number;
   /** The leader's client address, or an empty string if it is unknown. */
@@ -31,7 +31,7 @@ export interface ServedService {
   readonly access: AccessControl;
   readonly clusterId: string;
   readonly nodeId: number;
-  readonly leader: ServedLeader;
+  readonly leader: LeaderInfo;
   /** True if the leader of the meta group or of any other shard is reachable. */
   readonly canReachLeader: boolean;
   readonly shardCount: number;
@@ -39,10 +39,10 @@ export interface ServedService {
   readonly endpoints: string;
   /** Returns true if the store has several shards and the shard of `key` has no leader. */
   isShardLeaderless(key: Bytes): boolean;
-  handle(frame: Uint8Array, from: Requester): void;
+  handle(frame: Uint8Array, requester: Requester): void;
   /** Retries responses that were waiting for send capacity. */
   resumeReads(): void;
-  onLeaderChange(listener: (leader: ServedLeader, endpoints: string) => void): () => void;
+  onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
   status(): NodeStatus;
   /** Adds the fields that `fields` returns to the node's status. It replaces any previously registered function. */
   setExtraStatusFields(fields: () => object): void;
@@ -56,11 +56,11 @@ export interface ServedService {
    *
    * @param shouldWait - Polled while a shard has no leader. The backup fails once it returns false.
    */
-  backup(goOn: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
+  backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
 }
 
 /** The part of KvNode that the server uses. */
-export interface ServedReplica {
+export interface ServedNode {
   readonly service: ServedService;
   metrics(): MetricsSnapshot;
 }

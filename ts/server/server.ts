@@ -19,25 +19,25 @@ import type { RedisAddresses, RedisDoor } from '../redis/door.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import { ConnectionHub } from './connection-hub.js';
-import { socketsPossible } from './descriptors.js';
-import { cannotListen } from './fronts/errors.js';
-import type { Front, FrontHandlers, FrontOptions } from './fronts/front.js';
-import { type FrontChoice, openFront } from './fronts/fronts.js';
-import type { Held } from './held.js';
+import { clampToDescriptorLimit } from './descriptors.js';
+import { listenError } from './fronts/errors.js';
+import type { HttpBackend, BackendHandlers, BackendOptions } from './fronts/front.js';
+import { type BackendChoice, openBackend } from './fronts/fronts.js';
+import type { RequestMemory } from './held.js';
 import { HttpApi } from './http/api.js';
 import { IdempotentWriter } from './http/idempotent-writer.js';
 import { keyValueWriter } from './http/writes.js';
-import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from './limits.js';
+import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
 import { Metrics } from './metrics.js';
-import type { ServedReplica } from './served.js';
+import type { ServedNode } from './served.js';
 import { TrendRecorder } from './trend-recorder.js';
 
-export type { FrontChoice } from './fronts/fronts.js';
-export { SERVER_LIMITS, type ServerLimits } from './limits.js';
-export type { ServedReplica } from './served.js';
+export type { BackendChoice } from './fronts/fronts.js';
+export { DEFAULT_SERVER_LIMITS, type ServerLimits } from './limits.js';
+export type { ServedNode } from './served.js';
 
 /** Longer than clients take to move to a new leader (see ts/client/network/cluster-link.ts). */
-const CLIENTS_LEAVE_MS = 300;
+const CLIENT_MIGRATION_MS = 300;
 
 export interface ServerOptions {
   /** Default: 127.0.0.1, so that exposing the server to the network is an explicit choice. */
@@ -45,7 +45,7 @@ export interface ServerOptions {
   /** Default: 0, which lets the system choose a port. See `Server.port`. */
   readonly port?: number;
   /** The HTTP backend. Default: `auto`. */
-  readonly server?: FrontChoice;
+  readonly server?: BackendChoice;
   /** If set, the server also listens for Redis clients. */
   readonly redis?: RedisAddresses | undefined;
   /** Applies to both the main port and the Redis port. */
@@ -57,7 +57,7 @@ export interface ServerOptions {
 /** The client-facing listeners of one node. Call `listen`, then `serve` once the node is open, and finally `close`. */
 export class Server implements AsyncDisposable {
   readonly host: string;
-  readonly #front: Front;
+  readonly #backend: HttpBackend;
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
@@ -66,9 +66,9 @@ export class Server implements AsyncDisposable {
   #trend: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
 
-  private constructor(host: string, front: Front, hub: ConnectionHub, http: HttpApi, logger: Logger) {
+  private constructor(host: string, backend: HttpBackend, hub: ConnectionHub, http: HttpApi, logger: Logger) {
     this.host = host;
-    this.#front = front;
+    this.#backend = backend;
     this.#hub = hub;
     this.#http = http;
     this.#logger = logger;
@@ -82,31 +82,31 @@ export class Server implements AsyncDisposable {
    *   load.
    */
   static async listen(options: ServerOptions = {}): Promise<Server> {
-    const limits: ServerLimits = { ...SERVER_LIMITS, ...options.limits };
-    checkServerLimits(limits);
+    const limits: ServerLimits = { ...DEFAULT_SERVER_LIMITS, ...options.limits };
+    validateServerLimits(limits);
     const { host = '127.0.0.1', port = 0, server = 'auto', logger = SILENT_LOGGER } = options;
     const hub = new ConnectionHub(limits, logger);
-    const http = new HttpApi(limits, hub.unread, logger, isLoopback(host));
-    const socketsMax = socketsPossible(limits.socketsMax, options.redis === undefined ? 1 : 2);
-    const front = await openFront(
+    const http = new HttpApi(limits, hub.responseMemory, logger, isLoopback(host));
+    const socketsMax = clampToDescriptorLimit(limits.socketsMax, options.redis === undefined ? 1 : 2);
+    const backend = await openBackend(
       server,
-      { ...frontOptions(host, port, { ...limits, socketsMax }, hub.held), tls: options.tls },
-      handlersOf(hub, http),
+      { ...backendOptions(host, port, { ...limits, socketsMax }, hub.requestMemory), tls: options.tls },
+      backendHandlers(hub, http),
       logger,
     );
-    logger.debug('listening for clients', { host, port: front.port, server: front.kind });
-    const opened = new Server(host, front, hub, http, logger);
+    logger.debug('listening for clients', { host, port: backend.port, server: backend.kind });
+    const instance = new Server(host, backend, hub, http, logger);
     try {
-      opened.#redis = options.redis && (await openRedis(options.redis, limits, logger, options.tls));
-      return opened;
+      instance.#redis = options.redis && (await openRedis(options.redis, limits, logger, options.tls));
+      return instance;
     } catch (error) {
-      await opened.close();
+      await instance.close();
       throw error;
     }
   }
 
   get port(): number {
-    return this.#front.port;
+    return this.#backend.port;
   }
 
   /** The listening address as host:port. */
@@ -120,23 +120,23 @@ export class Server implements AsyncDisposable {
   }
 
   /** Starts passing requests to `node`. May be called only once. Close the server before closing the node. */
-  serve(replica: ServedReplica): void {
+  serve(node: ServedNode): void {
     if (this.#kv !== undefined) throw new EraftError('ERAFT_CONFIG', 'this server is already serving a node');
-    const { service } = replica;
-    const { unread } = this.#hub;
-    const kv = new KeyValueClient({ transport: new LocalTransport(service, () => unread.roomFor(0)) });
+    const { service } = node;
+    const { responseMemory } = this.#hub;
+    const kv = new KeyValueClient({ transport: new LocalTransport(service, () => responseMemory.sendCapacityFor(0)) });
     const metrics = new Metrics({
-      replica,
-      connections: this.#hub.counts,
-      http: this.#http.counts,
+      node,
+      connections: this.#hub.stats,
+      http: this.#http.stats,
       redis: this.#redis?.counts,
-      unread,
+      responseMemory,
       logger: this.#logger,
     });
     const trend = new TrendRecorder(service, systemClock({ keepAlive: false }), this.#logger);
     this.#trend = trend;
     this.#kv = kv;
-    this.#http.serve({
+    this.#http.attach({
       service,
       kv,
       cluster: kv.cluster,
@@ -147,14 +147,14 @@ export class Server implements AsyncDisposable {
       trend: () => trend.points,
       metrics: () => metrics.read(),
     });
-    this.#hub.serve(service);
+    this.#hub.attach(service);
     this.#redis?.serve(service);
-    unread.onRead = () => service.resumeReads();
+    responseMemory.onRead = () => service.resumeReads();
   }
 
   /** Resolves when the last WebSocket client has disconnected, or after `timeoutMs`. */
-  deserted(ms: number): Promise<void> {
-    return this.#hub.deserted(ms);
+  waitUntilNoClients(timeoutMs: number): Promise<void> {
+    return this.#hub.waitUntilEmpty(timeoutMs);
   }
 
   /**
@@ -162,8 +162,8 @@ export class Server implements AsyncDisposable {
    * get time to move to the new leader one by one. Disconnecting them all at once would delay the new leader's first
    * writes.
    */
-  async leave(replica: { transferLeadership(): Promise<boolean> }): Promise<void> {
-    if (await replica.transferLeadership()) await this.deserted(CLIENTS_LEAVE_MS);
+  async transferAndClose(node: { transferLeadership(): Promise<boolean> }): Promise<void> {
+    if (await node.transferLeadership()) await this.waitUntilNoClients(CLIENT_MIGRATION_MS);
     await this.close();
   }
 
@@ -179,10 +179,10 @@ export class Server implements AsyncDisposable {
 
   async #close(): Promise<void> {
     this.#trend?.stop();
-    this.#front.stopListening();
+    this.#backend.stopListening();
     await Promise.all([this.#hub.close(), this.#http.close(), this.#redis?.close()]);
     await this.#kv?.close();
-    await this.#front.close();
+    await this.#backend.close();
   }
 }
 
@@ -193,8 +193,8 @@ async function openRedis(
   tls?: TlsContext,
 ): Promise<RedisDoor> {
   const { RedisDoor } = await import('../redis/door.js');
-  const connectionsMax = socketsPossible(limits.redisConnectionsMax, 2);
-  const door = new RedisDoor({
+  const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, 2);
+  const redisServer = new RedisDoor({
     ...addresses,
     tls,
     connectionsMax,
@@ -203,19 +203,19 @@ async function openRedis(
     handshakeMs: limits.handshakeMs,
     logger,
   });
-  await door.listen().catch((cause) => {
-    throw cannotListen(addresses.listen.host, addresses.listen.port, cause);
+  await redisServer.listen().catch((cause) => {
+    throw listenError(addresses.listen.host, addresses.listen.port, cause);
   });
-  return door;
+  return redisServer;
 }
 
-function frontOptions(host: string, port: number, limits: ServerLimits, held: Held): FrontOptions {
+function backendOptions(host: string, port: number, limits: ServerLimits, requestMemory: RequestMemory): BackendOptions {
   const { bufferedBytesMax, pausedBytesMax, idleSeconds, httpIdleMs, httpRequestMs } = limits;
   const frameBytesMax = LIMITS.clientFrameBytesMax;
   return {
     host,
     port,
-    socketPath: SOCKET_PATH,
+    webSocketPath: SOCKET_PATH,
     frameBytesMax,
     bufferedBytesMax,
     pausedBytesMax,
@@ -223,17 +223,17 @@ function frontOptions(host: string, port: number, limits: ServerLimits, held: He
     httpIdleMs,
     httpRequestMs,
     socketsMax: limits.socketsMax,
-    held,
+    requestMemory,
   };
 }
 
-function handlersOf(hub: ConnectionHub, http: HttpApi): FrontHandlers {
+function backendHandlers(hub: ConnectionHub, http: HttpApi): BackendHandlers {
   return {
-    request: (request, response) => http.request(request, response),
-    refusal: (request) => {
-      const reason = http.forbidden(request);
-      return reason === undefined ? hub.refusal(request) : { status: 403, body: `${reason}\n` };
+    onRequest: (request, response) => http.handleRequest(request, response),
+    checkUpgrade: (request) => {
+      const reason = http.checkOrigin(request);
+      return reason === undefined ? hub.checkUpgrade(request) : { status: 403, body: `${reason}\n` };
     },
-    open: (connection) => hub.open(connection),
+    onOpen: (connection) => hub.open(connection),
   };
 }

@@ -11,7 +11,7 @@ export class TrendRecorder {
   readonly #service: ServedService;
   readonly #clock: Clock;
   readonly #logger: Logger;
-  #before: readonly NodeStatus[] = [];
+  #previousStatuses: readonly NodeStatus[] = [];
   #timer: Timer | undefined;
 
   constructor(service: ServedService, clock: Clock, logger: Logger) {
@@ -31,10 +31,10 @@ export class TrendRecorder {
   }
 
   async #record(): Promise<void> {
-    const replicas = await this.#service.nodeStatuses();
-    const before = this.#before;
-    this.#before = replicas;
-    const own = replicas.find(({ id }) => id === this.#service.nodeId)?.vitals;
-    if (own !== undefined) this.points = appendTrendPoints(this.points, [computeTrendPoint(own.timeMs, before, replicas)]);
+    const statuses = await this.#service.nodeStatuses();
+    const previous = this.#previousStatuses;
+    this.#previousStatuses = statuses;
+    const ownVitals = statuses.find(({ id }) => id === this.#service.nodeId)?.vitals;
+    if (ownVitals !== undefined) this.points = appendTrendPoints(this.points, [computeTrendPoint(ownVitals.timeMs, previous, statuses)]);
   }
 }

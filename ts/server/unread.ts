@@ -7,13 +7,13 @@ import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../base/room.js';
 /**
  * While the memory is exhausted, clients that have read nothing for this long are disconnected, longest-stalled first.
  */
-const PATIENCE_MS = 1_000;
+const EVICTION_DELAY_MS = 1_000;
 
-interface Holder {
+interface ReaderState {
   bytes: number;
   /** The time at which the client last read data. */
-  movedAt: number;
-  readonly cutOff: () => void;
+  lastReadAt: number;
+  readonly disconnect: () => void;
 }
 
 /**
@@ -21,15 +21,15 @@ interface Holder {
  * few slow readers get a large share and many get small ones (Choudhury and Hahne 1998, *Dynamic queue length
  * thresholds*).
  */
-export class Unread {
+export class ResponseMemory {
   readonly bytesMax: number;
-  bytes = 0;
+  usedBytes = 0;
   /** Called whenever a client has read data. */
   onRead: () => void = () => undefined;
   /** Ordered by `lastReadAt`, oldest first. */
-  readonly #holders = new Map<object, Holder>();
+  readonly #readers = new Map<object, ReaderState>();
   readonly #clock: Clock;
-  #pressed = false;
+  #isEvictionScheduled = false;
 
   constructor(bytesMax: number, clock: Clock) {
     this.bytesMax = bytesMax;
@@ -41,51 +41,51 @@ export class Unread {
    * everything still gets small responses when the memory is exhausted, so that it need not wait for stalled clients to
    * be disconnected. This exception uses at most another `bytesMax`.
    */
-  roomFor(bytes: number): SendCapacity {
-    if (bytes < this.bytesMax - this.bytes) return 'any';
-    const isFew = this.#holders.size < this.bytesMax / (2 * SMALL_RESPONSE_BYTES);
-    return isFew && bytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
+  sendCapacityFor(unreadBytes: number): SendCapacity {
+    if (unreadBytes < this.bytesMax - this.usedBytes) return 'any';
+    const hasFewReaders = this.#readers.size < this.bytesMax / (2 * SMALL_RESPONSE_BYTES);
+    return hasFewReaders && unreadBytes < SMALL_RESPONSE_BYTES ? 'small' : 'none';
   }
 
   /**
    * Records that `reader` now has `unreadBytes` outstanding. `disconnect` evicts it, and is not called once the count
    * is zero.
    */
-  set(reader: object, bytes: number, cutOff: () => void): void {
-    const holder = this.#holders.get(reader);
-    const before = holder?.bytes ?? 0;
-    if (bytes === before) return;
-    this.bytes += bytes - before;
-    if (bytes === 0) this.#holders.delete(reader);
-    else if (holder === undefined) this.#holders.set(reader, { bytes, movedAt: this.#clock.now(), cutOff });
+  set(reader: object, unreadBytes: number, disconnect: () => void): void {
+    const state = this.#readers.get(reader);
+    const previousBytes = state?.bytes ?? 0;
+    if (unreadBytes === previousBytes) return;
+    this.usedBytes += unreadBytes - previousBytes;
+    if (unreadBytes === 0) this.#readers.delete(reader);
+    else if (state === undefined) this.#readers.set(reader, { bytes: unreadBytes, lastReadAt: this.#clock.now(), disconnect });
     else {
-      holder.bytes = bytes;
-      if (bytes < before) this.#moved(reader, holder);
+      state.bytes = unreadBytes;
+      if (unreadBytes < previousBytes) this.#markProgress(reader, state);
     }
-    if (bytes < before) this.onRead();
-    else if (this.bytes >= this.bytesMax) this.#press();
+    if (unreadBytes < previousBytes) this.onRead();
+    else if (this.usedBytes >= this.bytesMax) this.#scheduleEviction();
   }
 
-  #moved(reader: object, holder: Holder): void {
-    holder.movedAt = this.#clock.now();
-    this.#holders.delete(reader);
-    this.#holders.set(reader, holder);
+  #markProgress(reader: object, state: ReaderState): void {
+    state.lastReadAt = this.#clock.now();
+    this.#readers.delete(reader);
+    this.#readers.set(reader, state);
   }
 
   /** After EVICTION_DELAY_MS, disconnects stalled clients until the usage is below the limit. */
-  #press(): void {
-    if (this.#pressed) return;
-    this.#pressed = true;
-    this.#clock.after(PATIENCE_MS, () => {
-      this.#pressed = false;
+  #scheduleEviction(): void {
+    if (this.#isEvictionScheduled) return;
+    this.#isEvictionScheduled = true;
+    this.#clock.after(EVICTION_DELAY_MS, () => {
+      this.#isEvictionScheduled = false;
       const now = this.#clock.now();
-      let left = this.bytes; // tracked locally, because some connections report their close later
-      for (const { bytes, movedAt, cutOff } of [...this.#holders.values()]) {
-        if (left < this.bytesMax || now - movedAt < PATIENCE_MS) break;
-        left -= bytes;
-        cutOff();
+      let remainingBytes = this.usedBytes; // tracked locally, because some connections report their close later
+      for (const { bytes: usedBytes, lastReadAt, disconnect } of [...this.#readers.values()]) {
+        if (remainingBytes < this.bytesMax || now - lastReadAt < EVICTION_DELAY_MS) break;
+        remainingBytes -= usedBytes;
+        disconnect();
       }
-      if (this.bytes >= this.bytesMax) this.#press();
+      if (this.usedBytes >= this.bytesMax) this.#scheduleEviction();
     });
   }
 }

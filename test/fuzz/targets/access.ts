@@ -5,7 +5,7 @@ import { validateToken } from '../../../ts/base/token.js';
 import { applyUserChange, decodeUserTable, type UserTable } from '../../../ts/kv/access/user-table.js';
 import { decodeJoinToken } from '../../../ts/proto/members.js';
 import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
-import { rightsOf } from '../../../ts/server/http/users.js';
+import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, type Target, withCode } from '../decoder.js';
 import { ID, inTable, jsonOf, textOf, UID } from './forms.js';
@@ -48,7 +48,7 @@ export const ACCESS: Target = {
   }),
   rights: decoder({
     samples: [jsonOf(RIGHTS)],
-    decode: rightsOf,
+    decode: parseRights,
     encode: jsonOf,
     // An empty prefix matches all keys, so only an explicitly empty prefix may decode to zero bytes.
     check({ read = [], write = [] }) {

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { decodeCursor, encodeCursor, countCursorShards } from '../../../ts/client/watches/cursor.js';
-import { credentialsOf } from '../../../ts/server/credentials.js';
-import type { FrontRequest } from '../../../ts/server/fronts/front.js';
+import { parseCredentials } from '../../../ts/server/credentials.js';
+import type { BackendRequest } from '../../../ts/server/fronts/front.js';
 import { parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
-import { needsOfRequest } from '../../../ts/server/http/needs.js';
-import { forbidden } from '../../../ts/server/http/origin.js';
-import { percentDecode, Query, revisionOfTag, splitOnce } from '../../../ts/server/http/text.js';
+import { requiredHttpPermissions } from '../../../ts/server/http/needs.js';
+import { checkOrigin } from '../../../ts/server/http/origin.js';
+import { percentDecode, Query, parseEtagRevision, splitOnce } from '../../../ts/server/http/text.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, type Target, withCode } from '../decoder.js';
 import { A, ID, jsonOf, M, NONE, textOf, UID, Z } from './forms.js';
@@ -55,7 +55,7 @@ export const HTTP: Target = {
     decode(text) {
       const [method, url = '', body = ''] = textOf(text).split(' ');
       const [path, query] = splitOnce(url, '?');
-      return needsOfRequest({ request: { method, path, query } as FrontRequest, body: Buffer.from(body, 'latin1') });
+      return requiredHttpPermissions({ request: { method, path, query } as BackendRequest, body: Buffer.from(body, 'latin1') });
     },
     isRefusal: withCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
   },
@@ -70,7 +70,7 @@ export const HTTP: Target = {
   }),
   etag: decoder({
     samples: [' "42" '],
-    decode: (text) => revisionOfTag(textOf(text), 'If-Match'),
+    decode: (text) => parseEtagRevision(textOf(text), 'If-Match'),
     encode: (revision) => `"${revision}"`,
   }),
   'idempotency-key': decoder({
@@ -79,13 +79,13 @@ export const HTTP: Target = {
     encode: ({ group, session, sequence }) =>
       `${group}.${session.id}-${Buffer.from(session.secret).toString('hex')}-${sequence}`,
   }),
-  authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => credentialsOf(textOf(text)) },
+  authorization: { samples: ['Bearer token', 'basic  dXNlcjphOmI='], decode: (text) => parseCredentials(textOf(text)) },
   origin: decoder({
     samples: ['localhost:2460 http://localhost:2460', '[::1]:1 http://[::1]:1', '127.0.0.1'],
     decode(text) {
       const [host = '', origin = ''] = textOf(text).split(' ');
       const headers: Record<string, string> = { host, origin };
-      return forbidden({ header: (name) => headers[name] ?? '' }, true, () => 'node:1') ? undefined : headers;
+      return checkOrigin({ header: (name) => headers[name] ?? '' }, true, () => 'node:1') ? undefined : headers;
     },
     check: ({ host, origin }) => assert.ok(origin === '' || origin === `http://${host}`),
   }),

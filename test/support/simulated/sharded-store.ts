@@ -6,7 +6,7 @@ import assert from 'node:assert/strict';
 import type { Configuration } from '../../../ts/client/admin/placement.js';
 import { Client, type ClientOptions } from '../../../ts/client/client.js';
 import type { KvNodeOptions } from '../../../ts/kv/replica.js';
-import { SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
 import { Trace } from '../../../ts/simulation/trace.js';
 import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
 import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-network.js';
@@ -44,7 +44,7 @@ export class ShardedStore implements AsyncDisposable {
     this.sim = new Simulation({ seed, ids, options });
     const { time, random } = this.sim;
     this.#network = new ClientNetwork({
-      ...{ time, random, limits: { ...SERVER_LIMITS, ...serverLimits } },
+      ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
       trace: new Trace(() => time.now(), null),
       replicas: () => this.sim.replicas,
       watch: { asked: () => undefined, answered: () => undefined },

@@ -2,7 +2,7 @@
 // configuration file key (`dataDir`) are derived from each name. A test checks docs/configuration.md against this
 // table.
 import { DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
-import { SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { REPEATS_MAX } from '../log-limit.js';
 import {
@@ -44,7 +44,7 @@ function replicationOption(name: keyof NodeLimits, type: OptionType, description
 }
 
 function serverOption(name: keyof ServerLimits, type: OptionType, description: string): ServeOption {
-  return { name, group: 'server', type, default: SERVER_LIMITS[name], description };
+  return { name, group: 'server', type, default: DEFAULT_SERVER_LIMITS[name], description };
 }
 
 function storageOption(name: keyof StorageTuning, type: OptionType, description: string): ServeOption {

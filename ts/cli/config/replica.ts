@@ -2,8 +2,8 @@
 import type { Labels } from '../../base/labels.js';
 import { ROOT_TOKEN_LENGTH_MIN } from '../../base/token.js';
 import { validateNodeOptions, validateLogSizes, DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
-import type { FrontChoice } from '../../server/fronts/fronts.js';
-import { checkServerLimits, SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
+import type { BackendChoice } from '../../server/fronts/fronts.js';
+import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import type { ServerOptions } from '../../server/server.js';
 import { validateTuning, STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
 import { validateTlsOptions, type TlsOptions } from '../../tls/options.js';
@@ -40,7 +40,7 @@ export interface ServeConfig {
   /** If undefined, the default depends on the CPUs that are available. */
   readonly pollMicros: number | undefined;
   readonly limits: NodeLimits;
-  readonly server: FrontChoice;
+  readonly server: BackendChoice;
   readonly serverLimits: ServerLimits;
 }
 
@@ -77,13 +77,13 @@ export function buildServeConfig(settings: Settings): ServeConfig {
     storage: overrideDefaults(settings, STORAGE_DEFAULTS),
     pollMicros: settingValue('pollMicros') as number | undefined,
     limits: overrideDefaults(settings, DEFAULT_NODE_LIMITS),
-    server: settingValue('server') as FrontChoice,
-    serverLimits: overrideDefaults(settings, SERVER_LIMITS),
+    server: settingValue('server') as BackendChoice,
+    serverLimits: overrideDefaults(settings, DEFAULT_SERVER_LIMITS),
   };
   validateNodeOptions(config.limits, config);
   validateTuning(config.storage);
   validateLogSizes(config.storage.segmentBytes, config.limits.maxLogBytes);
-  checkServerLimits(config.serverLimits);
+  validateServerLimits(config.serverLimits);
   checkMembership(config);
   checkListeners(config, settingValue);
   return config;

@@ -79,7 +79,7 @@ export async function runNode(
     logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
     process.exit(EXIT.failure);
   }, STOP_TIMEOUT_MS);
-  await server.leave(node);
+  await server.transferAndClose(node);
   await node.close();
   clearTimeout(forceExitTimer);
   logger.info('stopped', { event: 'stopped' });

@@ -1,18 +1,18 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 import { EraftError } from '../../base/errors.js';
-import type { Held } from '../held.js';
-import { bodyTooLarge, bodyTooLate, peerLeft } from './errors.js';
+import type { RequestMemory } from '../held.js';
+import { bodyTooLargeError, bodyTimeoutError, clientDisconnectedError } from './errors.js';
 
 export interface BodyOptions {
   readonly bytesMax: number;
   /** The time allowed until the last byte arrives. */
   readonly timeoutMs: number;
-  readonly held: Held;
+  readonly requestMemory: RequestMemory;
 }
 
-export class ArrivingBody {
+export class BodyReader {
   /** Resolves with the complete body. Rejects with the errors listed at `BackendRequest.body`. */
-  readonly whole: Promise<Uint8Array>;
+  readonly result: Promise<Uint8Array>;
   readonly #options: BodyOptions;
   readonly #timer: NodeJS.Timeout;
   #chunks: Uint8Array[] = [];
@@ -23,39 +23,39 @@ export class ArrivingBody {
 
   constructor(options: BodyOptions) {
     this.#options = options;
-    this.whole = new Promise((resolve, reject) => {
+    this.result = new Promise((resolve, reject) => {
       this.#resolve = resolve;
       this.#reject = reject;
     });
-    this.#timer = setTimeout(() => this.#fail(bodyTooLate(options.timeoutMs)), options.timeoutMs);
+    this.#timer = setTimeout(() => this.#fail(bodyTimeoutError(options.timeoutMs)), options.timeoutMs);
     this.#timer.unref();
   }
 
   /** Adds a chunk without copying it, so the caller must not reuse its memory. */
-  take(chunk: Uint8Array): void {
+  append(chunk: Uint8Array): void {
     if (this.#settled || chunk.length === 0) return;
-    const { bytesMax, held } = this.#options;
-    if (this.#bytes + chunk.length > bytesMax) this.#fail(bodyTooLarge(this.#bytes + chunk.length, bytesMax));
-    else if (held.take(chunk.length, this.#bytes)) {
+    const { bytesMax, requestMemory } = this.#options;
+    if (this.#bytes + chunk.length > bytesMax) this.#fail(bodyTooLargeError(this.#bytes + chunk.length, bytesMax));
+    else if (requestMemory.tryReserve(chunk.length, this.#bytes)) {
       this.#bytes += chunk.length;
       this.#chunks.push(chunk);
     } else {
-      const why = `the server's limit of ${held.bytesMax} bytes for buffered requests is reached; retry later`;
-      this.#fail(new EraftError('ERAFT_OVERLOADED', why));
+      const message = `the server's limit of ${requestMemory.bytesMax} bytes for buffered requests is reached; retry later`;
+      this.#fail(new EraftError('ERAFT_OVERLOADED', message));
     }
   }
 
   end(): void {
     if (this.#settled) return;
     const [first] = this.#chunks;
-    const whole = this.#chunks.length === 1 && first !== undefined ? first : Buffer.concat(this.#chunks);
+    const body = this.#chunks.length === 1 && first !== undefined ? first : Buffer.concat(this.#chunks);
     this.#settle();
-    this.#resolve(whole);
+    this.#resolve(body);
   }
 
   /** Called when the client has disconnected. */
-  lost(cause?: unknown): void {
-    this.#fail(peerLeft(cause));
+  abort(cause?: unknown): void {
+    this.#fail(clientDisconnectedError(cause));
   }
 
   #fail(error: unknown): void {
@@ -67,7 +67,7 @@ export class ArrivingBody {
   #settle(): void {
     this.#settled = true;
     clearTimeout(this.#timer);
-    this.#options.held.give(this.#bytes);
+    this.#options.requestMemory.release(this.#bytes);
     this.#chunks = [];
   }
 }

@@ -3,7 +3,7 @@ import { EraftError } from '../../base/errors.js';
 import { HttpProblem } from '../http/problem.js';
 
 /** Explains why a port could not be bound, based on the `code` of the system error `cause`. */
-export function cannotListen(host: string, port: number, cause: Error): EraftError {
+export function listenError(host: string, port: number, cause: Error): EraftError {
   const reason = (cause as NodeJS.ErrnoException).code ?? cause.message;
   if (reason === 'EADDRINUSE') {
     return new EraftError(
@@ -14,7 +14,7 @@ export function cannotListen(host: string, port: number, cause: Error): EraftErr
       { cause },
     );
   }
-  const why =
+  const explanation =
     reason === 'EACCES'
       ? 'this process lacks the privilege to bind ports below 1024'
       : reason === 'EADDRNOTAVAIL' || reason === 'ENOTFOUND' || reason === 'EAI_AGAIN'
@@ -22,12 +22,12 @@ export function cannotListen(host: string, port: number, cause: Error): EraftErr
         : `the operating system reported ${reason}`;
   return new EraftError(
     'ERAFT_IO',
-    `cannot listen on ${host}:${port}\n  why:  ${why}\n  do:   choose another address to listen on`,
+    `cannot listen on ${host}:${port}\n  why:  ${explanation}\n  do:   choose another address to listen on`,
     { cause },
   );
 }
 
-export function bodyTooLarge(bytes: number, bytesMax: number): EraftError {
+export function bodyTooLargeError(bytes: number, bytesMax: number): EraftError {
   return new EraftError('ERAFT_FRAME_TOO_LARGE', `the request body exceeds the limit of ${bytesMax} bytes`, {
     bytes,
     bytesMax,
@@ -35,13 +35,13 @@ export function bodyTooLarge(bytes: number, bytesMax: number): EraftError {
 }
 
 /** A 408 response that also closes the slow client's connection. */
-export function bodyTooLate(timeoutMs: number): HttpProblem {
-  const why = `the request body did not arrive within ${timeoutMs} ms`;
-  return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', why, {}, { Connection: 'close' });
+export function bodyTimeoutError(timeoutMs: number): HttpProblem {
+  const explanation = `the request body did not arrive within ${timeoutMs} ms`;
+  return new HttpProblem(408, 'REQUEST_TOO_SLOW', 'not-applied', explanation, {}, { Connection: 'close' });
 }
 
 /** Stops the request's handler. The error is never sent, because the client is gone. */
-export function peerLeft(cause?: unknown): EraftError {
+export function clientDisconnectedError(cause?: unknown): EraftError {
   return new EraftError('ERAFT_ABORTED', 'the client disconnected before the request was complete', {
     cause,
     outcome: 'not-applied',

@@ -5,17 +5,17 @@
 // BackendHandlers.
 
 import type { TlsContext } from '../../tls/tls.js';
-import type { Held } from '../held.js';
+import type { RequestMemory } from '../held.js';
 
-export type FrontKind = 'uws' | 'ws';
+export type BackendKind = 'uws' | 'ws';
 
-export interface FrontOptions {
+export interface BackendOptions {
   readonly host: string;
   /** Zero lets the system choose a port; see `HttpBackend.port`. */
   readonly port: number;
   readonly tls?: TlsContext | undefined;
   /** The path that accepts WebSocket connections. */
-  readonly socketPath: string;
+  readonly webSocketPath: string;
   /**
    * A larger WebSocket message closes the connection, with code 1009 on `ws`, and with 1006 (no close frame) on uws.
    */
@@ -39,11 +39,11 @@ export interface FrontOptions {
   /** The time allowed for an HTTP request to arrive. A slower one gets status 408, and its connection is closed. */
   readonly httpRequestMs: number;
   /** Accounts for partly received request bodies, and for frames that are queued on paused connections. */
-  readonly held: Held;
+  readonly requestMemory: RequestMemory;
 }
 
 /** An HTTP request whose headers have arrived. The backend has already rejected conflicting Content-Length headers. */
-export interface FrontRequest {
+export interface BackendRequest {
   /** The client's address, or an empty string if it has disconnected. Valid until the response has ended. */
   readonly remote?: string;
   /** In upper case. */
@@ -69,12 +69,12 @@ export interface FrontRequest {
 }
 
 /** The parts of a WebSocket upgrade request that authentication needs. */
-export type FrontHead = Pick<FrontRequest, 'header' | 'remote' | 'certificate'>;
+export type UpgradeRequest = Pick<BackendRequest, 'header' | 'remote' | 'certificate'>;
 
 export type ResponseHeaders = Readonly<Record<string, string>>;
 
 /** The response to one request. Every method is a no-op once the client has disconnected or the response has ended. */
-export interface FrontResponse {
+export interface BackendResponse {
   /** True if the client disconnected or the response was destroyed. */
   readonly aborted: boolean;
   /** True once the status and headers are written. A later failure can only be signalled with `destroy`. */
@@ -101,11 +101,11 @@ export interface FrontResponse {
    */
   destroy(): void;
   /** Ends an incomplete streamed response: sends `finalChunk`, then aborts the connection. */
-  breakOff(last: string): void;
+  abortStream(finalChunk: string): void;
 }
 
 /** One WebSocket connection. Every method is a no-op once it is closed. */
-export interface FrontConnection {
+export interface BackendSocket {
   readonly remote: string;
   /** The Authorization header of the upgrade request. */
   readonly authorization?: string;
@@ -114,7 +114,7 @@ export interface FrontConnection {
   /** The number of bytes passed to `send` that the operating system has not yet accepted. */
   readonly bufferedBytes: number;
   /** True if `send` copies the frames before it returns, so that the caller may reuse their memory. */
-  readonly copies?: boolean;
+  readonly copiesOnSend?: boolean;
   /**
    * Sends each frame as a binary message, in order and in one write. The backend owns the frames afterwards, unless
    * `copiesOnSend` is set.
@@ -135,23 +135,23 @@ export interface FrontConnection {
 /** Receives the events of one WebSocket connection. */
 export interface ConnectionEvents {
   /** Delivers a message. `bytes` is valid only during the call. */
-  frame(bytes: Uint8Array, binary: boolean): void;
+  onFrame(bytes: Uint8Array, isBinary: boolean): void;
   /** Called when the send buffer has shrunk. */
-  drained(): void;
+  onDrain(): void;
   /** Always the last event. */
-  closed(code: number): void;
+  onClose(code: number): void;
 }
 
-export interface FrontHandlers {
+export interface BackendHandlers {
   /** Handles an HTTP request. It must eventually send a response. */
-  request(request: FrontRequest, response: FrontResponse): void;
+  onRequest(onRequest: BackendRequest, response: BackendResponse): void;
   /** Returns the HTTP response that rejects a WebSocket upgrade, or undefined to accept it. */
-  refusal(request: FrontHead): { readonly status: number; readonly body: string } | undefined;
-  open(connection: FrontConnection): ConnectionEvents;
+  checkUpgrade(onRequest: UpgradeRequest): { readonly status: number; readonly body: string } | undefined;
+  onOpen(connection: BackendSocket): ConnectionEvents;
 }
 
-export interface Front {
-  readonly kind: FrontKind;
+export interface HttpBackend {
+  readonly kind: BackendKind;
   readonly port: number;
   /** Stops accepting connections. Existing ones stay open. */
   stopListening(): void;

@@ -2,15 +2,15 @@
 import { isMainThread } from 'node:worker_threads';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
-import type { Front, FrontHandlers, FrontOptions } from './front.js';
-import { openUwsFront } from './uws.js';
+import type { HttpBackend, BackendHandlers, BackendOptions } from './front.js';
+import { openUwsBackend } from './uws.js';
 
 /** `auto` selects uWebSockets.js if it is installed and loads, and node:http with ws otherwise. */
-export type FrontChoice = 'auto' | 'uws' | 'ws';
+export type BackendChoice = 'auto' | 'uws' | 'ws';
 
 /** Imports the backend lazily, because node:http and ws cost megabytes of memory. */
-async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
-  return (await import('./ws.js')).openNodeFront(options, handlers);
+async function openWsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
+  return (await import('./ws.js')).openWsBackend(options, handlers);
 }
 
 /**
@@ -18,18 +18,18 @@ async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Pr
  *
  * @throws EraftError ERAFT_PORT_IN_USE or ERAFT_IO; ERAFT_CONFIG if `choice` is `uws` and that backend is unusable.
  */
-export async function openFront(
-  choice: FrontChoice,
-  options: FrontOptions,
-  handlers: FrontHandlers,
+export async function openBackend(
+  choice: BackendChoice,
+  options: BackendOptions,
+  handlers: BackendHandlers,
   logger: Logger,
-): Promise<Front> {
+): Promise<HttpBackend> {
   // `auto` avoids uWebSockets.js in two cases. In a worker thread, terminating the worker would abort the whole
   // process. With TLS, it cannot read client certificates, so merely installing it would lock those clients out.
   if (choice === 'ws' || (choice === 'auto' && (!isMainThread || options.tls !== undefined)))
-    return openNodeFront(options, handlers);
+    return openWsBackend(options, handlers);
   try {
-    return await openUwsFront(options, handlers);
+    return await openUwsBackend(options, handlers);
   } catch (error) {
     if (choice === 'uws' || !(EraftError.is(error) && error.code === 'ERAFT_CONFIG')) throw error;
     if ((error.cause as NodeJS.ErrnoException | undefined)?.code === 'ERR_MODULE_NOT_FOUND') {
@@ -37,6 +37,6 @@ export async function openFront(
     } else {
       logger.warn('using the built-in web server, because uWebSockets.js failed to load', { error });
     }
-    return openNodeFront(options, handlers);
+    return openWsBackend(options, handlers);
   }
 }

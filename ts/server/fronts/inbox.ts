@@ -1,19 +1,19 @@
 // Queues frames that arrive while a connection is paused. Neither uWebSockets.js nor ws can stop at a frame boundary.
 import { copySlice } from '../../proto/table.js';
-import { type Held, ITEM_BYTES } from '../held.js';
+import { type RequestMemory, ITEM_OVERHEAD_BYTES } from '../held.js';
 
 /** Delivers frames in order. While paused, it queues up to `bytesMax` bytes of them. */
 export class FrameInbox {
   readonly #bytesMax: number;
-  readonly #held: Held;
-  readonly #deliver: (bytes: Uint8Array, binary: boolean) => void;
+  readonly #requestMemory: RequestMemory;
+  readonly #deliver: (bytes: Uint8Array, isBinary: boolean) => void;
   #paused = false;
-  #kept: { readonly bytes: Uint8Array; readonly binary: boolean }[] = [];
-  #keptBytes = 0;
+  #queue: { readonly bytes: Uint8Array; readonly isBinary: boolean }[] = [];
+  #queuedBytes = 0;
 
-  constructor(bytesMax: number, held: Held, deliver: (bytes: Uint8Array, binary: boolean) => void) {
+  constructor(bytesMax: number, requestMemory: RequestMemory, deliver: (bytes: Uint8Array, isBinary: boolean) => void) {
     this.#bytesMax = bytesMax;
-    this.#held = held;
+    this.#requestMemory = requestMemory;
     this.#deliver = deliver;
   }
 
@@ -23,15 +23,15 @@ export class FrameInbox {
    * @param bytes - Valid only during the call, so it is copied if it is queued.
    * @returns False if the queue is full. The frame is then lost, and the caller must close the connection.
    */
-  take(bytes: Uint8Array, binary: boolean): boolean {
-    if (!this.#paused && this.#kept.length === 0) {
-      this.#deliver(bytes, binary);
+  receive(bytes: Uint8Array, isBinary: boolean): boolean {
+    if (!this.#paused && this.#queue.length === 0) {
+      this.#deliver(bytes, isBinary);
       return true;
     }
-    const cost = bytes.length + ITEM_BYTES;
-    if (this.#keptBytes + cost > this.#bytesMax || !this.#held.take(cost, this.#keptBytes)) return false;
-    this.#keptBytes += cost;
-    this.#kept.push({ bytes: copySlice(bytes, 0, bytes.length), binary });
+    const cost = bytes.length + ITEM_OVERHEAD_BYTES;
+    if (this.#queuedBytes + cost > this.#bytesMax || !this.#requestMemory.tryReserve(cost, this.#queuedBytes)) return false;
+    this.#queuedBytes += cost;
+    this.#queue.push({ bytes: copySlice(bytes, 0, bytes.length), isBinary });
     return true;
   }
 
@@ -43,22 +43,22 @@ export class FrameInbox {
   resume(): boolean {
     this.#paused = false;
     while (!this.#paused) {
-      const next = this.#kept.shift();
+      const next = this.#queue.shift();
       if (next === undefined) return true;
-      this.#give(next.bytes.length + ITEM_BYTES);
-      this.#deliver(next.bytes, next.binary);
+      this.#release(next.bytes.length + ITEM_OVERHEAD_BYTES);
+      this.#deliver(next.bytes, next.isBinary);
     }
     return false;
   }
 
   clear(): void {
-    this.#kept = [];
-    this.#give(this.#keptBytes);
+    this.#queue = [];
+    this.#release(this.#queuedBytes);
   }
 
-  #give(bytes: number): void {
-    this.#keptBytes -= bytes;
-    this.#held.give(bytes);
+  #release(bytes: number): void {
+    this.#queuedBytes -= bytes;
+    this.#requestMemory.release(bytes);
   }
 }
 

@@ -1,40 +1,40 @@
 // HTTP requests and responses on uWebSockets.js. fronts/uws.ts lists the library's pitfalls.
 import { STATUS_CODES } from 'node:http';
-import { ArrivingBody } from './body.js';
-import { bodyTooLarge } from './errors.js';
-import type { FrontOptions, FrontRequest, FrontResponse, ResponseHeaders } from './front.js';
+import { BodyReader } from './body.js';
+import { bodyTooLargeError } from './errors.js';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './front.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
-export class UwsHead implements FrontRequest {
+export class UwsBackendRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
   /** True if the request has two different Content-Length headers, so that the start of the next request is unknown. */
-  readonly ambiguous: boolean;
+  readonly hasConflictingLengths: boolean;
   readonly #headers = new Map<string, string>();
-  readonly #response: UwsResponse;
-  readonly #answer: UwsAnswer;
-  readonly #options: FrontOptions;
+  readonly #native: UwsResponse;
+  readonly #response: UwsBackendResponse;
+  readonly #options: BackendOptions;
 
   /** Copies the method, URL and headers, because the native request is invalid once the handler returns. */
-  constructor(request: UwsRequest, response: UwsResponse, answer: UwsAnswer, options: FrontOptions) {
+  constructor(request: UwsRequest, native: UwsResponse, response: UwsBackendResponse, options: BackendOptions) {
     this.method = request.getCaseSensitiveMethod();
     this.path = request.getUrl();
     this.query = request.getQuery() ?? '';
-    let ambiguous = false;
+    let hasConflictingLengths = false;
     request.forEach((name, value) => {
-      const before = this.#headers.get(name);
-      if (name === 'content-length') ambiguous ||= before !== undefined && before !== value;
-      this.#headers.set(name, before === undefined || name === 'content-length' ? value : `${before}, ${value}`);
+      const previous = this.#headers.get(name);
+      if (name === 'content-length') hasConflictingLengths ||= previous !== undefined && previous !== value;
+      this.#headers.set(name, previous === undefined || name === 'content-length' ? value : `${previous}, ${value}`);
     });
-    this.ambiguous = ambiguous;
+    this.hasConflictingLengths = hasConflictingLengths;
+    this.#native = native;
     this.#response = response;
-    this.#answer = answer;
     this.#options = options;
   }
 
   get remote(): string {
-    return this.#answer.aborted ? '' : Buffer.from(this.#response.getRemoteAddressAsText()).toString();
+    return this.#response.aborted ? '' : Buffer.from(this.#native.getRemoteAddressAsText()).toString();
   }
 
   header(name: string): string {
@@ -42,199 +42,199 @@ export class UwsHead implements FrontRequest {
   }
 
   body(bytesMax: number): Promise<Uint8Array> {
-    const announced = Number(this.header('content-length') || 0);
-    if (announced > bytesMax) return Promise.reject(bodyTooLarge(announced, bytesMax));
-    const { httpRequestMs, held } = this.#options;
-    const body = new ArrivingBody({ bytesMax, timeoutMs: httpRequestMs, held });
-    this.#answer.whenGone(() => body.lost());
-    this.#response.onData((chunk, last) => {
-      body.take(new Uint8Array(chunk.slice(0)));
-      if (last) body.end();
+    const contentLength = Number(this.header('content-length') || 0);
+    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    const { httpRequestMs, requestMemory } = this.#options;
+    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    this.#response.setAbortListener(() => body.abort());
+    this.#native.onData((chunk, isLast) => {
+      body.append(new Uint8Array(chunk.slice(0)));
+      if (isLast) body.end();
     });
-    return body.whole;
+    return body.result;
   }
 }
 
 /** Larger bodies are written as the client reads them. Smaller ones may be buffered by uWebSockets.js. */
-const WHOLE_BYTES_MAX = 16 * 1024;
+const SINGLE_WRITE_BYTES_MAX = 16 * 1024;
 /**
  * uWebSockets.js closes a connection after a write has been pending for 10 s, even if the client is reading slowly.
  * Retrying the write at this interval resets that timeout.
  */
-const RETRY_MS = 4_000;
+const WRITE_RETRY_MS = 4_000;
 
-export class UwsAnswer implements FrontResponse {
+export class UwsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   aborted = false;
   started = false;
-  readonly #response: UwsResponse;
+  readonly #native: UwsResponse;
   readonly #headOnly: boolean;
   readonly #idleMs: number;
   #ended = false;
   /** True once the native response is invalid and must not be called. */
-  #over = false;
-  #whenGone: (() => void) | undefined;
-  #draining: (() => void) | undefined;
-  #finishing: (() => void) | undefined;
+  #finished = false;
+  #abortListener: (() => void) | undefined;
+  #resolveDrained: (() => void) | undefined;
+  #resolveFinished: (() => void) | undefined;
   /** Set while a write is waiting for the client to read. */
-  #retry: NodeJS.Timeout | undefined;
+  #retryTimer: NodeJS.Timeout | undefined;
   /** The time at which the client last accepted data. */
-  #movedAt = performance.now();
+  #lastProgressAt = performance.now();
 
-  constructor(response: UwsResponse, headOnly: boolean, idleMs: number) {
-    this.#response = response;
+  constructor(native: UwsResponse, headOnly: boolean, idleMs: number) {
+    this.#native = native;
     this.#headOnly = headOnly;
     this.#idleMs = idleMs;
-    response.onAborted(() => this.#onAborted());
+    native.onAborted(() => this.#handleAbort());
   }
 
-  whenGone(listener: () => void): void {
-    this.#whenGone = listener;
+  setAbortListener(listener: () => void): void {
+    this.#abortListener = listener;
   }
 
-  get #gone(): boolean {
+  get #isUnwritable(): boolean {
     return this.aborted || this.#ended;
   }
 
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
-    if (this.#gone) return;
+    if (this.#isUnwritable) return;
     this.#ended = true;
-    const close = headers.Connection === 'close';
+    const closeConnection = headers.Connection === 'close';
     const bytes = typeof body === 'string' ? Buffer.from(body) : body;
-    if (!this.#headOnly && !close && bytes.length > WHOLE_BYTES_MAX) {
-      this.#sendAsRead(status, headers, bytes);
+    if (!this.#headOnly && !closeConnection && bytes.length > SINGLE_WRITE_BYTES_MAX) {
+      this.#sendWithBackpressure(status, headers, bytes);
       return;
     }
-    this.#response.cork(() => {
+    this.#native.cork(() => {
       this.#writeHead(status, headers);
-      if (!this.#headOnly) this.#response.end(bytes, close);
-      else if (close) this.#response.endWithoutBody(bytes.length, true);
+      if (!this.#headOnly) this.#native.end(bytes, closeConnection);
+      else if (closeConnection) this.#native.endWithoutBody(bytes.length, true);
       // Set the length as a header. If it is passed as an argument, uWebSockets.js aborts the connection at the next
       // request.
-      else this.#response.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
+      else this.#native.writeHeader('Content-Length', String(bytes.length)).endWithoutBody();
     });
     this.#finish();
   }
 
-  #sendAsRead(status: number, headers: ResponseHeaders, body: Uint8Array): void {
+  #sendWithBackpressure(status: number, headers: ResponseHeaders, body: Uint8Array): void {
     let sent = 0;
-    const go = (): boolean => {
-      const [taken, ended] = this.#response.tryEnd(body.subarray(sent), body.length);
+    const writeMore = (): boolean => {
+      const [accepted, ended] = this.#native.tryEnd(body.subarray(sent), body.length);
       if (ended) {
         this.#finish();
         return true;
       }
-      const offset = this.#response.getWriteOffset();
-      if (offset > sent) this.#movedAt = performance.now();
+      const offset = this.#native.getWriteOffset();
+      if (offset > sent) this.#lastProgressAt = performance.now();
       sent = offset;
-      return taken;
+      return accepted;
     };
-    this.#response.onWritable(() => go());
-    this.#response.cork(() => {
+    this.#native.onWritable(() => writeMore());
+    this.#native.cork(() => {
       this.#writeHead(status, headers);
-      go();
+      writeMore();
     });
-    if (!this.#over) this.#watch(() => this.#response.cork(go));
+    if (!this.#finished) this.#startRetryTimer(() => this.#native.cork(writeMore));
   }
 
   start(status: number, headers: ResponseHeaders): void {
-    if (this.#gone) return;
-    this.#response.onWritable(() => {
-      this.#movedAt = performance.now();
+    if (this.#isUnwritable) return;
+    this.#native.onWritable(() => {
+      this.#lastProgressAt = performance.now();
       // Defer, because uWebSockets.js may never report a drain for data that is written during this event.
-      setImmediate(() => this.#drain());
+      setImmediate(() => this.#notifyDrained());
       return true;
     });
-    this.#response.cork(() => this.#writeHead(status, headers));
+    this.#native.cork(() => this.#writeHead(status, headers));
   }
 
   write(chunk: string | Uint8Array): boolean {
-    if (this.#gone) return true;
-    let more = true;
-    this.#response.cork(() => {
-      more = this.#response.write(chunk);
+    if (this.#isUnwritable) return true;
+    let canWriteMore = true;
+    this.#native.cork(() => {
+      canWriteMore = this.#native.write(chunk);
     });
     // Only another write resets the idle timeout of uWebSockets.js, and shows whether the buffer has drained.
-    if (!more) this.#watch(() => this.#drain());
+    if (!canWriteMore) this.#startRetryTimer(() => this.#notifyDrained());
     else {
-      this.#movedAt = performance.now();
-      this.#stopWatching();
+      this.#lastProgressAt = performance.now();
+      this.#stopRetryTimer();
     }
-    return more;
+    return canWriteMore;
   }
 
   drained(): Promise<void> {
-    if (this.#gone || this.#retry === undefined) return Promise.resolve();
+    if (this.#isUnwritable || this.#retryTimer === undefined) return Promise.resolve();
     return new Promise((resolve) => {
-      this.#draining = resolve;
+      this.#resolveDrained = resolve;
     });
   }
 
   end(): void {
-    if (this.#gone) return;
+    if (this.#isUnwritable) return;
     this.#ended = true;
-    this.#response.cork(() => {
-      if (this.#headOnly) this.#response.endWithoutBody();
-      else this.#response.end();
+    this.#native.cork(() => {
+      if (this.#headOnly) this.#native.endWithoutBody();
+      else this.#native.end();
     });
     this.#finish();
   }
 
   finished(): Promise<void> {
-    if (this.aborted || this.#over) return Promise.resolve();
+    if (this.aborted || this.#finished) return Promise.resolve();
     return new Promise((resolve) => {
-      this.#finishing = resolve;
+      this.#resolveFinished = resolve;
     });
   }
 
   destroy(): void {
-    if (!this.aborted && !this.#over) this.#response.close();
+    if (!this.aborted && !this.#finished) this.#native.close();
   }
 
-  breakOff(last: string): void {
-    this.write(last);
+  abortStream(finalChunk: string): void {
+    this.write(finalChunk);
     void this.drained().then(() => this.destroy());
   }
 
   #writeHead(status: number, headers: ResponseHeaders): void {
     this.started = true;
-    this.#response.writeStatus(statusLine(status));
-    for (const [name, value] of Object.entries(headers)) this.#response.writeHeader(name, value);
+    this.#native.writeStatus(statusLine(status));
+    for (const [name, value] of Object.entries(headers)) this.#native.writeHeader(name, value);
   }
 
   /** Calls `retry` periodically, and closes the connection if the client has accepted no data for `#idleMs`. */
-  #watch(again: () => void): void {
-    this.#retry ??= setInterval(
+  #startRetryTimer(retry: () => void): void {
+    this.#retryTimer ??= setInterval(
       () => {
-        if (performance.now() - this.#movedAt >= this.#idleMs) this.#response.close();
-        else again();
+        if (performance.now() - this.#lastProgressAt >= this.#idleMs) this.#native.close();
+        else retry();
       },
-      Math.min(RETRY_MS, this.#idleMs),
+      Math.min(WRITE_RETRY_MS, this.#idleMs),
     );
   }
 
-  #stopWatching(): void {
-    clearInterval(this.#retry);
-    this.#retry = undefined;
+  #stopRetryTimer(): void {
+    clearInterval(this.#retryTimer);
+    this.#retryTimer = undefined;
   }
 
-  #drain(): void {
-    const resolve = this.#draining;
-    this.#draining = undefined;
+  #notifyDrained(): void {
+    const resolve = this.#resolveDrained;
+    this.#resolveDrained = undefined;
     resolve?.();
   }
 
   #finish(): void {
-    this.#over = true;
-    this.#stopWatching();
-    this.#drain();
-    this.#finishing?.();
+    this.#finished = true;
+    this.#stopRetryTimer();
+    this.#notifyDrained();
+    this.#resolveFinished?.();
   }
 
-  #onAborted(): void {
-    if (this.#over) return;
+  #handleAbort(): void {
+    if (this.#finished) return;
     this.aborted = true;
-    this.#whenGone?.();
+    this.#abortListener?.();
     this.onAborted?.();
     this.#finish();
   }

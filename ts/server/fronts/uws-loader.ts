@@ -5,7 +5,7 @@ import { EraftError } from '../../base/errors.js';
 export interface UwsRequest {
   getHeader(name: string): string;
   /** Visits every header as it was sent, with its name in lower case. */
-  forEach(each: (name: string, value: string) => void): void;
+  forEach(callback: (name: string, value: string) => void): void;
   getUrl(): string;
   getCaseSensitiveMethod(): string;
   /** Returns undefined if the URL has no question mark. */
@@ -91,7 +91,7 @@ export const LISTEN_EXCLUSIVELY = 1;
  * The name is not a literal in `import()`, so that bundlers do not try to resolve it in every program that imports
  * eraft.
  */
-const PACKAGE = 'uWebSockets.js';
+const PACKAGE_NAME = 'uWebSockets.js';
 
 /**
  * @throws EraftError ERAFT_CONFIG if the package is not installed, or has no binary for this Node.js version and
@@ -100,17 +100,17 @@ const PACKAGE = 'uWebSockets.js';
 export async function loadUws(): Promise<Uws> {
   let module: unknown;
   try {
-    module = await import(PACKAGE);
+    module = await import(PACKAGE_NAME);
   } catch (cause) {
-    const text = cause instanceof Error ? cause.message : String(cause);
-    const missing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
-    const why = missing
+    const message = cause instanceof Error ? cause.message : String(cause);
+    const isMissing = (cause as NodeJS.ErrnoException).code === 'ERR_MODULE_NOT_FOUND';
+    const reason = isMissing
       ? 'the optional package uWebSockets.js is not installed'
-      : `the installed uWebSockets.js failed to load: ${text.split('\n')[0]}`;
+      : `the installed uWebSockets.js failed to load: ${message.split('\n')[0]}`;
     throw new EraftError(
       'ERAFT_CONFIG',
       `cannot serve with uWebSockets.js on Node ${process.versions.node}, ${process.platform} ${process.arch}\n` +
-        `  why:  ${why}\n` +
+        `  why:  ${reason}\n` +
         '  do:   install it (see "The web server" in docs/operations.md), or use the built-in server: --server ws',
       { cause },
     );

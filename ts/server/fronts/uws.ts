@@ -12,10 +12,10 @@ import { type AddressInfo, createServer } from 'node:net';
 import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
 import type { TlsContext } from '../../tls/tls.js';
-import { cannotListen } from './errors.js';
-import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
+import { listenError } from './errors.js';
+import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './front.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
-import { statusLine, UwsAnswer, UwsHead } from './uws-http.js';
+import { statusLine, UwsBackendResponse, UwsBackendRequest } from './uws-http.js';
 import {
   LISTEN_EXCLUSIVELY,
   loadUws,
@@ -41,28 +41,28 @@ interface UserData {
  * @throws EraftError ERAFT_CONFIG if the library does not load; ERAFT_PORT_IN_USE or ERAFT_IO if the port cannot be
  *   bound.
  */
-export async function openUwsFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
-  const front = new UwsFront(await loadUws(), options, handlers);
-  await front.listen();
-  return front;
+export async function openUwsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
+  const backend = new UwsBackend(await loadUws(), options, handlers);
+  await backend.listen();
+  return backend;
 }
 
-class UwsFront implements Front {
+class UwsBackend implements HttpBackend {
   readonly kind = 'uws';
   readonly #uws: Uws;
   /** The app that is currently listening. */
   #app: UwsApp;
   /** All open apps, including those with an old certificate, and their connection counts. */
   readonly #apps = new Map<UwsApp, { sockets: number }>();
-  #stopWatching: (() => void) | undefined;
-  readonly #options: FrontOptions;
-  readonly #handlers: FrontHandlers;
-  #token: unknown;
+  #stopWatchingTls: (() => void) | undefined;
+  readonly #options: BackendOptions;
+  readonly #handlers: BackendHandlers;
+  #listenSocket: unknown;
   #port = 0;
-  #sockets = 0;
+  #socketCount = 0;
   #closed = false;
 
-  constructor(uws: Uws, options: FrontOptions, handlers: FrontHandlers) {
+  constructor(uws: Uws, options: BackendOptions, handlers: BackendHandlers) {
     this.#uws = uws;
     this.#options = options;
     this.#handlers = handlers;
@@ -71,11 +71,11 @@ class UwsFront implements Front {
 
   #newApp(): UwsApp {
     const [uws, options, handlers] = [this.#uws, this.#options, this.#handlers];
-    const app = options.tls === undefined ? uws.App() : uws.SSLApp(filesOf(options.tls));
-    const own = { sockets: 0 };
-    this.#apps.set(app, own);
-    app.filter((response, change) => this.#onSocket(own, response, change));
-    app.ws<UserData>(options.socketPath, {
+    const app = options.tls === undefined ? uws.App() : uws.SSLApp(tlsFileOptions(options.tls));
+    const appStats = { sockets: 0 };
+    this.#apps.set(app, appStats);
+    app.filter((response, change) => this.#onSocket(appStats, response, change));
+    app.ws<UserData>(options.webSocketPath, {
       maxPayloadLength: options.frameBytesMax,
       maxBackpressure: options.bufferedBytesMax,
       closeOnBackpressureLimit: true,
@@ -85,24 +85,24 @@ class UwsFront implements Front {
       upgrade: (response, request, context) => this.#upgrade(response, request, context),
       open: (socket) => {
         const { connection } = socket.getUserData();
-        connection.opened(socket, handlers.open(connection));
+        connection.onOpen(socket, handlers.onOpen(connection));
       },
-      message: (socket, message, binary) => socket.getUserData().connection.received(new Uint8Array(message), binary),
+      message: (socket, message, isBinary) => socket.getUserData().connection.onMessage(new Uint8Array(message), isBinary),
       drain: (socket) => {
         const { connection } = socket.getUserData();
-        setImmediate(() => connection.drained());
+        setImmediate(() => connection.onDrain());
       },
       close: (socket, code) => {
-        own.sockets -= 1;
-        this.#sockets -= 1;
-        socket.getUserData().connection.closed(code);
+        appStats.sockets -= 1;
+        this.#socketCount -= 1;
+        socket.getUserData().connection.onClose(code);
       },
     });
     return app.any('/*', (response, request) => {
-      const answer = new UwsAnswer(response, request.getCaseSensitiveMethod() === 'HEAD', options.httpIdleMs);
-      const head = new UwsHead(request, response, answer, options);
-      if (head.ambiguous) answer.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
-      else handlers.request(head, answer);
+      const backendResponse = new UwsBackendResponse(response, request.getCaseSensitiveMethod() === 'HEAD', options.httpIdleMs);
+      const backendRequest = new UwsBackendRequest(request, response, backendResponse, options);
+      if (backendRequest.hasConflictingLengths) backendResponse.send(400, { Connection: 'close' }, 'the request has conflicting Content-Length headers\n');
+      else handlers.onRequest(backendRequest, backendResponse);
     });
   }
 
@@ -112,44 +112,44 @@ class UwsFront implements Front {
 
   async listen(): Promise<void> {
     const { host, port } = this.#options;
-    for (let attempt = 1; !this.#token; attempt += 1) {
-      const probe = await tryPort(host, port);
+    for (let attempt = 1; !this.#listenSocket; attempt += 1) {
+      const probe = await probePort(host, port);
       if (probe.error === undefined) this.#listenAt(probe.port);
       // Another process may have taken the port after the probe.
-      const lost = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
-      if (this.#token || lost) continue;
+      const shouldRetry = probe.error === undefined && port === 0 && attempt < PORT_ATTEMPTS_MAX;
+      if (this.#listenSocket || shouldRetry) continue;
       this.#closed = true;
       this.#app.close();
-      throw cannotListen(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
+      throw listenError(host, port, probe.error ?? Object.assign(new Error('taken'), { code: 'EADDRINUSE' }));
     }
-    this.#stopWatching = this.#options.tls?.watch(() => this.#renew());
+    this.#stopWatchingTls = this.#options.tls?.watch(() => this.#reloadCertificate());
   }
 
   /**
    * Moves the port to a new app with the current certificate. Throws if that fails, so that the TLS watcher retries.
    */
-  #renew(): void {
-    const next = this.#newApp();
-    if (this.#token) this.#uws.us_listen_socket_close(this.#token);
-    this.#app = next;
+  #reloadCertificate(): void {
+    const newApp = this.#newApp();
+    if (this.#listenSocket) this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#app = newApp;
     this.#listenAt(this.#port);
     for (const [app, { sockets }] of this.#apps)
-      if (app !== next && sockets === 0 && this.#apps.delete(app)) app.close();
-    if (!this.#token) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
+      if (app !== newApp && sockets === 0 && this.#apps.delete(app)) app.close();
+    if (!this.#listenSocket) throw new Error(`cannot rebind port ${this.#port} after reloading the certificate`);
   }
 
   #listenAt(port: number): void {
-    this.#app.listen(this.#options.host, port, LISTEN_EXCLUSIVELY, (token) => {
-      this.#token = token;
+    this.#app.listen(this.#options.host, port, LISTEN_EXCLUSIVELY, (listenSocket) => {
+      this.#listenSocket = listenSocket;
     });
-    if (this.#token) this.#port = this.#uws.us_socket_local_port(this.#token);
+    if (this.#listenSocket) this.#port = this.#uws.us_socket_local_port(this.#listenSocket);
   }
 
   stopListening(): void {
-    this.#stopWatching?.();
-    if (!this.#token) return;
-    this.#uws.us_listen_socket_close(this.#token);
-    this.#token = undefined;
+    this.#stopWatchingTls?.();
+    if (!this.#listenSocket) return;
+    this.#uws.us_listen_socket_close(this.#listenSocket);
+    this.#listenSocket = undefined;
   }
 
   close(): Promise<void> {
@@ -161,21 +161,21 @@ class UwsFront implements Front {
     return Promise.resolve();
   }
 
-  #onSocket(own: { sockets: number }, response: UwsResponse, change: number): void {
-    own.sockets += change;
-    this.#sockets += change;
-    if (change > 0 && this.#sockets > this.#options.socketsMax) response.close();
+  #onSocket(appStats: { sockets: number }, response: UwsResponse, change: number): void {
+    appStats.sockets += change;
+    this.#socketCount += change;
+    if (change > 0 && this.#socketCount > this.#options.socketsMax) response.close();
   }
 
   #upgrade(response: UwsResponse, request: UwsRequest, context: unknown): void {
     const remote = Buffer.from(response.getRemoteAddressAsText()).toString();
-    const refusal = this.#handlers.refusal({ remote, header: (name) => request.getHeader(name) });
-    if (refusal !== undefined) {
+    const rejection = this.#handlers.checkUpgrade({ remote, header: (name) => request.getHeader(name) });
+    if (rejection !== undefined) {
       response.onAborted(() => undefined);
       response
-        .writeStatus(statusLine(refusal.status))
+        .writeStatus(statusLine(rejection.status))
         .writeHeader('Content-Type', 'text/plain')
-        .end(refusal.body, true);
+        .end(rejection.body, true);
       return;
     }
     response.upgrade(
@@ -189,16 +189,16 @@ class UwsFront implements Front {
 }
 
 /** @throws EraftError ERAFT_CONFIG if uWebSockets.js does not support the TLS options. */
-function filesOf({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
+function tlsFileOptions({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
   const { cert, key, optional, requireClientCert } = options;
   if (isPath(cert) && isPath(key) && !optional && !requireClientCert)
     return { cert_file_name: cert, key_file_name: key };
-  const what = optional
+  const feature = optional
     ? 'accept both plaintext and TLS connections'
     : requireClientCert
       ? 'verify client certificates'
       : 'use a certificate or key that is not a file';
-  throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${what}. Use the built-in server: --server ws`);
+  throw new EraftError('ERAFT_CONFIG', `uWebSockets.js cannot ${feature}. Use the built-in server: --server ws`);
 }
 
 /**
@@ -206,48 +206,48 @@ function filesOf({ options }: TlsContext): Parameters<Uws['SSLApp']>[0] {
  * also sets SO_REUSEADDR only for explicit ports, so a port that it picks itself stays unusable for a minute after
  * closing.
  */
-function tryPort(host: string, port: number): Promise<{ port: number; error?: Error }> {
+function probePort(host: string, port: number): Promise<{ port: number; error?: Error }> {
   return new Promise((resolve) => {
     const probe = createServer();
     probe.once('error', (error) => resolve({ port, error }));
     probe.listen({ host, port, exclusive: true }, () => {
-      const free = (probe.address() as AddressInfo).port;
-      probe.close(() => resolve({ port: free }));
+      const freePort = (probe.address() as AddressInfo).port;
+      probe.close(() => resolve({ port: freePort }));
     });
   });
 }
 
-class UwsConnection implements FrontConnection {
+class UwsConnection implements BackendSocket {
   readonly authorization: string;
   remote = '';
-  readonly copies = true;
+  readonly copiesOnSend = true;
   readonly #inbox: FrameInbox;
   #ws: UwsSocket<UserData> | undefined;
   #events: ConnectionEvents | undefined;
 
-  constructor({ pausedBytesMax, held }: FrontOptions, authorization: string) {
+  constructor({ pausedBytesMax, requestMemory }: BackendOptions, authorization: string) {
     this.authorization = authorization;
-    this.#inbox = new FrameInbox(pausedBytesMax, held, (bytes, binary) => this.#events?.frame(bytes, binary));
+    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, isBinary) => this.#events?.onFrame(bytes, isBinary));
   }
 
-  opened(ws: UwsSocket<UserData>, events: ConnectionEvents): void {
+  onOpen(ws: UwsSocket<UserData>, events: ConnectionEvents): void {
     this.#ws = ws;
     this.#events = events;
     this.remote = Buffer.from(ws.getRemoteAddressAsText()).toString();
   }
 
-  received(bytes: Uint8Array, binary: boolean): void {
-    if (!this.#inbox.take(bytes, binary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+  onMessage(bytes: Uint8Array, isBinary: boolean): void {
+    if (!this.#inbox.receive(bytes, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
   }
 
-  drained(): void {
-    this.#events?.drained();
+  onDrain(): void {
+    this.#events?.onDrain();
   }
 
-  closed(code: number): void {
+  onClose(code: number): void {
     this.#ws = undefined;
     this.#inbox.clear();
-    this.#events?.closed(code);
+    this.#events?.onClose(code);
   }
 
   get bufferedBytes(): number {
@@ -257,12 +257,12 @@ class UwsConnection implements FrontConnection {
   send(frames: readonly Uint8Array[]): boolean {
     const ws = this.#ws;
     if (ws === undefined) return true;
-    let taken = true;
+    let accepted = true;
     const sendAll = (): void => {
       for (const frame of frames) {
         if (this.#ws === undefined) return;
         if (ws.send(frame, true) === 2) {
-          taken = false;
+          accepted = false;
           return;
         }
       }
@@ -270,8 +270,8 @@ class UwsConnection implements FrontConnection {
     if (frames.length === 1) sendAll();
     else ws.cork(sendAll); // combines the frames into one write
     // uWebSockets.js would close the socket only in its next turn, and no later frame may be sent after a dropped one.
-    if (!taken) this.terminate();
-    return taken;
+    if (!accepted) this.terminate();
+    return accepted;
   }
 
   pause(): void {

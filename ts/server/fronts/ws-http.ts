@@ -1,19 +1,19 @@
 // Adapts the requests and responses of node:http to the HTTP backend interface.
 import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
-import { ArrivingBody } from './body.js';
-import { bodyTooLarge } from './errors.js';
-import type { FrontOptions, FrontRequest, FrontResponse, ResponseHeaders } from './front.js';
+import { BodyReader } from './body.js';
+import { bodyTooLargeError } from './errors.js';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './front.js';
 
-export class NodeRequest implements FrontRequest {
+export class WsBackendRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
   readonly certificate: string | undefined;
   readonly #request: IncomingMessage;
-  readonly #options: FrontOptions;
+  readonly #options: BackendOptions;
 
-  constructor(request: IncomingMessage, options: FrontOptions, certificate?: string) {
+  constructor(request: IncomingMessage, options: BackendOptions, certificate?: string) {
     this.certificate = certificate;
     this.#request = request;
     this.#options = options;
@@ -34,38 +34,38 @@ export class NodeRequest implements FrontRequest {
 
   body(bytesMax: number): Promise<Uint8Array> {
     const request = this.#request;
-    const announced = Number(this.header('content-length') || 0);
-    if (announced > bytesMax) return Promise.reject(bodyTooLarge(announced, bytesMax));
-    const { httpRequestMs, held } = this.#options;
-    const body = new ArrivingBody({ bytesMax, timeoutMs: httpRequestMs, held });
-    request.on('data', (chunk: Buffer) => body.take(chunk));
+    const contentLength = Number(this.header('content-length') || 0);
+    if (contentLength > bytesMax) return Promise.reject(bodyTooLargeError(contentLength, bytesMax));
+    const { httpRequestMs, requestMemory } = this.#options;
+    const body = new BodyReader({ bytesMax, timeoutMs: httpRequestMs, requestMemory });
+    request.on('data', (chunk: Buffer) => body.append(chunk));
     request.on('end', () => body.end());
-    request.on('error', (cause) => body.lost(cause));
-    request.on('close', () => body.lost());
-    return body.whole;
+    request.on('error', (cause) => body.abort(cause));
+    request.on('close', () => body.abort());
+    return body.result;
   }
 }
 
-export class NodeResponse implements FrontResponse {
+export class WsBackendResponse implements BackendResponse {
   onAborted: (() => void) | undefined;
   aborted = false;
   readonly #response: ServerResponse;
   readonly #socket: Socket;
   readonly #idleMs: number;
-  readonly #open: Set<NodeResponse>;
+  readonly #pendingResponses: Set<WsBackendResponse>;
   #ended = false;
-  #over = false;
-  #waiting: (() => void)[] = [];
+  #finished = false;
+  #waiters: (() => void)[] = [];
 
   /** @param pendingResponses - The socket's unfinished responses. This response removes itself when it finishes. */
-  constructor(socket: Socket, response: ServerResponse, idleMs: number, open: Set<NodeResponse>) {
+  constructor(socket: Socket, response: ServerResponse, idleMs: number, pendingResponses: Set<WsBackendResponse>) {
     this.#response = response;
     this.#socket = socket;
     this.#idleMs = idleMs;
-    this.#open = open;
-    response.on('finish', () => this.over());
-    response.on('close', () => this.over());
-    response.on('drain', () => this.#calm());
+    this.#pendingResponses = pendingResponses;
+    response.on('finish', () => this.finish());
+    response.on('close', () => this.finish());
+    response.on('drain', () => this.#wakeWaiters());
   }
 
   send(status: number, headers: ResponseHeaders, body: string | Uint8Array): void {
@@ -73,7 +73,7 @@ export class NodeResponse implements FrontResponse {
     this.#ended = true;
     this.#response.writeHead(status, { ...headers, 'Content-Length': Buffer.byteLength(body) });
     this.#response.end(body);
-    this.#watch();
+    this.#startIdleTimeout();
   }
 
   start(status: number, headers: ResponseHeaders): void {
@@ -82,9 +82,9 @@ export class NodeResponse implements FrontResponse {
 
   write(chunk: string | Uint8Array): boolean {
     if (this.aborted || this.#ended) return true;
-    const more = this.#response.write(chunk);
-    if (!more) this.#watch();
-    return more;
+    const canWriteMore = this.#response.write(chunk);
+    if (!canWriteMore) this.#startIdleTimeout();
+    return canWriteMore;
   }
 
   drained(): Promise<void> {
@@ -96,7 +96,7 @@ export class NodeResponse implements FrontResponse {
     if (this.aborted || this.#ended) return;
     this.#ended = true;
     this.#response.end();
-    this.#watch();
+    this.#startIdleTimeout();
   }
 
   get started(): boolean {
@@ -104,55 +104,55 @@ export class NodeResponse implements FrontResponse {
   }
 
   finished(): Promise<void> {
-    return this.#over ? Promise.resolve() : this.#wait();
+    return this.#finished ? Promise.resolve() : this.#wait();
   }
 
   destroy(): void {
-    if (this.#over) return;
+    if (this.#finished) return;
     this.#socket.destroy();
-    this.over();
+    this.finish();
   }
 
-  breakOff(last: string): void {
+  abortStream(finalChunk: string): void {
     if (this.aborted || this.#ended) return;
-    this.#response.write(last);
+    this.#response.write(finalChunk);
     this.#ended = true;
-    this.#watch();
+    this.#startIdleTimeout();
     this.#socket.destroySoon();
   }
 
   /** Makes node:http close the connection if the client reads nothing for `#idleMs`. */
-  #watch(): void {
-    if (!this.#over) this.#socket.setTimeout(this.#idleMs);
+  #startIdleTimeout(): void {
+    if (!this.#finished) this.#socket.setTimeout(this.#idleMs);
   }
 
   #wait(): Promise<void> {
-    return new Promise((resolve) => this.#waiting.push(resolve));
+    return new Promise((resolve) => this.#waiters.push(resolve));
   }
 
-  #calm(): void {
+  #wakeWaiters(): void {
     if (!this.#ended) this.#socket.setTimeout(0);
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    for (const resolve of waiting) resolve();
+    const waiters = this.#waiters;
+    this.#waiters = [];
+    for (const resolve of waiters) resolve();
   }
 
   /** Called when the response was sent completely, or its connection closed. */
-  over(): void {
-    if (this.#over) return;
-    this.#over = true;
-    this.#open.delete(this);
+  finish(): void {
+    if (this.#finished) return;
+    this.#finished = true;
+    this.#pendingResponses.delete(this);
     const { writableFinished, shouldKeepAlive } = this.#response;
     // Node.js also reports a response as finished if the connection was destroyed while it was being sent.
     if (!writableFinished || (shouldKeepAlive && this.#socket.destroyed)) {
       this.aborted = true;
       this.onAborted?.();
     }
-    this.#calm();
+    this.#wakeWaiters();
   }
 }
 
 export function splitUrl(url: string): { path: string; query: string } {
-  const mark = url.indexOf('?');
-  return mark === -1 ? { path: url, query: '' } : { path: url.slice(0, mark), query: url.slice(mark + 1) };
+  const queryStart = url.indexOf('?');
+  return queryStart === -1 ? { path: url, query: '' } : { path: url.slice(0, queryStart), query: url.slice(queryStart + 1) };
 }

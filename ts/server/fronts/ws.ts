@@ -5,81 +5,81 @@ import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
 import type { TlsAcceptor } from '../../tls/gate.js';
 import { authenticatedClientName } from '../../tls/identity.js';
-import { cannotListen } from './errors.js';
-import type { ConnectionEvents, Front, FrontConnection, FrontHandlers, FrontOptions } from './front.js';
+import { listenError } from './errors.js';
+import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './front.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
-import { NodeRequest, NodeResponse, splitUrl } from './ws-http.js';
+import { WsBackendRequest, WsBackendResponse, splitUrl } from './ws-http.js';
 
 /** Fits a percent-encoded key of the maximum size in addition to ordinary headers. */
-const HEAD_BYTES_MAX = 32 * 1024;
-const HEAD_TIMEOUT_MS = 10_000;
+const HEADER_BYTES_MAX = 32 * 1024;
+const HEADER_TIMEOUT_MS = 10_000;
 /** The interval at which node:http checks for requests that have timed out. */
-const LATE_CHECK_MS = 2_000;
+const TIMEOUT_CHECK_INTERVAL_MS = 2_000;
 
 /**
  * Hides Upgrade headers for protocols other than WebSocket from node:http, which would otherwise stop parsing HTTP.
  * Clients that offer h2c (curl --http2, Java's HttpClient) then get an HTTP/1.1 response, as RFC 9110, section 7.8
  * allows.
  */
-class Incoming extends IncomingMessage {
-  declare isOffered: boolean; // `declare`, because the base constructor sets it before fields are initialized
+class WebSocketOnlyUpgradeMessage extends IncomingMessage {
+  declare isUpgradeOffered: boolean; // `declare`, because the base constructor sets it before fields are initialized
 
   get upgrade(): boolean {
-    return this.isOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
+    return this.isUpgradeOffered && (this.method === 'CONNECT' || this.headers.upgrade?.toLowerCase() === 'websocket');
   }
 
-  set upgrade(isOffered: boolean) {
-    this.isOffered = isOffered;
+  set upgrade(isUpgradeOffered: boolean) {
+    this.isUpgradeOffered = isUpgradeOffered;
   }
 }
 
 /** @throws EraftError ERAFT_PORT_IN_USE; ERAFT_IO if the address is not local or the port requires privileges. */
-export async function openNodeFront(options: FrontOptions, handlers: FrontHandlers): Promise<Front> {
-  const front = new NodeFront(options, handlers);
-  await front.listen();
-  return front;
+export async function openWsBackend(options: BackendOptions, handlers: BackendHandlers): Promise<HttpBackend> {
+  const backend = new WsBackend(options, handlers);
+  await backend.listen();
+  return backend;
 }
 
-class NodeFront implements Front {
+class WsBackend implements HttpBackend {
   readonly kind = 'ws';
-  readonly #options: FrontOptions;
-  readonly #handlers: FrontHandlers;
+  readonly #options: BackendOptions;
+  readonly #handlers: BackendHandlers;
   readonly #http: Server;
-  readonly #sockets: WebSocketServer;
-  readonly #connections = new Set<NodeConnection>();
-  readonly #answers = new WeakMap<Socket, Set<NodeResponse>>();
+  readonly #webSocketServer: WebSocketServer;
+  readonly #connections = new Set<WsConnection>();
+  readonly #pendingResponses = new WeakMap<Socket, Set<WsBackendResponse>>();
   readonly #heartbeat: NodeJS.Timeout;
   /** Caches the common name of each client certificate, because reading it costs more than serving a request. */
-  readonly #names = new WeakMap<Socket, string | undefined>();
-  #gate: TlsAcceptor | undefined;
+  readonly #certificateNames = new WeakMap<Socket, string | undefined>();
+  #tlsAcceptor: TlsAcceptor | undefined;
   #closed: Promise<void> | undefined;
 
-  constructor(options: FrontOptions, handlers: FrontHandlers) {
+  constructor(options: BackendOptions, handlers: BackendHandlers) {
     this.#options = options;
     this.#handlers = handlers;
     this.#http = createServer<typeof IncomingMessage>({
-      IncomingMessage: Incoming,
-      maxHeaderSize: HEAD_BYTES_MAX,
-      headersTimeout: HEAD_TIMEOUT_MS,
+      IncomingMessage: WebSocketOnlyUpgradeMessage,
+      maxHeaderSize: HEADER_BYTES_MAX,
+      headersTimeout: HEADER_TIMEOUT_MS,
       // Covers bodies that no handler reads. BodyReader times out the others.
-      requestTimeout: Math.max(HEAD_TIMEOUT_MS, 2 * options.httpRequestMs),
+      requestTimeout: Math.max(HEADER_TIMEOUT_MS, 2 * options.httpRequestMs),
       keepAliveTimeout: options.httpIdleMs,
-      connectionsCheckingInterval: LATE_CHECK_MS,
+      connectionsCheckingInterval: TIMEOUT_CHECK_INTERVAL_MS,
       noDelay: true,
     });
     this.#http.maxConnections = options.socketsMax;
-    this.#sockets = new WebSocketServer({
+    this.#webSocketServer = new WebSocketServer({
       noServer: true,
       clientTracking: false,
       perMessageDeflate: false,
       maxPayload: options.frameBytesMax,
     });
     this.#http.on('request', (request, response) => {
-      const certificate = this.#gate && this.#names.get(request.socket);
-      handlers.request(new NodeRequest(request, options, certificate), this.#answer(request.socket, response));
+      const certificate = this.#tlsAcceptor && this.#certificateNames.get(request.socket);
+      handlers.onRequest(new WsBackendRequest(request, options, certificate), this.#trackResponse(request.socket, response));
     });
     this.#http.on('upgrade', (request, socket, head) => this.#upgrade(request, socket, head));
-    this.#heartbeat = setInterval(() => this.#checkPeers(), (options.idleSeconds * 1_000) / 2);
+    this.#heartbeat = setInterval(() => this.#checkLiveness(), (options.idleSeconds * 1_000) / 2);
     this.#heartbeat.unref();
   }
 
@@ -90,14 +90,14 @@ class NodeFront implements Front {
   listen(): Promise<void> {
     const { host, port } = this.#options;
     return new Promise((resolve, reject) => {
-      const failed = (cause: Error): void => {
+      const onError = (cause: Error): void => {
         clearInterval(this.#heartbeat);
-        reject(cannotListen(host, port, cause));
+        reject(listenError(host, port, cause));
       };
-      this.#http.once('error', failed);
+      this.#http.once('error', onError);
       this.#http.listen({ host, port, exclusive: true }, () => {
-        this.#http.off('error', failed);
-        this.#guard();
+        this.#http.off('error', onError);
+        this.#installTlsAcceptor();
         resolve();
       });
     });
@@ -107,23 +107,23 @@ class NodeFront implements Front {
    * With TLS, routes new connections through the TLS handshake before node:http receives them. node:http remains the
    * listener, because it enforces request timeouts only while it is listening.
    */
-  #guard(): void {
-    const ofHttp = this.#http.listeners('connection');
-    const gate = this.#options.tls?.createAcceptor({
+  #installTlsAcceptor(): void {
+    const httpListeners = this.#http.listeners('connection');
+    const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       pendingMax: this.#options.socketsMax / 4,
       onAccepted: (socket) => {
-        this.#names.set(socket, authenticatedClientName(socket));
-        for (const listener of ofHttp) listener.call(this.#http, socket);
+        this.#certificateNames.set(socket, authenticatedClientName(socket));
+        for (const listener of httpListeners) listener.call(this.#http, socket);
       },
-      encodeRejection: (why) => refusalOf({ status: 403, body: `ERAFT_TLS: ${why}\n` }),
+      encodeRejection: (reason) => formatRejection({ status: 403, body: `ERAFT_TLS: ${reason}\n` }),
     });
-    if (gate !== undefined) this.#http.removeAllListeners('connection').on('connection', (socket) => gate.accept(socket));
-    this.#gate = gate;
+    if (tlsAcceptor !== undefined) this.#http.removeAllListeners('connection').on('connection', (socket) => tlsAcceptor.accept(socket));
+    this.#tlsAcceptor = tlsAcceptor;
   }
 
   stopListening(): void {
-    this.#gate?.close();
+    this.#tlsAcceptor?.close();
     this.#http.close();
     this.#http.closeIdleConnections();
   }
@@ -132,8 +132,8 @@ class NodeFront implements Front {
     this.#closed ??= new Promise((resolve) => {
       clearInterval(this.#heartbeat);
       for (const connection of this.#connections) connection.terminate();
-      this.#sockets.close();
-      this.#gate?.close();
+      this.#webSocketServer.close();
+      this.#tlsAcceptor?.close();
       if (this.#http.listening) this.#http.close(() => resolve());
       else resolve();
       this.#http.closeAllConnections();
@@ -145,57 +145,57 @@ class NodeFront implements Front {
    * Wraps a response, and finishes it when the socket closes. node:http does not do that for pipelined responses that
    * are still queued, because they have no socket yet.
    */
-  #answer(socket: Socket, response: ServerResponse): NodeResponse {
-    let open = this.#answers.get(socket);
-    if (open === undefined) {
-      const all = new Set<NodeResponse>();
+  #trackResponse(socket: Socket, response: ServerResponse): WsBackendResponse {
+    let pending = this.#pendingResponses.get(socket);
+    if (pending === undefined) {
+      const responses = new Set<WsBackendResponse>();
       socket.once('close', () => {
-        for (const answer of all) answer.over();
+        for (const backendResponse of responses) backendResponse.finish();
       });
-      this.#answers.set(socket, all);
-      open = all;
+      this.#pendingResponses.set(socket, responses);
+      pending = responses;
     }
-    const answer = new NodeResponse(socket, response, this.#options.httpIdleMs, open);
-    open.add(answer);
-    return answer;
+    const backendResponse = new WsBackendResponse(socket, response, this.#options.httpIdleMs, pending);
+    pending.add(backendResponse);
+    return backendResponse;
   }
 
   #upgrade(request: IncomingMessage, socket: Duplex, head: Buffer): void {
     socket.on('error', () => socket.destroy());
-    if (this.#answers.get(request.socket)?.size) {
+    if (this.#pendingResponses.get(request.socket)?.size) {
       socket.destroy(); // pending HTTP responses would be interleaved with WebSocket frames
       return;
     }
     const path = splitUrl(request.url ?? '').path;
-    const refusal =
-      path === this.#options.socketPath
-        ? this.#handlers.refusal(new NodeRequest(request, this.#options, authenticatedClientName(request.socket)))
-        : { status: 404, body: `WebSocket connections are accepted at ${this.#options.socketPath}\n` };
-    if (refusal !== undefined) {
+    const rejection =
+      path === this.#options.webSocketPath
+        ? this.#handlers.checkUpgrade(new WsBackendRequest(request, this.#options, authenticatedClientName(request.socket)))
+        : { status: 404, body: `WebSocket connections are accepted at ${this.#options.webSocketPath}\n` };
+    if (rejection !== undefined) {
       // The timeouts of node:http no longer apply to this socket.
-      request.socket.setTimeout(HEAD_TIMEOUT_MS, () => socket.destroy());
-      socket.end(refusalOf(refusal), () => socket.destroy());
+      request.socket.setTimeout(HEADER_TIMEOUT_MS, () => socket.destroy());
+      socket.end(formatRejection(rejection), () => socket.destroy());
       return;
     }
-    this.#sockets.handleUpgrade(request, socket, head, (ws) => {
-      const connection = new NodeConnection(ws, socket, this.#options, request);
+    this.#webSocketServer.handleUpgrade(request, socket, head, (ws) => {
+      const connection = new WsConnection(ws, socket, this.#options, request);
       this.#connections.add(connection);
       ws.once('close', () => this.#connections.delete(connection));
-      connection.attach(this.#handlers.open(connection));
+      connection.attach(this.#handlers.onOpen(connection));
     });
   }
 
-  #checkPeers(): void {
-    for (const connection of this.#connections) connection.checkPeer();
+  #checkLiveness(): void {
+    for (const connection of this.#connections) connection.checkLiveness();
   }
 }
 
-function refusalOf({ status, body }: { readonly status: number; readonly body: string }): string {
+function formatRejection({ status, body }: { readonly status: number; readonly body: string }): string {
   const length = Buffer.byteLength(body);
   return `HTTP/1.1 ${status} Refused\r\nConnection: close\r\nContent-Type: text/plain\r\nContent-Length: ${length}\r\n\r\n${body}`;
 }
 
-class NodeConnection implements FrontConnection {
+class WsConnection implements BackendSocket {
   readonly remote: string;
   readonly authorization: string;
   readonly certificate: string | undefined;
@@ -205,41 +205,41 @@ class NodeConnection implements FrontConnection {
   readonly #inbox: FrameInbox;
   readonly #onWritten: () => void;
   #events: ConnectionEvents | undefined;
-  #heard = true;
+  #receivedSinceCheck = true;
 
-  constructor(ws: WebSocket, socket: Duplex, options: FrontOptions, request: IncomingMessage) {
+  constructor(ws: WebSocket, socket: Duplex, options: BackendOptions, request: IncomingMessage) {
     this.#ws = ws;
     this.#socket = socket;
     this.#bufferedBytesMax = options.bufferedBytesMax;
-    this.#inbox = new FrameInbox(options.pausedBytesMax, options.held, (bytes, binary) =>
-      this.#events?.frame(bytes, binary),
+    this.#inbox = new FrameInbox(options.pausedBytesMax, options.requestMemory, (bytes, isBinary) =>
+      this.#events?.onFrame(bytes, isBinary),
     );
     this.remote = request.socket.remoteAddress ?? '';
     this.authorization = request.headers.authorization ?? '';
     this.certificate = authenticatedClientName(request.socket);
     this.#onWritten = () => {
-      if (this.#open) this.#events?.drained();
+      if (this.#isOpen) this.#events?.onDrain();
     };
   }
 
   attach(events: ConnectionEvents): void {
     this.#events = events;
-    this.#ws.on('message', (data, binary) => {
-      this.#heard = true;
-      if (!this.#inbox.take(data as Buffer, binary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
+    this.#ws.on('message', (data, isBinary) => {
+      this.#receivedSinceCheck = true;
+      if (!this.#inbox.receive(data as Buffer, isBinary)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
     });
     this.#ws.on('pong', () => {
-      this.#heard = true;
+      this.#receivedSinceCheck = true;
     });
     // Errors, such as an oversized frame or a bad mask, are followed by 'close', which reports them.
     this.#ws.on('error', () => undefined);
     this.#ws.on('close', (code) => {
       this.#inbox.clear();
-      events.closed(code);
+      events.onClose(code);
     });
   }
 
-  get #open(): boolean {
+  get #isOpen(): boolean {
     return this.#ws.readyState === this.#ws.OPEN;
   }
 
@@ -248,7 +248,7 @@ class NodeConnection implements FrontConnection {
   }
 
   send(frames: readonly Uint8Array[]): boolean {
-    if (!this.#open) return true;
+    if (!this.#isOpen) return true;
     const last = frames.length - 1;
     this.#socket.cork();
     for (let i = 0; i <= last; i += 1) {
@@ -262,17 +262,17 @@ class NodeConnection implements FrontConnection {
 
   /** Also pauses the socket. Frames that were already read from it are queued. */
   pause(): void {
-    if (!this.#open) return;
+    if (!this.#isOpen) return;
     this.#inbox.pause();
     this.#ws.pause();
   }
 
   resume(): void {
-    if (this.#inbox.resume() && this.#open) this.#ws.resume();
+    if (this.#inbox.resume() && this.#isOpen) this.#ws.resume();
   }
 
   close(code: number, reason: string): void {
-    if (this.#open) this.#ws.close(code, reason);
+    if (this.#isOpen) this.#ws.close(code, reason);
   }
 
   terminate(): void {
@@ -283,13 +283,13 @@ class NodeConnection implements FrontConnection {
    * Called twice per idle period. Terminates the connection if nothing was received since the previous call. Paused
    * connections are skipped, because their pongs are not being read.
    */
-  checkPeer(): void {
-    if (!this.#open || this.#ws.isPaused) return;
-    if (!this.#heard) {
+  checkLiveness(): void {
+    if (!this.#isOpen || this.#ws.isPaused) return;
+    if (!this.#receivedSinceCheck) {
       this.#ws.terminate();
       return;
     }
-    this.#heard = false;
+    this.#receivedSinceCheck = false;
     this.#ws.ping();
   }
 }

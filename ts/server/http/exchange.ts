@@ -7,11 +7,11 @@ import type { Users } from '../../client/admin/users.js';
 import type { KeyValue } from '../../client/key-value.js';
 import type { TrendPoint } from '../../doctor/trend.js';
 import type { Caller } from '../../kv/access/access.js';
-import type { FrontRequest, FrontResponse, ResponseHeaders } from '../fronts/front.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../fronts/front.js';
 import type { ClusterStatus, ServedService } from '../served.js';
-import type { Unread } from '../unread.js';
+import type { ResponseMemory } from '../unread.js';
 import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
-import type { Answer } from './problem.js';
+import type { HttpResponse } from './problem.js';
 import type { Query } from './text.js';
 import type { Writer } from './writes.js';
 
@@ -19,7 +19,7 @@ const DEFAULT_TIMEOUT_MS = 5_000;
 const HTTP_TIMEOUT_MS_MAX = 60_000;
 
 /** The services that handlers use. They become available when the node has finished recovering its data. */
-export interface Served {
+export interface HttpDeps {
   readonly service: ServedService;
   readonly kv: KeyValue;
   readonly cluster: Cluster;
@@ -34,27 +34,27 @@ export interface Served {
 }
 
 /** One HTTP request, with its response and the handler's dependencies. */
-export interface Exchange {
-  readonly request: FrontRequest;
+export interface RequestContext {
+  readonly request: BackendRequest;
   /** The complete request body, which is empty if the request has none. */
   readonly body: Uint8Array;
-  readonly response: FrontResponse;
-  readonly served: Served;
+  readonly response: BackendResponse;
+  readonly deps: HttpDeps;
   readonly caller: Caller;
-  readonly unread: Unread;
+  readonly responseMemory: ResponseMemory;
   /** Aborted when the client disconnects. */
   readonly signal: AbortSignal;
   /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
   readonly closing: AbortSignal;
   /** True if more than half of the route's concurrency slots are in use. */
-  readonly isCrowded: boolean;
+  readonly isBusy: boolean;
 }
 
 /** Returns the response to send, or undefined if the handler has sent it itself. */
-export type Handler = (exchange: Exchange) => Promise<Answer | undefined> | Answer;
+export type Handler = (exchange: RequestContext) => Promise<HttpResponse | undefined> | HttpResponse;
 
 /** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
-export function timeoutOf(query: Query): number {
+export function parseTimeout(query: Query): number {
   return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
 }
 
@@ -62,8 +62,8 @@ export function timeoutOf(query: Query): number {
  * Throws ERAFT_OVERLOADED if the server is busy and the key's shard has no leader. Requests that wait for an election
  * thus leave half of the concurrency slots to other shards.
  */
-export function demandPlace({ isCrowded, served }: Exchange, key: Bytes): void {
-  if (!isCrowded || !served.service.isShardLeaderless(key)) return;
+export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key: Bytes): void {
+  if (!isBusy || !deps.service.isShardLeaderless(key)) return;
   throw new EraftError(
     'ERAFT_OVERLOADED',
     'the shard of this key has no leader, and too many requests are already waiting; retry later',
@@ -75,26 +75,26 @@ export function demandPlace({ isCrowded, served }: Exchange, key: Bytes): void {
  *
  * @throws ERAFT_BAD_REQUEST if the header is malformed.
  */
-export function writerOf({ request, served }: Exchange): Writer {
+export function selectWriter({ request, deps }: RequestContext): Writer {
   const key = parseIdempotencyKey(request.header('idempotency-key'));
-  if (key === undefined) return served.write;
-  return (write, options) => served.idempotent.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+  if (key === undefined) return deps.write;
+  return (write, options) => deps.idempotent.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
 }
 
 /** The size limit of a request body that holds one value. */
 export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
 
 /** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
-export async function deliver({ response, unread, caller }: Exchange, chunk: string | Uint8Array): Promise<void> {
+export async function writeChunk({ response, responseMemory, caller }: RequestContext, chunk: string | Uint8Array): Promise<void> {
   caller.recordBytesSent(chunk.length);
   if (response.write(chunk)) return;
-  unread.set(response, chunk.length, () => response.destroy());
+  responseMemory.set(response, chunk.length, () => response.destroy());
   await response.drained();
-  unread.set(response, 0, () => undefined);
+  responseMemory.set(response, 0, () => undefined);
 }
 
 /** Responds to a HEAD request for a streamed resource, without reading any data. */
-export function headAlone({ response }: Exchange, headers: ResponseHeaders): undefined {
+export function sendHeadersOnly({ response }: RequestContext, headers: ResponseHeaders): undefined {
   response.start(200, headers);
   response.end();
 }

@@ -36,13 +36,13 @@ import { copySlice } from '../../proto/table.js';
 import type { ServedService } from '../served.js';
 import { HttpProblem } from './problem.js';
 import { badRequest } from './text.js';
-import type { FailedCondition, Outcome, Write } from './writes.js';
+import type { FailedCondition, HttpWriteResult, HttpWrite } from './writes.js';
 
 /** The number of most recent writes whose results a session retains. */
-const KEYS_REMEMBERED = 16;
-const NOTHING = new Uint8Array(0);
-const KEY_BYTES_MAX = 1 * KiB;
-const EXPIRED = 'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
+const RESULTS_RETAINED = 16;
+const EMPTY = new Uint8Array(0);
+const HEADER_BYTES_MAX = 1 * KiB;
+const SESSION_EXPIRED_MESSAGE = 'the session of this Idempotency-Key has expired, so it is unknown whether the write was executed';
 
 export interface IdempotencyKey {
   readonly group: number;
@@ -58,15 +58,15 @@ export interface IdempotencyKey {
 export function parseIdempotencyKey(header: string): IdempotencyKey | undefined {
   if (header === '') return undefined;
   const match =
-    header.length <= KEY_BYTES_MAX
+    header.length <= HEADER_BYTES_MAX
       ? /^"?(?:(\d{1,10})\.)?(\d{1,16})-([0-9a-f]{16})-(\d{1,16})"?$/.exec(header.trim())
       : null;
   const group = Number(match?.[1] ?? META_GROUP);
   const id = Number(match?.[2] ?? Number.NaN);
   const secret = Buffer.from(match?.[3] ?? '', 'hex');
   const sequence = Number(match?.[4] ?? Number.NaN);
-  const areNumbers = [id, sequence].every((each) => Number.isSafeInteger(each) && each > 0);
-  if (areNumbers && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
+  const areValidNumbers = [id, sequence].every((number) => Number.isSafeInteger(number) && number > 0);
+  if (areValidNumbers && group > 0 && group <= UINT32_MAX && secret.some(Boolean))
     return { group, session: { id, secret }, sequence };
   throw badRequest(
     'Idempotency-Key must be <session>-<number>, with a session from POST /v1/sessions and the numbers 1, 2, 3, ... ' +
@@ -74,19 +74,19 @@ export function parseIdempotencyKey(header: string): IdempotencyKey | undefined 
   );
 }
 
-interface Question<T> {
+interface ServiceRequest<T> {
   readonly frame: Uint8Array;
   readonly kind: number;
-  readonly answerKind: number;
+  readonly responseKind: number;
   readonly group: number;
   readonly timeoutMs: number;
   decode(body: Uint8Array): T;
 }
 
-interface Waiting {
-  readonly answerKind: number;
+interface PendingRequest {
+  readonly responseKind: number;
   /** Decodes the response and resolves the request. Throws if the response is malformed. */
-  answer(body: Uint8Array): void;
+  resolve(body: Uint8Array): void;
   reject(error: EraftError): void;
 }
 
@@ -95,10 +95,10 @@ export class IdempotentWriter implements Requester {
   readonly #service: Pick<ServedService, 'handle'>;
   readonly #random: Random | undefined;
   readonly #clock: Clock;
-  readonly #waiting = new NumberMap<Waiting>();
+  readonly #pending = new NumberMap<PendingRequest>();
   #lastRequest = 0;
   /** The most recently fetched shard map. */
-  #map: ShardMap = INITIAL_SHARD_MAP;
+  #shardMap: ShardMap = INITIAL_SHARD_MAP;
 
   /** `random` generates the session secrets. Tests replace it and `clock` to run deterministically. */
   constructor(service: Pick<ServedService, 'handle'>, random?: Random, clock = systemClock({ keepAlive: false })) {
@@ -116,31 +116,31 @@ export class IdempotentWriter implements Requester {
    */
   async register(key: Uint8Array | undefined, timeoutMs: number): Promise<string> {
     // Fetch the map first, because a group also accepts the session if a split has moved `key` to another shard.
-    await this.#askMap(timeoutMs);
-    const session = await this.#open(key ?? NOTHING, timeoutMs);
+    await this.#refreshShardMap(timeoutMs);
+    const session = await this.#tryRegister(key ?? EMPTY, timeoutMs);
     if (session !== undefined) return session;
-    await this.#askMap(timeoutMs);
-    const other = await this.#open(key ?? NOTHING, timeoutMs);
-    if (other !== undefined) return other;
+    await this.#refreshShardMap(timeoutMs);
+    const retried = await this.#tryRegister(key ?? EMPTY, timeoutMs);
+    if (retried !== undefined) return retried;
     throw new EraftError('ERAFT_UNAVAILABLE', 'the shard of this session is being split; retry');
   }
 
   /** Returns the new session's name, or undefined if the group no longer has any user keys. */
-  async #open(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
-    const group = this.#map.shards[shardIndexOf(this.#map, key)]?.group ?? META_GROUP;
+  async #tryRegister(key: Uint8Array, timeoutMs: number): Promise<string | undefined> {
+    const group = this.#shardMap.shards[shardIndexOf(this.#shardMap, key)]?.group ?? META_GROUP;
     const secret = generateSessionSecret(this.#random);
-    const answer = await this.#write(encodeRegisterFrame(secret), group, timeoutMs);
-    if (answer.status === BATCH_STATUS.wrongShard) return undefined;
-    const { firstRevision } = answer;
+    const result = await this.#sendWrite(encodeRegisterFrame(secret), group, timeoutMs);
+    if (result.status === BATCH_STATUS.wrongShard) return undefined;
+    const { firstRevision } = result;
     const name = `${firstRevision}-${Buffer.from(secret).toString('hex')}`;
     return group === META_GROUP ? name : `${group}.${name}`;
   }
 
-  async #askMap(timeoutMs: number): Promise<void> {
+  async #refreshShardMap(timeoutMs: number): Promise<void> {
     const frame = encodeShardsRequest(0, 0);
-    const [kind, answerKind, group] = [FRAME.shards, FRAME.shardMap, META_GROUP];
-    const map = await this.#ask({ frame, kind, answerKind, group, timeoutMs, decode: decodeShardMap });
-    this.#map = map;
+    const [kind, responseKind, group] = [FRAME.shards, FRAME.shardMap, META_GROUP];
+    const map = await this.#send({ frame, kind, responseKind, group, timeoutMs, decode: decodeShardMap });
+    this.#shardMap = map;
   }
 
   /**
@@ -151,15 +151,15 @@ export class IdempotentWriter implements Requester {
    * @throws HttpProblem RESULT_FORGOTTEN if the original result is no longer retained; SESSION_FOREIGN if the secret is
    *   wrong.
    */
-  async write(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<Outcome> {
+  async write(key: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<HttpWriteResult> {
     try {
-      return outcomeOf(await this.#execute(key, write, timeoutMs), write);
+      return decodeWriteResult(await this.#execute(key, write, timeoutMs), write);
     } catch (error) {
       if (!EraftError.is(error) || error.code !== 'ERAFT_UNAVAILABLE' || key.group === META_GROUP) throw error;
-      await this.#askMap(timeoutMs);
-      if (this.#map.shards.some(({ group }) => group === key.group)) throw error;
+      await this.#refreshShardMap(timeoutMs);
+      if (this.#shardMap.shards.some(({ group }) => group === key.group)) throw error;
       // Groups are never deleted, so the session belongs to the cluster from which this one was restored.
-      throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED);
+      throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
     }
   }
 
@@ -167,46 +167,46 @@ export class IdempotentWriter implements Requester {
    * Sends the write to the session's group. If that shard does not have all keys or they are locked, retries it as a
    * cross-shard transaction that the same group coordinates.
    */
-  async #execute(key: IdempotencyKey, write: Write, timeoutMs: number): Promise<ResultReader> {
+  async #execute(key: IdempotencyKey, write: HttpWrite, timeoutMs: number): Promise<ResultReader> {
     const deadline = this.#clock.now() + timeoutMs;
-    for (let flags = 0, leftMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
-      const frame = frameOfWrite(write, flags);
-      stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - KEYS_REMEMBERED));
+    for (let flags = 0, remainingMs = timeoutMs; ; flags = COMMAND_FLAG.crossShard) {
+      const frame = encodeWriteFrame(write, flags);
+      stampSession(frame, key.session, key.sequence, Math.max(0, key.sequence - RESULTS_RETAINED));
       try {
-        const result = await this.#write(frame, key.group, leftMs);
+        const result = await this.#sendWrite(frame, key.group, remainingMs);
         if (result.status !== BATCH_STATUS.wrongShard && result.status !== BATCH_STATUS.blocked) return result;
         if (this.#clock.now() >= deadline || (flags !== 0 && result.status === BATCH_STATUS.wrongShard))
           throw new EraftError('ERAFT_UNAVAILABLE', 'the keys are temporarily locked or moving to another shard; retry');
       } catch (error) {
         if (!EraftError.is(error) || error.shard === undefined || this.#clock.now() >= deadline) throw error;
       }
-      leftMs = Math.max(1, Math.ceil(deadline - this.#clock.now()));
+      remainingMs = Math.max(1, Math.ceil(deadline - this.#clock.now()));
     }
   }
 
   reply(frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
-    const waiting = this.#waiting.remove(request);
-    if (waiting === undefined) return;
+    const pending = this.#pending.remove(request);
+    if (pending === undefined) return;
     try {
-      if (kind === waiting.answerKind) waiting.answer(frameBody(copySlice(frame, 0, frame.length)));
-      else if (kind === FRAME.error) waiting.reject(decodeError(frameBody(frame)));
-      else waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `unexpected response frame of kind ${kind}`));
+      if (kind === pending.responseKind) pending.resolve(frameBody(copySlice(frame, 0, frame.length)));
+      else if (kind === FRAME.error) pending.reject(decodeError(frameBody(frame)));
+      else pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', `unexpected response frame of kind ${kind}`));
     } catch (error) {
-      waiting.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', 'received a malformed response', { cause: error }));
+      pending.reject(new EraftError('ERAFT_OUTCOME_UNKNOWN', 'received a malformed response', { cause: error }));
     }
   }
 
-  #write(frame: Buffer, group: number, timeoutMs: number): Promise<ResultReader> {
+  #sendWrite(frame: Buffer, group: number, timeoutMs: number): Promise<ResultReader> {
     const decode = (body: Uint8Array): ResultReader => new ResultReader(body);
-    return this.#ask({ frame, kind: FRAME.write, answerKind: FRAME.writeReply, group, timeoutMs, decode });
+    return this.#send({ frame, kind: FRAME.write, responseKind: FRAME.writeReply, group, timeoutMs, decode });
   }
 
-  #ask<T>({ frame, kind, answerKind, group, timeoutMs, decode }: Question<T>): Promise<T> {
+  #send<T>({ frame, kind, responseKind, group, timeoutMs, decode }: ServiceRequest<T>): Promise<T> {
     return new Promise((resolve, reject) => {
       do this.#lastRequest = (this.#lastRequest % 0xffff_ffff) + 1;
-      while (this.#waiting.has(this.#lastRequest));
-      this.#waiting.add(this.#lastRequest, { answerKind, answer: (body) => resolve(decode(body)), reject });
+      while (this.#pending.has(this.#lastRequest));
+      this.#pending.add(this.#lastRequest, { responseKind, resolve: (body) => resolve(decode(body)), reject });
       stampRequest(frame, kind, this.#lastRequest, timeoutMs, group);
       this.#service.handle(frame, this);
     });
@@ -214,12 +214,12 @@ export class IdempotentWriter implements Requester {
 }
 
 /** The encoding is deterministic, so a retried write produces identical bytes. */
-function frameOfWrite({ operations, when }: Write, flags: number): Buffer {
+function encodeWriteFrame({ operations, when }: HttpWrite, flags: number): Buffer {
   const scratch = new CommandBuffer();
-  const parts = operations.length + when.length;
-  if (parts > 1) scratch.add(COMMAND.transact, flags, parts, NOTHING);
+  const commandCount = operations.length + when.length;
+  if (commandCount > 1) scratch.add(COMMAND.transact, flags, commandCount, EMPTY);
   for (const condition of when) addCondition(scratch, condition);
-  for (const operation of operations) addOperation(scratch, operation, parts > 1 ? 0 : flags);
+  for (const operation of operations) addOperation(scratch, operation, commandCount > 1 ? 0 : flags);
   const headers = scratch.headerCount;
   const frame = allocateWriteFrame(headers, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headers);
@@ -229,7 +229,7 @@ function frameOfWrite({ operations, when }: Write, flags: number): Buffer {
 
 function addCondition(scratch: CommandBuffer, condition: Condition): void {
   const { key } = condition;
-  if ('revision' in condition) scratch.add(COMMAND.revisionIs, 0, 0, key, NOTHING, condition.revision);
+  if ('revision' in condition) scratch.add(COMMAND.revisionIs, 0, 0, key, EMPTY, condition.revision);
   else if ('value' in condition) scratch.add(COMMAND.valueIs, 0, 0, key, condition.value);
   else scratch.add(condition.exists ? COMMAND.exists : COMMAND.absent, 0, 0, key);
 }
@@ -239,25 +239,25 @@ function addOperation(scratch: CommandBuffer, operation: Operation, flags: numbe
   scratch.add(kind, flags, 0, key, value, number);
 }
 
-function outcomeOf(result: ResultReader, write: Write): Outcome {
+function decodeWriteResult(result: ResultReader, write: HttpWrite): HttpWriteResult {
   if (result.status === BATCH_STATUS.sessionUnknown) {
-    throw new EraftError('ERAFT_SESSION_EXPIRED', EXPIRED);
+    throw new EraftError('ERAFT_SESSION_EXPIRED', SESSION_EXPIRED_MESSAGE);
   }
   if (result.status === BATCH_STATUS.wrongSecret) {
-    const text =
+    const message =
       'this Idempotency-Key belongs to the session of another client, and nothing was written; open your own session with POST /v1/sessions';
-    throw new HttpProblem(403, 'SESSION_FOREIGN', 'not-applied', text);
+    throw new HttpProblem(403, 'SESSION_FOREIGN', 'not-applied', message);
   }
   if (result.status === BATCH_STATUS.sequenceGap) {
-    const text = `this Idempotency-Key skips a number; the next key of the session must end in ${result.lastSequence + 1}`;
-    throw new EraftError('ERAFT_SEQUENCE_GAP', text);
+    const message = `this Idempotency-Key skips a number; the next key of the session must end in ${result.lastSequence + 1}`;
+    throw new EraftError('ERAFT_SEQUENCE_GAP', message);
   }
   if (result.status === BATCH_STATUS.resultsDiscarded) {
-    const text = `the write was executed once, but its result is no longer retained, because it is large or ${KEYS_REMEMBERED} later keys were used`;
-    throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', text);
+    const message = `the write was executed once, but its result is no longer retained, because it is large or ${RESULTS_RETAINED} later keys were used`;
+    throw new HttpProblem(409, 'RESULT_FORGOTTEN', 'unknown', message);
   }
   if (!result.next()) return { ok: true, revision: result.firstRevision };
-  const only = write.operations.length === 1 && write.when.length === 0 ? write.operations[0] : undefined;
+  const singleOperation = write.operations.length === 1 && write.when.length === 0 ? write.operations[0] : undefined;
   switch (result.commandStatus) {
     case COMMAND_STATUS.conditionFailed:
       return { ok: false, failed: failedConditions(result, write.when) };
@@ -275,17 +275,17 @@ function outcomeOf(result: ResultReader, write: Write): Outcome {
       );
     default:
   }
-  const done = { ok: true as const, revision: result.firstRevision };
-  if (only !== undefined && 'append' in only) return { ...done, length: result.number };
-  if (only !== undefined && 'increment' in only) return { ...done, value: result.number };
-  return done;
+  const success = { ok: true as const, revision: result.firstRevision };
+  if (singleOperation !== undefined && 'append' in singleOperation) return { ...success, length: result.number };
+  if (singleOperation !== undefined && 'increment' in singleOperation) return { ...success, value: result.number };
+  return success;
 }
 
 function failedConditions(result: ResultReader, when: readonly Condition[]): FailedCondition[] {
   const failed: FailedCondition[] = [];
   while (result.next()) {
     const index = result.conditionCount;
-    const key = when[index]?.key ?? NOTHING;
+    const key = when[index]?.key ?? EMPTY;
     const bytes = typeof key === 'string' ? Buffer.from(key) : key;
     const current = result.present ? currentEntry(bytes, result) : undefined;
     failed.push({ index, current });

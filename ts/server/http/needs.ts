@@ -2,25 +2,25 @@
 import { operationCommand } from '../../client/options.js';
 import { BOUNDS, parseRange } from '../../client/range.js';
 import { ADMIN, asStaleReads, type Permission, keyPermission, OBSERVE } from '../../kv/access/access.js';
-import type { Exchange } from './exchange.js';
+import type { RequestContext } from './exchange.js';
 import { KEY_PATH, KEY_QUERY_PATH } from './key.js';
 import { percentDecode, Query } from './text.js';
 import { parseTransaction } from './transact.js';
 
 /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_KEY_TOO_LARGE */
-export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'body'>): readonly Permission[] {
+export function requiredHttpPermissions({ request, body }: Pick<RequestContext, 'request' | 'body'>): readonly Permission[] {
   const { path, method } = request;
   const right = method === 'GET' || method === 'HEAD' ? 'read' : 'write';
   // Accept any parameter here. The handler rejects unknown ones.
   const query = new Query(request.query, [...new URLSearchParams(request.query).keys()]);
-  const asAsked = (need: Permission): Permission[] => (query.text('consistency') === 'stale' ? asStaleReads([need]) : [need]);
-  if (path.startsWith(KEY_PATH)) return asAsked(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
+  const withConsistency = (permission: Permission): Permission[] => (query.text('consistency') === 'stale' ? asStaleReads([permission]) : [permission]);
+  if (path.startsWith(KEY_PATH)) return withConsistency(keyPermission(right, percentDecode(path.slice(KEY_PATH.length), 'key')));
   switch (path) {
     case KEY_QUERY_PATH:
     case '/v1/scan':
-      return asAsked(needOfQuery(right, query));
+      return withConsistency(permissionForQuery(right, query));
     case '/v1/watch':
-      return [needOfQuery('read', query)];
+      return [permissionForQuery('read', query)];
     case '/v1/transact': {
       const { when, operations } = parseTransaction(body);
       const writes = operations.map((operation) => keyPermission('write', operationCommand(operation).key));
@@ -40,8 +40,8 @@ export function needsOfRequest({ request, body }: Pick<Exchange, 'request' | 'bo
   }
 }
 
-function needOfQuery(right: 'read' | 'write', query: Query): Permission {
+function permissionForQuery(right: 'read' | 'write', query: Query): Permission {
   const key = query.bytes('key');
   if (key !== undefined) return keyPermission(right, key);
-  return { right, keys: parseRange(query.given(BOUNDS)) };
+  return { right, keys: parseRange(query.pick(BOUNDS)) };
 }

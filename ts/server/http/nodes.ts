@@ -2,29 +2,29 @@
 import { UINT32_MAX } from '../../base/limits.js';
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
-import { type Exchange, timeoutOf } from './exchange.js';
-import { type Answer, json } from './problem.js';
+import { type RequestContext, parseTimeout } from './exchange.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
 import { badRequest, Query } from './text.js';
 
-export async function listNodes({ request, served, signal }: Exchange): Promise<Answer> {
-  const timeoutMs = timeoutOf(new Query(request.query, ['timeout']));
-  return json(200, await served.cluster.nodes({ timeoutMs, signal }));
+export async function listNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
+  const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
+  return jsonResponse(200, await deps.cluster.nodes({ timeoutMs, signal }));
 }
 
-export async function changeNodes({ request, served, signal }: Exchange): Promise<Answer> {
+export async function changeNodes({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['op', 'id', 'by', 'count', 'timeout']);
-  const options: CallOptions = { timeoutMs: timeoutOf(query), signal };
-  const { cluster } = served;
-  const idOf = (name: string): number => query.neededInteger(name, UINT32_MAX);
+  const options: CallOptions = { timeoutMs: parseTimeout(query), signal };
+  const { cluster } = deps;
+  const nodeIdParameter = (name: string): number => query.requiredInteger(name, UINT32_MAX);
   switch (query.text('op')) {
     case 'remove':
-      return json(200, await cluster.remove(idOf('id'), options));
+      return jsonResponse(200, await cluster.remove(nodeIdParameter('id'), options));
     case 'replace':
-      return json(200, await cluster.replace(idOf('id'), idOf('by'), options));
+      return jsonResponse(200, await cluster.replace(nodeIdParameter('id'), nodeIdParameter('by'), options));
     case 'lead':
-      return json(200, await cluster.lead(idOf('id'), options));
+      return jsonResponse(200, await cluster.lead(nodeIdParameter('id'), options));
     case 'voters':
-      return json(200, await cluster.setVoters(query.neededOdd('count', VOTERS_MAX), options));
+      return jsonResponse(200, await cluster.setVoters(query.requiredOddInteger('count', VOTERS_MAX), options));
     default:
       throw badRequest('op must be remove, replace, lead or voters');
   }

@@ -2,9 +2,9 @@
 // credentials on loopback, and browsers present client certificates automatically. Without this check, any open page
 // could write: forms and scripts can reach 127.0.0.1, and WebSockets have no same-origin policy.
 import { isIP } from 'node:net';
-import type { FrontRequest } from '../fronts/front.js';
+import type { BackendRequest } from '../fronts/front.js';
 
-type Head = Pick<FrontRequest, 'header'>;
+type RequestHeaders = Pick<BackendRequest, 'header'>;
 
 /**
  * Returns the reason to reject the request, or undefined if it is allowed.
@@ -13,9 +13,9 @@ type Head = Pick<FrontRequest, 'header'>;
  *   rebinding: an attacker's name that resolves to 127.0.0.1.
  * @param advertisedAddress - Returns the address that this node advertises to clients.
  */
-export function forbidden(request: Head, loopback: boolean, advertised: () => string): string | undefined {
+export function checkOrigin(request: RequestHeaders, isLoopbackOnly: boolean, advertisedAddress: () => string): string | undefined {
   const origin = request.header('origin');
-  if (origin !== '' && !isOwnPage(request, origin, advertised)) {
+  if (origin !== '' && !isOwnConsole(request, origin, advertisedAddress)) {
     const advice =
       'open the web console by the IP address or advertised name of this node, or over HTTPS. A proxy must forward the Host header, including its port';
     return `cross-origin requests are not allowed (Origin: ${origin.slice(0, 100)}); ${advice}`;
@@ -25,7 +25,7 @@ export function forbidden(request: Head, loopback: boolean, advertised: () => st
   if (request.header('sec-fetch-site').endsWith('-site') && request.header('sec-fetch-dest') !== 'document')
     return 'cross-origin requests are not allowed';
   const name = hostName(request.header('host'));
-  if (!loopback || name === '' || needsNoDns(name)) return undefined;
+  if (!isLoopbackOnly || name === '' || isLocalhostOrIp(name)) return undefined;
   return `this server listens only on loopback and does not accept the host name ${name.slice(0, 100)}; use localhost or 127.0.0.1`;
 }
 
@@ -37,15 +37,15 @@ export function forbidden(request: Head, loopback: boolean, advertised: () => st
 //          certificate.
 // Assumes: pages cannot set the Origin, Host and Sec-Fetch-Site headers.
 // Tested:  test/server/origin.test.ts; test/page/store.test.ts in a browser.
-function isOwnPage(request: Head, origin: string, advertised: () => string): boolean {
+function isOwnConsole(request: RequestHeaders, origin: string, advertisedAddress: () => string): boolean {
   if (request.header('upgrade') !== '') return false; // the web console opens no WebSocket
   if (origin.startsWith('https://')) return request.header('sec-fetch-site') === 'same-origin';
   const host = request.header('host');
   if (origin !== `http://${host}` || request.header('sec-fetch-site').endsWith('-site')) return false;
-  return needsNoDns(hostName(host)) || hostName(host) === hostName(advertised());
+  return isLocalhostOrIp(hostName(host)) || hostName(host) === hostName(advertisedAddress());
 }
 
-function needsNoDns(name: string): boolean {
+function isLocalhostOrIp(name: string): boolean {
   return name === 'localhost' || name.endsWith('.localhost') || isIP(name) !== 0;
 }
 

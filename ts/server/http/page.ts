@@ -4,10 +4,10 @@ import { createHash } from 'node:crypto';
 import { readFile } from 'node:fs/promises';
 import { promisify } from 'node:util';
 import { gzip } from 'node:zlib';
-import type { FrontRequest } from '../fronts/front.js';
-import { type Answer, HttpProblem } from './problem.js';
+import type { BackendRequest } from '../fronts/front.js';
+import { type HttpResponse, HttpProblem } from './problem.js';
 
-const TYPES: ReadonlyMap<string, string> = new Map([
+const CONTENT_TYPES: ReadonlyMap<string, string> = new Map([
   ['/', 'text/html; charset=utf-8'],
   ['/page.js', 'text/javascript; charset=utf-8'],
   ['/page.css', 'text/css; charset=utf-8'],
@@ -17,7 +17,7 @@ const TYPES: ReadonlyMap<string, string> = new Map([
 /**
  * The policy is strict, because the console displays untrusted keys and values while it holds an administrator's token.
  */
-const POLICY = [
+const CONTENT_SECURITY_POLICY = [
   "default-src 'none'",
   "script-src 'self'",
   "style-src 'self'",
@@ -31,49 +31,49 @@ const POLICY = [
 ];
 
 const HEADERS = {
-  'Content-Security-Policy': POLICY.join('; '),
+  'Content-Security-Policy': CONTENT_SECURITY_POLICY.join('; '),
   'X-Content-Type-Options': 'nosniff',
   'Referrer-Policy': 'same-origin',
   'Cache-Control': 'no-cache',
   Vary: 'Accept-Encoding',
 };
 
-interface Loaded {
+interface LoadedFile {
   readonly plain: Uint8Array;
-  readonly packed: Uint8Array;
-  readonly tag: string;
+  readonly gzipped: Uint8Array;
+  readonly etag: string;
 }
 
-export class PageFiles {
-  readonly #loaded = new Map<string, Promise<Loaded>>();
+export class ConsoleFiles {
+  readonly #cache = new Map<string, Promise<LoadedFile>>();
 
   has(path: string): boolean {
-    return TYPES.has(path);
+    return CONTENT_TYPES.has(path);
   }
 
   /** Returns the requested file. `has(request.path)` must be true. */
-  async answer(request: FrontRequest): Promise<Answer> {
+  async respond(request: BackendRequest): Promise<HttpResponse> {
     const { path } = request;
-    const loading = this.#loaded.get(path) ?? this.#load(path);
-    this.#loaded.set(path, loading);
-    const { plain, packed, tag } = await loading;
-    const headers = { ...HEADERS, 'Content-Type': TYPES.get(path) ?? '', ETag: tag };
-    if (request.header('if-none-match') === tag) return { status: 304, headers, body: '' };
+    const loading = this.#cache.get(path) ?? this.#load(path);
+    this.#cache.set(path, loading);
+    const { plain, gzipped, etag } = await loading;
+    const headers = { ...HEADERS, 'Content-Type': CONTENT_TYPES.get(path) ?? '', ETag: etag };
+    if (request.header('if-none-match') === etag) return { status: 304, headers, body: '' };
     if (!/\bgzip(,|$)/.test(request.header('accept-encoding'))) return { status: 200, headers, body: plain };
-    return { status: 200, headers: { ...headers, 'Content-Encoding': 'gzip' }, body: packed };
+    return { status: 200, headers: { ...headers, 'Content-Encoding': 'gzip' }, body: gzipped };
   }
 
-  #load(path: string): Promise<Loaded> {
+  #load(path: string): Promise<LoadedFile> {
     return load(path === '/' ? '/index.html' : path).catch(() => {
-      this.#loaded.delete(path);
-      const why = 'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
-      throw new HttpProblem(404, 'PATH_NOT_FOUND', null, why);
+      this.#cache.delete(path);
+      const message = 'cannot read the files of the web console; if your program is bundled, exclude eraft from the bundle';
+      throw new HttpProblem(404, 'PATH_NOT_FOUND', null, message);
     });
   }
 }
 
-async function load(path: string): Promise<Loaded> {
+async function load(path: string): Promise<LoadedFile> {
   const plain = await readFile(new URL(`../../../page${path}`, import.meta.url));
-  const tag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
-  return { plain, packed: await promisify(gzip)(plain), tag };
+  const etag = `W/"${createHash('sha256').update(plain).digest('hex').slice(0, 16)}"`;
+  return { plain, gzipped: await promisify(gzip)(plain), etag };
 }

@@ -6,7 +6,7 @@ import type { ResponseHeaders } from '../fronts/front.js';
  * Error codes that exist only in the HTTP API. KeyValue reports a missing key or a failed condition as an ordinary
  * result.
  */
-export type HttpCode =
+export type HttpErrorCode =
   | 'KEY_NOT_FOUND'
   | 'CONDITION_FAILED'
   | 'RESULT_FORGOTTEN'
@@ -16,7 +16,7 @@ export type HttpCode =
   | 'REQUEST_TOO_SLOW'
   | 'FORBIDDEN';
 
-export interface Answer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: ResponseHeaders;
   readonly body: string | Uint8Array;
@@ -25,29 +25,29 @@ export interface Answer {
 /** An error that a handler throws to respond with a specific HTTP status. */
 export class HttpProblem extends Error {
   readonly status: number;
-  readonly code: HttpCode;
+  readonly code: HttpErrorCode;
   readonly outcome: Outcome | null;
-  readonly more: Readonly<Record<string, unknown>>;
+  readonly extraFields: Readonly<Record<string, unknown>>;
   readonly headers: ResponseHeaders;
 
   constructor(
     status: number,
-    code: HttpCode,
+    code: HttpErrorCode,
     outcome: Outcome | null,
     message: string,
-    more: Readonly<Record<string, unknown>> = {},
+    extraFields: Readonly<Record<string, unknown>> = {},
     headers: ResponseHeaders = {},
   ) {
     super(message);
     this.status = status;
     this.code = code;
     this.outcome = outcome;
-    this.more = more;
+    this.extraFields = extraFields;
     this.headers = headers;
   }
 }
 
-const STATUS: Readonly<Record<ErrorCode, number>> = {
+const STATUS_BY_CODE: Readonly<Record<ErrorCode, number>> = {
   ERAFT_NOT_LEADER: 503,
   ERAFT_UNAVAILABLE: 503,
   ERAFT_OVERLOADED: 429,
@@ -100,39 +100,39 @@ const RETRY_AFTER_SECONDS = '1';
  * @param isIdempotent - True if the request had an Idempotency-Key, which makes a retry safe even if the outcome is
  *   unknown.
  */
-export function answerOf(error: unknown, repeatable = false): Answer {
+export function errorResponse(error: unknown, isIdempotent = false): HttpResponse {
   if (error instanceof HttpProblem) {
-    const { code, message, outcome, more } = error;
-    return json(error.status, { code, message, outcome, retryable: false, ...more }, error.headers);
+    const { code, message, outcome, extraFields } = error;
+    return jsonResponse(error.status, { code, message, outcome, retryable: false, ...extraFields }, error.headers);
   }
-  if (!EraftError.is(error)) return answerOfStranger(error);
-  const status = STATUS[error.code];
-  const again = status === 429 || status === 503 || (repeatable && status === 504);
+  if (!EraftError.is(error)) return internalErrorResponse(error);
+  const status = STATUS_BY_CODE[error.code];
+  const shouldRetry = status === 429 || status === 503 || (isIdempotent && status === 504);
   const headers: Record<string, string> = {};
-  if (again) headers['Retry-After'] = RETRY_AFTER_SECONDS;
+  if (shouldRetry) headers['Retry-After'] = RETRY_AFTER_SECONDS;
   if (status === 401) headers['WWW-Authenticate'] = 'Bearer realm="eraft"';
   const body = {
     code: error.code,
     message: error.message,
     outcome: error.outcome ?? null,
-    retryable: error.retryable || (repeatable && again),
+    retryable: error.retryable || (isIdempotent && shouldRetry),
     leader: error.leader,
     bytes: error.bytes,
     bytesMax: error.bytesMax,
   };
-  return json(status, body, headers);
+  return jsonResponse(status, body, headers);
 }
 
 /**
  * Returns status 500 for an unexpected exception. Handlers validate their arguments, so it indicates a bug in the
  * server.
  */
-function answerOfStranger(error: unknown): Answer {
+function internalErrorResponse(error: unknown): HttpResponse {
   const message = error instanceof Error ? error.message : String(error);
-  return json(500, { code: 'ERAFT_FAILED', message, outcome: 'unknown', retryable: false });
+  return jsonResponse(500, { code: 'ERAFT_FAILED', message, outcome: 'unknown', retryable: false });
 }
 
-export function json(status: number, body: unknown, headers: ResponseHeaders = {}): Answer {
+export function jsonResponse(status: number, body: unknown, headers: ResponseHeaders = {}): HttpResponse {
   return {
     status,
     headers: { 'Content-Type': 'application/json', ...headers },
@@ -140,6 +140,6 @@ export function json(status: number, body: unknown, headers: ResponseHeaders = {
   };
 }
 
-export function text(status: number, body: string, headers: ResponseHeaders = {}): Answer {
+export function textResponse(status: number, body: string, headers: ResponseHeaders = {}): HttpResponse {
   return { status, headers: { 'Content-Type': 'text/plain; charset=utf-8', ...headers }, body };
 }

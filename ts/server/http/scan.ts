@@ -1,8 +1,8 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { deliver, demandPlace, type Exchange, headAlone, timeoutOf } from './exchange.js';
-import { type Answer, answerOf } from './problem.js';
+import { writeChunk, rejectIfBusyAndLeaderless, type RequestContext, sendHeadersOnly, parseTimeout } from './exchange.js';
+import { type HttpResponse, errorResponse } from './problem.js';
 import { Query } from './text.js';
 import { jsonEntry } from './writes.js';
 
@@ -25,30 +25,30 @@ const HEADERS = { 'Content-Type': 'application/x-ndjson' };
  * a last line with an `error` field, and the connection is aborted. A response that ends normally is therefore
  * complete.
  */
-export async function scan(exchange: Exchange): Promise<Answer | undefined> {
-  const { request, response, served, signal } = exchange;
-  const options = scanOptions(new Query(request.query, PARAMETERS));
-  if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  demandPlace(exchange, options.gte ?? options.gt ?? options.prefix ?? '');
+export async function scan(context: RequestContext): Promise<HttpResponse | undefined> {
+  const { request, response, deps, signal } = context;
+  const options = parseScanOptions(new Query(request.query, PARAMETERS));
+  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  rejectIfBusyAndLeaderless(context, options.gte ?? options.gt ?? options.prefix ?? '');
   let started = false;
   try {
-    for await (const page of served.kv.scan({ ...options, signal }).pages()) {
+    for await (const page of deps.kv.scan({ ...options, signal }).pages()) {
       if (!started) response.start(200, HEADERS);
       started = true;
       let lines = '';
       for (const { key, value, revision } of page) {
         lines += `${JSON.stringify(jsonEntry({ key, value: options.keysOnly ? undefined : value, revision }))}\n`;
         if (lines.length < CHUNK_CHARS) continue;
-        await deliver(exchange, lines);
+        await writeChunk(context, lines);
         lines = '';
       }
-      if (lines !== '') await deliver(exchange, lines);
+      if (lines !== '') await writeChunk(context, lines);
       if (response.aborted) return undefined;
     }
   } catch (error) {
     if (!started) throw error;
-    const { body } = answerOf(error);
-    response.breakOff(`{"error":${String(body).trim()}}\n`);
+    const { body } = errorResponse(error);
+    response.abortStream(`{"error":${String(body).trim()}}\n`);
     return undefined;
   }
   if (!started) return { status: 200, headers: HEADERS, body: '' };
@@ -56,17 +56,17 @@ export async function scan(exchange: Exchange): Promise<Answer | undefined> {
   return undefined;
 }
 
-function scanOptions(query: Query): ScanOptions {
+function parseScanOptions(query: Query): ScanOptions {
   const limit = query.integer('limit', 1, Number.MAX_SAFE_INTEGER);
   const minRevision = query.integer('minRevision', 0, Number.MAX_SAFE_INTEGER);
   return {
-    ...query.given(BOUNDS),
+    ...query.pick(BOUNDS),
     ...(limit === undefined ? {} : { limit }),
     ...(minRevision === undefined ? {} : { minRevision }),
     reverse: query.flag('reverse'),
     keysOnly: query.flag('keysOnly'),
     snapshot: query.flag('snapshot'),
     consistency: query.consistency(),
-    timeoutMs: timeoutOf(query),
+    timeoutMs: parseTimeout(query),
   };
 }

@@ -1,11 +1,11 @@
 // /v1/snapshot: POST creates a Raft snapshot on this node, and GET streams a backup (docs/snapshot-format.md).
 import { now } from '../../base/timers.js';
-import { deliver, type Exchange, headAlone, timeoutOf } from './exchange.js';
-import { type Answer, json } from './problem.js';
+import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './exchange.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
 import { Query } from './text.js';
 
 /** The response body of `POST /v1/snapshot`. */
-export interface SnapshotFacts {
+export interface SnapshotInfo {
   readonly id: string;
   readonly index: number;
   readonly term: number;
@@ -13,14 +13,14 @@ export interface SnapshotFacts {
 }
 
 /** An arbitrary key. Reading it confirms that a leader is available. */
-const NO_KEY = new Uint8Array(1);
+const PROBE_KEY = new Uint8Array(1);
 const HEADERS = { 'Content-Type': 'application/octet-stream' };
 
-export async function makeSnapshot({ request, served }: Exchange): Promise<Answer> {
+export async function createSnapshot({ request, deps }: RequestContext): Promise<HttpResponse> {
   new Query(request.query, []);
-  const { id, index, term, bytes } = await served.service.snapshots.compact();
-  const facts: SnapshotFacts = { id, index, term, bytes };
-  return json(200, facts);
+  const { id, index, term, bytes } = await deps.service.snapshots.compact();
+  const info: SnapshotInfo = { id, index, term, bytes };
+  return jsonResponse(200, info);
 }
 
 /**
@@ -29,18 +29,18 @@ export async function makeSnapshot({ request, served }: Exchange): Promise<Answe
  *
  * A failure after the headers were sent aborts the connection, so a response that ends normally is a complete backup.
  */
-export async function streamSnapshot(exchange: Exchange): Promise<Answer | undefined> {
-  const { request, response, served, signal } = exchange;
-  const timeoutMs = timeoutOf(new Query(request.query, ['timeout']));
-  const { service } = served;
-  await served.kv.get(NO_KEY, { timeoutMs, signal }); // fails before the headers are sent
-  if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  let until = now() + timeoutMs; // limits each wait for an unavailable shard
-  for await (const bytes of service.backup(() => !signal.aborted && now() < until)) {
+export async function streamSnapshot(context: RequestContext): Promise<HttpResponse | undefined> {
+  const { request, response, deps, signal } = context;
+  const timeoutMs = parseTimeout(new Query(request.query, ['timeout']));
+  const { service } = deps;
+  await deps.kv.get(PROBE_KEY, { timeoutMs, signal }); // fails before the headers are sent
+  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  let deadline = now() + timeoutMs; // limits each wait for an unavailable shard
+  for await (const bytes of service.backup(() => !signal.aborted && now() < deadline)) {
     if (!response.started) response.start(200, HEADERS);
-    await deliver(exchange, bytes);
+    await writeChunk(context, bytes);
     if (response.aborted) return undefined;
-    until = now() + timeoutMs;
+    deadline = now() + timeoutMs;
   }
   response.end();
   return undefined;

@@ -11,8 +11,8 @@ export function badRequest(message: string): EraftError {
  *
  * @throws ERAFT_BAD_REQUEST if an escape is malformed, or a character is not printable ASCII.
  */
-export function percentDecode(text: string, what: string): Uint8Array {
-  if (!/^[\x21-\x7e]*$/.test(text)) throw badRequest(`${what}: spaces, control characters and non-ASCII characters must be percent-encoded`);
+export function percentDecode(text: string, label: string): Uint8Array {
+  if (!/^[\x21-\x7e]*$/.test(text)) throw badRequest(`${label}: spaces, control characters and non-ASCII characters must be percent-encoded`);
   const source = Buffer.from(text, 'latin1');
   const bytes = new Uint8Array(source.length);
   let length = 0;
@@ -21,7 +21,7 @@ export function percentDecode(text: string, what: string): Uint8Array {
     if (byte === 0x25) {
       const high = hexDigit(source[i + 1]);
       const low = hexDigit(source[i + 2]);
-      if (high < 0 || low < 0) throw badRequest(`${what}: % must be followed by two hexadecimal digits`);
+      if (high < 0 || low < 0) throw badRequest(`${label}: % must be followed by two hexadecimal digits`);
       byte = high * 16 + low;
       i += 2;
     }
@@ -43,12 +43,12 @@ export class Query {
   readonly #values = new Map<string, Uint8Array>();
 
   /** @throws ERAFT_BAD_REQUEST if a parameter is repeated or is not in `allowedNames`. */
-  constructor(text: string, known: readonly string[]) {
+  constructor(text: string, allowedNames: readonly string[]) {
     for (const part of text.split('&')) {
       if (part === '') continue;
       const [name, value] = splitOnce(part.replaceAll('+', '%20'), '=');
-      if (!known.includes(name)) {
-        throw badRequest(`unknown parameter ${JSON.stringify(name)}; allowed: ${known.join(', ') || 'none'}`);
+      if (!allowedNames.includes(name)) {
+        throw badRequest(`unknown parameter ${JSON.stringify(name)}; allowed: ${allowedNames.join(', ') || 'none'}`);
       }
       if (this.#values.has(name)) throw badRequest(`parameter ${name} is given twice`);
       this.#values.set(name, percentDecode(value, `parameter ${name}`));
@@ -60,7 +60,7 @@ export class Query {
   }
 
   /** Returns the parameters in `names` that are present. */
-  given(names: readonly string[]): Record<string, Uint8Array> {
+  pick(names: readonly string[]): Record<string, Uint8Array> {
     return Object.fromEntries([...this.#values].filter(([name]) => names.includes(name)));
   }
 
@@ -75,24 +75,24 @@ export class Query {
    */
   integer(name: string, min: number, max: number): number | undefined {
     const text = this.text(name);
-    return text === undefined ? undefined : integerIn(text, min, max, `parameter ${name}`);
+    return text === undefined ? undefined : parseIntegerInRange(text, min, max, `parameter ${name}`);
   }
 
   /** @throws ERAFT_BAD_REQUEST if the parameter is absent. */
-  needed(name: string): Uint8Array {
+  required(name: string): Uint8Array {
     const value = this.#values.get(name);
     if (value === undefined) throw badRequest(`parameter ${name} is required`);
     return value;
   }
 
   /** @throws ERAFT_BAD_REQUEST unless the parameter is an integer from 1 to `max`. */
-  neededInteger(name: string, max: number): number {
-    return integerIn(Buffer.from(this.needed(name)).toString('utf8'), 1, max, `parameter ${name}`);
+  requiredInteger(name: string, max: number): number {
+    return parseIntegerInRange(Buffer.from(this.required(name)).toString('utf8'), 1, max, `parameter ${name}`);
   }
 
   /** Parses a number of voters or replicas. @throws ERAFT_BAD_REQUEST unless it is an odd integer from 1 to `max`. */
-  neededOdd(name: string, max: number): number {
-    const count = this.neededInteger(name, max);
+  requiredOddInteger(name: string, max: number): number {
+    const count = this.requiredInteger(name, max);
     if (count % 2 === 1) return count;
     throw badRequest(`${name} must be odd, not ${count}: an even count tolerates no more failures than the odd count below it`);
   }
@@ -114,16 +114,16 @@ export class Query {
 }
 
 /** @throws ERAFT_BAD_REQUEST unless `text` is a decimal integer from `min` to `max`. */
-export function integerIn(text: string, min: number, max: number, what: string): number {
+export function parseIntegerInRange(text: string, min: number, max: number, label: string): number {
   const value = /^[+-]?\d{1,16}$/.test(text) ? Number(text) : Number.NaN;
-  if (!(value >= min && value <= max)) throw badRequest(`${what} must be an integer from ${min} to ${max}`);
+  if (!(value >= min && value <= max)) throw badRequest(`${label} must be an integer from ${min} to ${max}`);
   return value;
 }
 
 /** Converts a JSON string or `{"base64": …}` object to bytes. @throws ERAFT_BAD_REQUEST for any other value. */
-export function bytesOfJson(value: unknown, what: string): Uint8Array {
+export function parseJsonBytes(value: unknown, label: string): Uint8Array {
   if (typeof value === 'string') {
-    if (!isWellFormed(value)) throw badRequest(`${what} contains a lone surrogate; pass its bytes as {"base64": "…"}`);
+    if (!isWellFormed(value)) throw badRequest(`${label} contains a lone surrogate; pass its bytes as {"base64": "…"}`);
     return Buffer.from(value, 'utf8');
   }
   if (typeof value === 'object' && value !== null && Object.keys(value).length === 1 && 'base64' in value) {
@@ -133,13 +133,13 @@ export function bytesOfJson(value: unknown, what: string): Uint8Array {
       if (bytes.toString('base64').replace(/=+$/, '') === text.replace(/=+$/, '')) return bytes;
     }
   }
-  throw badRequest(`${what} must be a string, or {"base64": "…"} for bytes`);
+  throw badRequest(`${label} must be a string, or {"base64": "…"} for bytes`);
 }
 
 /**
  * Returns the revision in the header's single ETag. @throws ERAFT_BAD_REQUEST for a list, a weak tag or any other form.
  */
-export function revisionOfTag(header: string, name: string): number {
+export function parseEtagRevision(header: string, name: string): number {
   const match = /^"(\d{1,16})"$/.exec(header.trim());
   const revision = Number(match?.[1] ?? Number.NaN);
   if (!Number.isSafeInteger(revision)) throw badRequest(`${name} must be a single ETag from this server, such as "42", or *`);
@@ -147,6 +147,6 @@ export function revisionOfTag(header: string, name: string): number {
 }
 
 export function splitOnce(text: string, separator: string): [string, string] {
-  const at = text.indexOf(separator);
-  return at === -1 ? [text, ''] : [text.slice(0, at), text.slice(at + separator.length)];
+  const index = text.indexOf(separator);
+  return index === -1 ? [text, ''] : [text.slice(0, index), text.slice(index + separator.length)];
 }

@@ -3,39 +3,39 @@
 import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { demandPlace, type Exchange, timeoutOf, writerOf } from './exchange.js';
-import { type Answer, json } from './problem.js';
-import { badRequest, bytesOfJson, Query } from './text.js';
-import { conditionFailed, type Write } from './writes.js';
+import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './exchange.js';
+import { type HttpResponse, jsonResponse } from './problem.js';
+import { badRequest, parseJsonBytes, Query } from './text.js';
+import { conditionFailed, type HttpWrite } from './writes.js';
 
-export async function transact(exchange: Exchange): Promise<Answer> {
-  const query = new Query(exchange.request.query, ['timeout']);
-  if (exchange.request.header('if-match') !== '' || exchange.request.header('if-none-match') !== '')
+export async function transact(context: RequestContext): Promise<HttpResponse> {
+  const query = new Query(context.request.query, ['timeout']);
+  if (context.request.header('if-match') !== '' || context.request.header('if-none-match') !== '')
     throw badRequest('If-Match and If-None-Match are supported only with GET, PUT and DELETE; put the conditions of a transaction in "when"');
-  const writer = writerOf(exchange);
-  const write = parseTransaction(exchange.body);
+  const writer = selectWriter(context);
+  const write = parseTransaction(context.body);
   // checks only the first key's shard
-  for (const operation of write.operations.slice(0, 1)) demandPlace(exchange, keyOf(operation));
-  const outcome = await writer(write, { timeoutMs: timeoutOf(query), signal: exchange.signal });
-  if (!outcome.ok) throw conditionFailed(409, outcome.failed);
-  return json(200, { ok: true, revision: outcome.revision });
+  for (const operation of write.operations.slice(0, 1)) rejectIfBusyAndLeaderless(context, operationKey(operation));
+  const result = await writer(write, { timeoutMs: parseTimeout(query), signal: context.signal });
+  if (!result.ok) throw conditionFailed(409, result.failed);
+  return jsonResponse(200, { ok: true, revision: result.revision });
 }
 
-function keyOf(operation: Operation): Bytes {
+function operationKey(operation: Operation): Bytes {
   if ('put' in operation) return operation.put;
   if ('append' in operation) return operation.append;
   return 'delete' in operation ? operation.delete : operation.increment;
 }
 
 /** @throws ERAFT_BAD_REQUEST with the JSON path of the invalid field. */
-export function parseTransaction(body: Uint8Array): Write {
+export function parseTransaction(body: Uint8Array): HttpWrite {
   let value: unknown;
   try {
     value = JSON.parse(new TextDecoder('utf-8', { fatal: true }).decode(body));
   } catch (error) {
     throw badRequest(`the body is not JSON: ${(error as Error).message}`);
   }
-  const { ops, when = [] } = fields(value, 'the body', ['ops', 'when']);
+  const { ops, when = [] } = parseObject(value, 'the body', ['ops', 'when']);
   if (!Array.isArray(ops) || ops.length === 0) throw badRequest('ops must be a list with at least one operation');
   if (!Array.isArray(when)) throw badRequest('when must be a list of conditions');
   if (ops.length + when.length >= LIMITS.batchCommandsMax) throw badRequest(`too many operations and conditions: the limit is ${LIMITS.batchCommandsMax - 1} in total`);
@@ -43,47 +43,47 @@ export function parseTransaction(body: Uint8Array): Write {
 }
 
 function parseOperation(value: unknown, index: number): Operation {
-  const at = `ops[${index}]`;
-  const op = fields(value, at, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs']);
+  const path = `ops[${index}]`;
+  const op = parseObject(value, path, ['put', 'append', 'delete', 'increment', 'value', 'by', 'ttlMs']);
   const kinds = ['put', 'append', 'delete', 'increment'].filter((kind) => kind in op);
   const kind = kinds[0];
-  if (kind === undefined || kinds.length > 1) throw badRequest(`${at} must have exactly one of put, append, delete, increment`);
-  const key = bytesOfJson(op[kind], `${at}.${kind}`);
-  const takes = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
-  for (const other of ['value', 'by']) {
-    if (other in op && other !== takes) throw badRequest(`${at}: ${kind} does not accept ${other}`);
+  if (kind === undefined || kinds.length > 1) throw badRequest(`${path} must have exactly one of put, append, delete, increment`);
+  const key = parseJsonBytes(op[kind], `${path}.${kind}`);
+  const allowedField = kind === 'increment' ? 'by' : kind === 'delete' ? undefined : 'value';
+  for (const field of ['value', 'by']) {
+    if (field in op && field !== allowedField) throw badRequest(`${path}: ${kind} does not accept ${field}`);
   }
-  const expiry = 'ttlMs' in op ? { ttlMs: wholeNumber(op.ttlMs, `${at}.ttlMs`, 1) } : {};
-  if ('ttlMs' in op && (kind === 'delete' || kind === 'append')) throw badRequest(`${at}: ${kind} does not accept ttlMs`);
+  const expiry = 'ttlMs' in op ? { ttlMs: parseInteger(op.ttlMs, `${path}.ttlMs`, 1) } : {};
+  if ('ttlMs' in op && (kind === 'delete' || kind === 'append')) throw badRequest(`${path}: ${kind} does not accept ttlMs`);
   if (kind === 'delete') return { delete: key };
-  if (kind === 'increment') return { increment: key, by: wholeNumber(op.by ?? 1, `${at}.by`), ...expiry };
-  const bytes = bytesOfJson(op.value, `${at}.value`);
+  if (kind === 'increment') return { increment: key, by: parseInteger(op.by ?? 1, `${path}.by`), ...expiry };
+  const bytes = parseJsonBytes(op.value, `${path}.value`);
   return kind === 'put' ? { put: key, value: bytes, ...expiry } : { append: key, value: bytes };
 }
 
 function parseCondition(value: unknown, index: number): Condition {
-  const at = `when[${index}]`;
-  const condition = fields(value, at, ['key', 'revision', 'value', 'exists']);
-  const key = bytesOfJson(condition.key, `${at}.key`);
-  if (Object.keys(condition).length !== 2) throw badRequest(`${at} must have key, and one of revision, value, exists`);
-  if ('revision' in condition) return { key, revision: wholeNumber(condition.revision, `${at}.revision`, 0) };
-  if ('value' in condition) return { key, value: bytesOfJson(condition.value, `${at}.value`) };
+  const path = `when[${index}]`;
+  const condition = parseObject(value, path, ['key', 'revision', 'value', 'exists']);
+  const key = parseJsonBytes(condition.key, `${path}.key`);
+  if (Object.keys(condition).length !== 2) throw badRequest(`${path} must have key, and one of revision, value, exists`);
+  if ('revision' in condition) return { key, revision: parseInteger(condition.revision, `${path}.revision`, 0) };
+  if ('value' in condition) return { key, value: parseJsonBytes(condition.value, `${path}.value`) };
   if (typeof condition.exists === 'boolean') return { key, exists: condition.exists };
-  throw badRequest(`${at}.exists must be true or false`);
+  throw badRequest(`${path}.exists must be true or false`);
 }
 
-function wholeNumber(value: unknown, what: string, min = -Number.MAX_SAFE_INTEGER): number {
+function parseInteger(value: unknown, label: string, min = -Number.MAX_SAFE_INTEGER): number {
   if (typeof value === 'number' && Number.isSafeInteger(value) && value >= min) return value;
-  throw badRequest(`${what} must be an integer from ${min} to ${Number.MAX_SAFE_INTEGER}`);
+  throw badRequest(`${label} must be an integer from ${min} to ${Number.MAX_SAFE_INTEGER}`);
 }
 
 /** Returns the fields of a JSON object. @throws ERAFT_BAD_REQUEST if it is not an object or has an unknown field. */
-function fields(value: unknown, what: string, known: readonly string[]): Record<string, unknown> {
+function parseObject(value: unknown, label: string, allowedFields: readonly string[]): Record<string, unknown> {
   if (typeof value !== 'object' || value === null || Array.isArray(value))
-    throw badRequest(`${what} must be an object`);
+    throw badRequest(`${label} must be an object`);
   for (const name of Object.keys(value)) {
-    if (!known.includes(name))
-      throw badRequest(`${what}: unknown field ${JSON.stringify(name)}; allowed: ${known.join(', ')}`);
+    if (!allowedFields.includes(name))
+      throw badRequest(`${label}: unknown field ${JSON.stringify(name)}; allowed: ${allowedFields.join(', ')}`);
   }
   return { ...value };
 }

@@ -8,51 +8,51 @@ import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { changeToJson } from '../../client/watches/change-json.js';
 import { countCursorShards } from '../../client/watches/cursor.js';
-import type { FrontRequest } from '../fronts/front.js';
-import { deliver, type Exchange, headAlone, timeoutOf } from './exchange.js';
-import { type Answer, answerOf } from './problem.js';
+import type { BackendRequest } from '../fronts/front.js';
+import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './exchange.js';
+import { type HttpResponse, errorResponse } from './problem.js';
 import { badRequest, Query } from './text.js';
 
-const KEYS = ['key', ...BOUNDS] as const;
+const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };
 /** The interval of keep-alive comments, without which proxies would close an idle response. */
-const SIGN_OF_LIFE_MS = 5_000;
+const KEEPALIVE_INTERVAL_MS = 5_000;
 const UNKNOWN_SHARDS_MAX = 64;
-const RETRY = 'retry: 500\n';
+const RETRY_FIELD = 'retry: 500\n';
 
-export async function watch(exchange: Exchange): Promise<Answer | undefined> {
-  const { request, response, served, caller } = exchange;
-  const options = watchOptions(exchange);
-  if (request.method === 'HEAD') return headAlone(exchange, HEADERS);
-  const refusal = caller.checkWatchLimit(1);
-  if (refusal !== undefined) throw refusal;
+export async function watch(context: RequestContext): Promise<HttpResponse | undefined> {
+  const { request, response, deps, caller } = context;
+  const options = parseWatchOptions(context);
+  if (request.method === 'HEAD') return sendHeadersOnly(context, HEADERS);
+  const rejection = caller.checkWatchLimit(1);
+  if (rejection !== undefined) throw rejection;
   caller.setWatchCount(1);
-  const over = new AbortController();
-  const stops = [exchange.signal, exchange.closing].map((signal) => onAbort(signal, () => over.abort()));
+  const watchAbort = new AbortController();
+  const unsubscribers = [context.signal, context.closing].map((signal) => onAbort(signal, () => watchAbort.abort()));
   let isIdle = false;
-  const timer = setInterval(() => {
+  const keepaliveTimer = setInterval(() => {
     if (!isIdle) return;
     // A node without a leader may be partitioned. End the stream so that the client reconnects, possibly to another
     // node.
-    if (served.service.leader.id === 0) over.abort();
+    if (deps.service.leader.id === 0) watchAbort.abort();
     else response.write(':\n\n');
-  }, SIGN_OF_LIFE_MS);
+  }, KEEPALIVE_INTERVAL_MS);
   try {
-    for await (const { changes, cursor } of served.kv.watch({ ...options, signal: over.signal }).batches()) {
-      const retry = response.started ? '' : RETRY;
+    for await (const { changes, cursor } of deps.kv.watch({ ...options, signal: watchAbort.signal }).batches()) {
+      const retry = response.started ? '' : RETRY_FIELD;
       if (!response.started) response.start(200, HEADERS);
       isIdle = false;
-      await deliver(exchange, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
+      await writeChunk(context, `${retry}id: ${cursor}\ndata: ${JSON.stringify(changes.map(changeToJson))}\n\n`);
       if (response.aborted) break;
       isIdle = true;
     }
   } catch (error) {
     if (!response.started)
       throw error instanceof TypeError || error instanceof RangeError ? badRequest(error.message) : error;
-    if (!over.signal.aborted) response.write(problemEvent(answerOf(error)));
+    if (!watchAbort.signal.aborted) response.write(problemEvent(errorResponse(error)));
   } finally {
-    clearInterval(timer);
-    for (const stop of stops) stop();
+    clearInterval(keepaliveTimer);
+    for (const unsubscribe of unsubscribers) unsubscribe();
   }
   response.end();
   return undefined;
@@ -62,24 +62,24 @@ export async function watch(exchange: Exchange): Promise<Answer | undefined> {
  * An EventSource stops reconnecting after any status other than 200, so transient errors are sent to it as an event
  * instead.
  */
-export function forEventSource(request: FrontRequest, answer: Answer): Answer {
-  const passes = 'Retry-After' in answer.headers && request.header('accept') === HEADERS['Content-Type'];
-  return passes ? { status: 200, headers: HEADERS, body: problemEvent(answer) } : answer;
+export function adaptErrorForEventSource(request: BackendRequest, errorResult: HttpResponse): HttpResponse {
+  const isTransient = 'Retry-After' in errorResult.headers && request.header('accept') === HEADERS['Content-Type'];
+  return isTransient ? { status: 200, headers: HEADERS, body: problemEvent(errorResult) } : errorResult;
 }
 
-function problemEvent({ body }: Answer): string {
+function problemEvent({ body }: HttpResponse): string {
   return `event: problem\ndata: ${String(body).trim()}\n\n`;
 }
 
 /** The cursor comes from Last-Event-ID, the body of a POST (for cursors too long for a header), or the query string. */
-function watchOptions({ request, body, served }: Exchange): WatchOptions {
-  const query = new Query(request.query, [...KEYS, 'initial', 'cursor', 'timeout']);
+function parseWatchOptions({ request, body, deps }: RequestContext): WatchOptions {
+  const query = new Query(request.query, [...RANGE_PARAMETERS, 'initial', 'cursor', 'timeout']);
   const cursor = request.header('last-event-id') || Buffer.from(body).toString().trim() || query.text('cursor');
   // Each shard in the cursor causes a request that is retried indefinitely, so limit the number of unknown shards.
-  if (cursor !== undefined && countCursorShards(cursor) > served.service.shardCount + UNKNOWN_SHARDS_MAX)
+  if (cursor !== undefined && countCursorShards(cursor) > deps.service.shardCount + UNKNOWN_SHARDS_MAX)
     throw new EraftError(
       'ERAFT_UNAVAILABLE',
       'the cursor lists more shards than the shard map of this node contains; retry later, or restart the watch without the cursor',
     );
-  return { ...query.given(KEYS), initial: query.flag('initial'), cursor, timeoutMs: timeoutOf(query) };
+  return { ...query.pick(RANGE_PARAMETERS), initial: query.flag('initial'), cursor, timeoutMs: parseTimeout(query) };
 }

@@ -5,13 +5,13 @@ import type { CallOptions, Condition, KeyValue, Operation } from '../../client/k
 import { HttpProblem } from './problem.js';
 
 /** A single operation or a transaction. */
-export interface Write {
+export interface HttpWrite {
   readonly operations: readonly Operation[];
   readonly when: readonly Condition[];
 }
 
 /** `length` is set only for a single append, and `value` only for a single increment. */
-export interface Done {
+export interface WriteSuccess {
   readonly revision: number;
   readonly length?: number;
   readonly value?: number;
@@ -29,25 +29,25 @@ export interface FailedCondition {
   readonly current: CurrentEntry | undefined;
 }
 
-export type Outcome =
-  | ({ readonly ok: true } & Done)
+export type HttpWriteResult =
+  | ({ readonly ok: true } & WriteSuccess)
   | { readonly ok: false; readonly failed: readonly FailedCondition[] };
 
-export type Writer = (write: Write, options: CallOptions) => Promise<Outcome>;
+export type Writer = (write: HttpWrite, options: CallOptions) => Promise<HttpWriteResult>;
 
 /** Returns a writer that executes every call as a new write, without deduplication. */
 export function keyValueWriter(kv: KeyValue): Writer {
   return async ({ operations, when }, options) => {
-    const only = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
-    if (only === undefined) {
-      const decision = await kv.transact(operations, { ...options, when });
-      return decision.ok ? { ok: true, revision: decision.revision } : decision;
+    const singleOperation = operations.length === 1 && when.length === 0 ? operations[0] : undefined;
+    if (singleOperation === undefined) {
+      const result = await kv.transact(operations, { ...options, when });
+      return result.ok ? { ok: true, revision: result.revision } : result;
     }
-    if ('delete' in only) return { ok: true, revision: (await kv.delete(only.delete, options)).revision };
-    if ('append' in only) return { ok: true, ...(await kv.append(only.append, only.value, options)) };
-    const expiring = { ...options, ttlMs: only.ttlMs };
-    if ('put' in only) return { ok: true, revision: (await kv.put(only.put, only.value, expiring)).revision };
-    return { ok: true, ...(await kv.increment(only.increment, only.by, expiring)) };
+    if ('delete' in singleOperation) return { ok: true, revision: (await kv.delete(singleOperation.delete, options)).revision };
+    if ('append' in singleOperation) return { ok: true, ...(await kv.append(singleOperation.append, singleOperation.value, options)) };
+    const optionsWithTtl = { ...options, ttlMs: singleOperation.ttlMs };
+    if ('put' in singleOperation) return { ok: true, revision: (await kv.put(singleOperation.put, singleOperation.value, optionsWithTtl)).revision };
+    return { ok: true, ...(await kv.increment(singleOperation.increment, singleOperation.by, optionsWithTtl)) };
   };
 }
 
@@ -68,6 +68,6 @@ export function conditionFailed(status: 409 | 412, failed: readonly FailedCondit
   const current = failed.map(({ index, current }) => ({ index, current: current ? jsonEntry(current) : null }));
   const revision = failed[0]?.current?.revision;
   const headers = status === 412 && revision !== undefined ? { ETag: `"${revision}"` } : {};
-  const text = 'a condition failed, and nothing was written; see `failed` for the current entries';
-  return new HttpProblem(status, 'CONDITION_FAILED', 'not-applied', text, { failed: current }, headers);
+  const message = 'a condition failed, and nothing was written; see `failed` for the current entries';
+  return new HttpProblem(status, 'CONDITION_FAILED', 'not-applied', message, { failed: current }, headers);
 }
