@@ -54,10 +54,10 @@ doorTest(
     // Check that the pattern used below matches the errors for an unknown command and a wrong argument count.
     for (const script of ["redis.call('nosuch')", "redis.call('get')"])
       await assert.rejects(redis.eval(script, 0), /from script/);
-    for (const [name, { arity, logged }] of COMMANDS) {
+    for (const [name, { arity, replicated }] of COMMANDS) {
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
-      if (logged !== undefined)
+      if (replicated !== undefined)
         assert.doesNotMatch(await typed(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
     }
   },

@@ -7,8 +7,8 @@ import { test } from 'node:test';
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
 import type { AccessPolicy, Permission } from '../../ts/kv/access/access.js';
-import { array, bulk, RedisError, textOf } from '../../ts/redis/replies.js';
-import { RequestReader, type Words } from '../../ts/redis/request-reader.js';
+import { array, bulk, RedisError, toByteString } from '../../ts/redis/replies.js';
+import { RequestReader, type Args } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
@@ -17,16 +17,16 @@ import { doorTest, HOST, heard, typed } from '../support/redis.js';
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
 function read(text: string, chunkBytes: number): string[][] {
-  const [reader, requests] = [new RequestReader(), [] as Words[]];
+  const [reader, requests] = [new RequestReader(), [] as Args[]];
   try {
     for (let at = 0; at < text.length; at += chunkBytes) {
-      reader.take(fromLatin1(text.slice(at, at + chunkBytes)));
+      reader.append(fromLatin1(text.slice(at, at + chunkBytes)));
       for (let words = reader.next(); words !== undefined; words = reader.next()) requests.push(words);
     }
   } catch (error) {
     assert.ok(error instanceof RedisError, String(error));
   }
-  return requests.map((words) => words.map(textOf));
+  return requests.map((words) => words.map(toByteString));
 }
 
 test('requests parse identically for any chunk size and any trailing bytes', () => {
@@ -72,7 +72,7 @@ doorTest(
   { limits: { redisBytesTotalMax: 12 * MiB } },
 );
 
-const permits = (need: Permission): boolean => 'keys' in need && textOf(need.keys.first).startsWith('my');
+const permits = (need: Permission): boolean => 'keys' in need && toByteString(need.keys.first).startsWith('my');
 const access: AccessPolicy = (_, given) =>
   given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', permits } : undefined;
 

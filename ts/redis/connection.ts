@@ -11,20 +11,20 @@
 import type { Socket } from 'node:net';
 import { MiB } from '../base/limits.js';
 import { authenticatedClientName } from '../tls/identity.js';
-import type { Lane } from './command.js';
-import { answer, type Call, callOf, laneOf } from './dispatch.js';
+import type { OrderingClass } from './command.js';
+import { dispatch, type ParsedCommand, lookUpCommand, orderingFor } from './dispatch.js';
 import { errorReply, type Reply } from './replies.js';
-import { RequestReader, weightOf } from './request-reader.js';
-import { type Line, Session, type Shared } from './session.js';
+import { RequestReader, estimateMemoryBytes } from './request-reader.js';
+import { type SessionConnection, Session, type RedisContext } from './session.js';
 
 /**
  * The count limits queued commands and unsent replies separately. The byte limit covers queued and running commands
  * together.
  */
-const CALLS_MAX = 1_024;
-const CALLS_BYTES_MAX = 4 * MiB;
+const PIPELINE_COMMANDS_MAX = 1_024;
+const PIPELINE_BYTES_MAX = 4 * MiB;
 /** Limited, because each read can return a megabyte. */
-const READS_MAX = 128;
+const CONCURRENT_READS_MAX = 128;
 /**
  * No command is started while this many reply bytes are unread. It is large, because some clients send a whole pipeline
  * before they read.
@@ -33,243 +33,243 @@ const PAUSE_BYTES = 16 * MiB;
 /** A subscriber with more unread bytes than this is disconnected. */
 const SUBSCRIBER_BYTES_MAX = 32 * MiB;
 /** The time allowed for sending the last replies when the connection is closing. */
-const END_MS = 10_000;
+const CLOSE_TIMEOUT_MS = 10_000;
 /**
  * The socket stays open this long after the last reply. Closing it while the client is still sending could discard that
  * reply.
  */
 const LINGER_MS = 1_000;
 
-export class Connection implements Line {
+export class RedisConnection implements SessionConnection {
   readonly address: string;
   readonly certificate: string | undefined;
   /** The memory that this connection's requests, replies and subscriptions use. */
-  heldBytes = 0;
+  memoryBytes = 0;
   isClosed = false;
   readonly #socket: Socket;
-  readonly #shared: Shared;
+  readonly #context: RedisContext;
   readonly #session: Session;
-  readonly #onHeld: () => void;
+  readonly #onMemoryGrowth: () => void;
   readonly #reader = new RequestReader();
-  readonly #waiting: Call[] = [];
+  readonly #queued: ParsedCommand[] = [];
   /** One slot per reply, in sending order. A slot is empty until its command completes. */
-  readonly #due: { reply: Reply | undefined }[] = [];
-  #lane: Lane | undefined;
-  #underWay = 0;
-  #writesWaiting = 0;
-  #callBytes = 0;
+  readonly #replySlots: { reply: Reply | undefined }[] = [];
+  #activeOrdering: OrderingClass | undefined;
+  #inFlight = 0;
+  #queuedWrites = 0;
+  #requestBytes = 0;
   #unreadBytes = 0;
   #readerBytes = 0;
   /**
    * Set once no more requests are read. It is sent after the last reply, and is an empty string unless the client
    * violated the protocol.
    */
-  #farewell: Reply | undefined;
+  #finalReply: Reply | undefined;
   #isEnding = false;
-  #isWoken = false;
+  #isPumpScheduled = false;
 
   /** @param onMemoryGrowth - Called whenever `memoryBytes` increases. */
-  constructor(socket: Socket, shared: Shared, onHeld: () => void) {
+  constructor(socket: Socket, context: RedisContext, onMemoryGrowth: () => void) {
     this.certificate = authenticatedClientName(socket);
     this.address = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#socket = socket;
-    this.#shared = shared;
-    this.#onHeld = onHeld;
-    this.#session = new Session(shared, this, ++shared.counts.opened);
-    shared.sessions.add(this.#session);
+    this.#context = context;
+    this.#onMemoryGrowth = onMemoryGrowth;
+    this.#session = new Session(context, this, ++context.stats.opened);
+    context.sessions.add(this.#session);
     socket.on('data', (chunk) => {
-      if (this.#session.caller === undefined) shared.strangers.heard(this, chunk.length);
-      if (this.#farewell === undefined) this.#reader.take(chunk);
-      this.#work();
+      if (this.#session.caller === undefined) context.preAuth.onBytesReceived(this, chunk.length);
+      if (this.#finalReply === undefined) this.#reader.append(chunk);
+      this.#pump();
     });
-    socket.on('end', () => this.#wake());
+    socket.on('end', () => this.#schedulePump());
     socket.on('close', () => this.destroy());
   }
 
   push(message: Reply): void {
     if (this.#isEnding) return;
-    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.drop('the subscriber is not reading its messages');
-    else this.#place()(message);
+    if (this.#unreadBytes > SUBSCRIBER_BYTES_MAX) this.evict('the subscriber is not reading its messages');
+    else this.#reserveReplySlot()(message);
   }
 
-  hold(bytes: number): void {
+  trackMemory(bytes: number): void {
     if (this.isClosed) return;
-    this.heldBytes += bytes;
-    this.#shared.counts.heldBytes += bytes;
-    if (bytes > 0) this.#onHeld();
+    this.memoryBytes += bytes;
+    this.#context.stats.memoryBytes += bytes;
+    if (bytes > 0) this.#onMemoryGrowth();
   }
 
   end(): void {
     if (this.#isEnding) return;
     this.#isEnding = true;
-    this.#farewell ??= '';
-    this.#destroyAfter(END_MS);
-    this.#wake();
+    this.#finalReply ??= '';
+    this.#destroyAfter(CLOSE_TIMEOUT_MS);
+    this.#schedulePump();
   }
 
-  drop(why: string): void {
-    this.#shared.counts.dropped++;
-    this.#shared.logger.warn(`closing the connection of a Redis client: ${why}`, {
+  evict(reason: string): void {
+    this.#context.stats.dropped++;
+    this.#context.logger.warn(`closing the connection of a Redis client: ${reason}`, {
       client: this.address,
-      bytes: this.heldBytes,
+      bytes: this.memoryBytes,
     });
     this.destroy();
   }
 
   destroy(): void {
     if (this.isClosed) return;
-    this.hold(-this.heldBytes);
+    this.trackMemory(-this.memoryBytes);
     this.isClosed = true;
     this.#isEnding = true;
-    this.#shared.broker.leaveAll(this.#session);
-    this.#shared.sessions.delete(this.#session);
-    this.#shared.strangers.delete(this);
+    this.#context.broker.unsubscribeAll(this.#session);
+    this.#context.sessions.delete(this.#session);
+    this.#context.preAuth.delete(this);
     this.#session.caller?.close();
-    this.#due.length = 0;
+    this.#replySlots.length = 0;
     this.#socket.destroy();
   }
 
   #destroyAfter(ms: number): void {
-    const timer = this.#shared.clock.after(ms, () => this.destroy());
+    const timer = this.#context.clock.after(ms, () => this.destroy());
     this.#socket.once('close', () => timer.cancel());
   }
 
   /** Runs `#pump` on the next tick, so that replies which complete together are sent in one write. */
-  #wake(): void {
-    if (this.#isWoken) return;
-    this.#isWoken = true;
+  #schedulePump(): void {
+    if (this.#isPumpScheduled) return;
+    this.#isPumpScheduled = true;
     process.nextTick(() => {
-      this.#isWoken = false;
-      this.#work();
+      this.#isPumpScheduled = false;
+      this.#pump();
     });
   }
 
   /** Makes all possible progress: sends replies, parses requests, starts commands, and finally closes the socket. */
-  readonly #work = (): void => {
+  readonly #pump = (): void => {
     if (this.isClosed || this.#socket.writableEnded) return;
-    this.#send();
-    const isFull = this.#read();
-    this.#begin();
-    const mustWait = (isFull || this.#waiting.length > 0) && this.#shared.pace.isSpent;
-    if (mustWait) this.#shared.pace.later(this.#work);
+    this.#sendReadyReplies();
+    const isFull = this.#parseRequests();
+    this.#startQueued();
+    const mustWait = (isFull || this.#queued.length > 0) && this.#context.timeSlicer.isExhausted;
+    if (mustWait) this.#context.timeSlicer.defer(this.#pump);
     if (isFull) this.#socket.pause();
     else this.#socket.resume();
-    const isOver = this.#isEnding || (this.#farewell !== undefined && this.#waiting.length === 0);
-    if (!isOver || this.#due.length > 0 || this.#unreadBytes > 0 || this.isClosed) return;
+    const shouldClose = this.#isEnding || (this.#finalReply !== undefined && this.#queued.length === 0);
+    if (!shouldClose || this.#replySlots.length > 0 || this.#unreadBytes > 0 || this.isClosed) return;
     this.#isEnding = true;
     this.#destroyAfter(LINGER_MS);
-    this.#socket.end(this.#farewell ?? '', 'latin1');
+    this.#socket.end(this.#finalReply ?? '', 'latin1');
   };
 
   /**
    * Parses buffered requests into the queue. Returns true if it stopped because the queue is full or the time slice is
    * used up.
    */
-  #read(): boolean {
+  #parseRequests(): boolean {
     try {
-      while (this.#farewell === undefined) {
-        if (this.#waiting.length >= CALLS_MAX || this.#callBytes >= CALLS_BYTES_MAX) return true;
-        if (this.#reader.heldBytes > 0 && this.#shared.pace.isSpent) return true;
-        const words = this.#reader.next();
-        if (words === undefined) break;
-        const call = callOf(words);
-        this.#waiting.push(call);
-        if (call.command?.lane === 'write') this.#writesWaiting++;
-        this.#holdCall(weightOf(words));
+      while (this.#finalReply === undefined) {
+        if (this.#queued.length >= PIPELINE_COMMANDS_MAX || this.#requestBytes >= PIPELINE_BYTES_MAX) return true;
+        if (this.#reader.memoryBytes > 0 && this.#context.timeSlicer.isExhausted) return true;
+        const args = this.#reader.next();
+        if (args === undefined) break;
+        const call = lookUpCommand(args);
+        this.#queued.push(call);
+        if (call.command?.ordering === 'write') this.#queuedWrites++;
+        this.#trackRequestBytes(estimateMemoryBytes(args));
       }
-      if (this.#socket.readableEnded) this.#farewell ??= '';
+      if (this.#socket.readableEnded) this.#finalReply ??= '';
     } catch (error) {
-      this.#farewell = this.#replyTo(error);
+      this.#finalReply = this.#errorToReply(error);
     } finally {
-      this.hold(this.#reader.heldBytes - this.#readerBytes);
-      this.#readerBytes = this.#reader.heldBytes;
+      this.trackMemory(this.#reader.memoryBytes - this.#readerBytes);
+      this.#readerBytes = this.#reader.memoryBytes;
     }
     return false;
   }
 
   /** Starts queued commands in order, until one of them has to wait. */
-  #begin(): void {
-    if (this.#lane === 'read' || this.#shared.pace.isSpent) return;
-    let begun = 0;
-    for (const call of this.#waiting) {
-      if (this.#isEnding || this.#due.length >= CALLS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
-      const lane = laneOf(this.#session, call, this.#lane === 'write' && this.#writesWaiting > 0);
-      if (!this.#admits(lane)) break;
-      if (call.command?.lane === 'write') this.#writesWaiting--;
-      this.#run(call, lane);
-      begun++;
-      if (this.#shared.pace.isSpent) break;
+  #startQueued(): void {
+    if (this.#activeOrdering === 'read' || this.#context.timeSlicer.isExhausted) return;
+    let startedCount = 0;
+    for (const call of this.#queued) {
+      if (this.#isEnding || this.#replySlots.length >= PIPELINE_COMMANDS_MAX || this.#unreadBytes >= PAUSE_BYTES) break;
+      const ordering = orderingFor(this.#session, call, this.#activeOrdering === 'write' && this.#queuedWrites > 0);
+      if (!this.#canStart(ordering)) break;
+      if (call.command?.ordering === 'write') this.#queuedWrites--;
+      this.#run(call, ordering);
+      startedCount++;
+      if (this.#context.timeSlicer.isExhausted) break;
     }
-    this.#waiting.splice(0, begun);
+    this.#queued.splice(0, startedCount);
   }
 
-  #admits(lane: Lane | undefined): boolean {
-    if (this.#lane === undefined) return true;
-    if (this.#lane === 'alone' || (this.#lane === 'read' && this.#underWay >= READS_MAX)) return false;
-    return lane === undefined ? this.#lane !== 'subscribe' : lane === this.#lane;
+  #canStart(ordering: OrderingClass | undefined): boolean {
+    if (this.#activeOrdering === undefined) return true;
+    if (this.#activeOrdering === 'alone' || (this.#activeOrdering === 'read' && this.#inFlight >= CONCURRENT_READS_MAX)) return false;
+    return ordering === undefined ? this.#activeOrdering !== 'subscribe' : ordering === this.#activeOrdering;
   }
 
-  #run(call: Call, lane: Lane | undefined): void {
-    const fill = this.#place();
-    const done = (reply: Reply): void => {
-      if (lane !== undefined && --this.#underWay === 0) this.#lane = undefined;
-      if (reply.startsWith('-')) this.#shared.counts.errors++;
-      this.#holdCall(-weightOf(call.words));
-      fill(reply);
+  #run(call: ParsedCommand, ordering: OrderingClass | undefined): void {
+    const fillSlot = this.#reserveReplySlot();
+    const complete = (reply: Reply): void => {
+      if (ordering !== undefined && --this.#inFlight === 0) this.#activeOrdering = undefined;
+      if (reply.startsWith('-')) this.#context.stats.errors++;
+      this.#trackRequestBytes(-estimateMemoryBytes(call.args));
+      fillSlot(reply);
     };
-    this.#shared.counts.commands++;
-    if (lane !== undefined) {
-      this.#lane = lane;
-      this.#underWay++;
+    this.#context.stats.commands++;
+    if (ordering !== undefined) {
+      this.#activeOrdering = ordering;
+      this.#inFlight++;
     }
     try {
-      const reply = answer(this.#session, call, lane);
-      if (typeof reply === 'string') done(reply);
-      else reply.then(done, (error) => done(this.#replyTo(error)));
+      const reply = dispatch(this.#session, call, ordering);
+      if (typeof reply === 'string') complete(reply);
+      else reply.then(complete, (error) => complete(this.#errorToReply(error)));
     } catch (error) {
-      done(this.#replyTo(error));
+      complete(this.#errorToReply(error));
     }
   }
 
   /** Reserves the next position in the reply order, and returns a function that fills it. */
-  #place(): (reply: Reply) => void {
-    const place: { reply: Reply | undefined } = { reply: undefined };
-    this.#due.push(place);
+  #reserveReplySlot(): (reply: Reply) => void {
+    const slot: { reply: Reply | undefined } = { reply: undefined };
+    this.#replySlots.push(slot);
     return (reply) => {
-      place.reply = reply;
+      slot.reply = reply;
       this.#session.caller?.recordBytesSent(reply.length);
       this.#unreadBytes += reply.length;
-      this.hold(reply.length);
-      this.#wake();
+      this.trackMemory(reply.length);
+      this.#schedulePump();
     };
   }
 
-  #send(): void {
+  #sendReadyReplies(): void {
     let [text, count] = ['', 0];
-    for (const { reply } of this.#due) {
+    for (const { reply } of this.#replySlots) {
       if (reply === undefined || text.length > PAUSE_BYTES) break;
       text += reply;
       count++;
     }
     if (count === 0) return;
-    this.#due.splice(0, count);
+    this.#replySlots.splice(0, count);
     const bytes = text.length;
     this.#socket.write(text, 'latin1', () => {
       const wasPaused = this.#unreadBytes >= PAUSE_BYTES;
       this.#unreadBytes -= bytes;
-      this.hold(-bytes);
-      if (wasPaused || this.#farewell !== undefined) this.#wake();
+      this.trackMemory(-bytes);
+      if (wasPaused || this.#finalReply !== undefined) this.#schedulePump();
     });
   }
 
-  #holdCall(bytes: number): void {
-    this.#callBytes += bytes;
-    this.hold(bytes);
+  #trackRequestBytes(bytes: number): void {
+    this.#requestBytes += bytes;
+    this.trackMemory(bytes);
   }
 
-  #replyTo(error: unknown): Reply {
+  #errorToReply(error: unknown): Reply {
     const reply = errorReply(error);
-    if (reply === undefined) this.#shared.logger.error('internal error in a Redis command', { error });
+    if (reply === undefined) this.#context.logger.error('internal error in a Redis command', { error });
     return reply ?? '-UNCERTAIN internal error in eraft; see the log of this node\r\n';
   }
 }

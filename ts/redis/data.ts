@@ -3,11 +3,11 @@
 import { EraftError } from '../base/errors.js';
 import { LIMITS, MiB } from '../base/limits.js';
 import { keyPermission } from '../kv/access/access.js';
-import { type Command, type Commands, wordAt } from './command.js';
-import { type Answer, array, bulk, integer, integerIn, nil, OK, type Reply, refuse, textOf } from './replies.js';
-import type { Words } from './request-reader.js';
+import { type Command, type Commands, argAt } from './command.js';
+import { type ReplyOrPromise, array, bulk, integer, parseIntegerReply, nil, OK, type Reply, throwRedisError, toByteString } from './replies.js';
+import type { Args } from './request-reader.js';
 import type { Session } from './session.js';
-import { isPossibleKey } from './store.js';
+import { isValidKey } from './store.js';
 
 /** The size limit of replies such as those of MGET and KEYS. */
 const REPLY_BYTES_MAX = 64 * MiB;
@@ -15,118 +15,118 @@ const REPLY_BYTES_MAX = 64 * MiB;
 /** The limit on the key bytes that one DEL deletes atomically. Each key counts as at least 50 bytes. */
 const DELETION_BYTES_MAX = 750_000;
 
-const FIRST = (words: Words): Words => words.slice(1, 2);
-const TWO = (words: Words): Words => words.slice(1, 3);
-const ALL = (words: Words): Words => words.slice(1);
-const PAIRS = (words: Words): Words => words.filter((_, i) => i % 2 === 1);
+const firstArg = (args: Args): Args => args.slice(1, 2);
+const firstTwoArgs = (args: Args): Args => args.slice(1, 3);
+const allArgs = (args: Args): Args => args.slice(1);
+const pairKeys = (args: Args): Args => args.filter((_, i) => i % 2 === 1);
 
-function writes(arity: number, keysOf = FIRST, right: 'read' | 'write' = 'write'): Command {
+function writeCommand(arity: number, keysOf = firstArg, right: 'read' | 'write' = 'write'): Command {
   return {
     arity,
-    lane: 'write',
-    needs: (words) => keysOf(words).map((key) => keyPermission(right, key)),
-    logged: (_, words) => ({ words, keys: keysOf(words) }),
+    ordering: 'write',
+    permissions: (args) => keysOf(args).map((key) => keyPermission(right, key)),
+    replicated: (_, args) => ({ args, keys: keysOf(args) }),
   };
 }
 
 /** A read that is executed through the Raft log, because only the state machine has the log time. */
-const asks = (arity: number): Command => writes(arity, FIRST, 'read');
+const replicatedReadCommand = (arity: number): Command => writeCommand(arity, firstArg, 'read');
 
-function reads(arity: number, run: (session: Session, words: Words) => Answer): Command {
-  return { ...writes(arity, ALL, 'read'), lane: 'read', run };
+function readCommand(arity: number, run: (session: Session, args: Args) => ReplyOrPromise): Command {
+  return { ...writeCommand(arity, allArgs, 'read'), ordering: 'read', run };
 }
 
-function readsOne(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
-  return reads(2, ({ shared, resp3 }, words) => {
-    const key = wordAt(words, 1);
-    return isPossibleKey(key) ? shared.store.get(key).then((value) => reply(value, resp3)) : reply(undefined, resp3);
+function singleKeyReadCommand(reply: (value: Uint8Array | undefined, resp3: boolean) => Reply): Command {
+  return readCommand(2, ({ context, resp3 }, args) => {
+    const key = argAt(args, 1);
+    return isValidKey(key) ? context.store.get(key).then((value) => reply(value, resp3)) : reply(undefined, resp3);
   });
 }
 
 const valueReply = (value: Uint8Array | undefined, resp3: boolean): Reply =>
-  value === undefined ? nil(resp3) : bulk(textOf(value));
+  value === undefined ? nil(resp3) : bulk(toByteString(value));
 
-export const GET = readsOne(valueReply);
+export const GET_COMMAND = singleKeyReadCommand(valueReply);
 
 /**
  * Executes a pipelined GET as a write, so that it keeps its position among the connection's writes. If the reply was
  * omitted for its size, reads the key again and accepts the value only if it has not changed since.
  */
-export async function getAmongWrites({ shared: { store }, resp3 }: Session, words: Words): Promise<Reply> {
-  const result = await store.run({ commands: [words], keys: FIRST(words), resp3 }).catch((error) => {
+export async function getThroughLog({ context: { store }, resp3 }: Session, args: Args): Promise<Reply> {
+  const result = await store.run({ commands: [args], keys: firstArg(args), resp3 }).catch((error) => {
     if (!EraftError.is(error) || error.outcome !== 'unknown') throw error;
   });
-  if (result?.isLeftOut === false) return result.replies().join('');
-  const entry = result && (await store.getEntry(wordAt(words, 1)));
+  if (result?.isReplyOmitted === false) return result.replies().join('');
+  const entry = result && (await store.getEntry(argAt(args, 1)));
   if (result !== undefined && entry !== undefined && entry.revision < result.revision)
     return valueReply(entry.value, resp3);
-  return refuse('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
+  return throwRedisError('TRYAGAIN the value could not be read in order with the pipelined writes of this connection');
 }
 
-function set(session: Session, words: Words): Answer {
-  const [key, value] = [wordAt(words, 1), wordAt(words, 2)];
-  const isPlain = words.length === 3 && isPossibleKey(key) && value.length <= LIMITS.valueBytesMax;
-  return isPlain ? session.shared.store.put(key, value).then(() => OK) : session.log({ words, keys: [key] });
+function set(session: Session, args: Args): ReplyOrPromise {
+  const [key, value] = [argAt(args, 1), argAt(args, 2)];
+  const isPlain = args.length === 3 && isValidKey(key) && value.length <= LIMITS.valueBytesMax;
+  return isPlain ? session.context.store.put(key, value).then(() => OK) : session.runReplicated({ args, keys: [key] });
 }
 
 const hasCode = (error: unknown, ...codes: EraftError['code'][]): boolean =>
   EraftError.is(error) && codes.includes(error.code);
 
 /** Reads the keys atomically if they fit into one request and response, and splits them in halves otherwise. */
-async function readEach(session: Session, keys: Words, found: (key: Buffer, value: Uint8Array) => void): Promise<void> {
-  const read = async (some: Words): Promise<void> => {
+async function readKeys(session: Session, keys: Args, onValue: (key: Buffer, value: Uint8Array) => void): Promise<void> {
+  const read = async (subset: Args): Promise<void> => {
     try {
-      const entries = await session.shared.store.getMany(some);
-      for (const [i, entry] of entries.entries()) if (entry !== undefined) found(wordAt(some, i), entry.value);
+      const entries = await session.context.store.getMany(subset);
+      for (const [i, entry] of entries.entries()) if (entry !== undefined) onValue(argAt(subset, i), entry.value);
     } catch (error) {
       if (
-        some.length === 1 ||
-        session.line.isClosed ||
+        subset.length === 1 ||
+        session.connection.isClosed ||
         !hasCode(error, 'ERAFT_BATCH_TOO_LARGE', 'ERAFT_FRAME_TOO_LARGE')
       )
         throw error;
-      await read(some.slice(0, some.length >> 1));
-      await read(some.slice(some.length >> 1));
+      await read(subset.slice(0, subset.length >> 1));
+      await read(subset.slice(subset.length >> 1));
     }
   };
-  await read(keys.filter(isPossibleKey));
+  await read(keys.filter(isValidKey));
 }
 
 /**
  * Runs `build` for a reply that needs many reads. Each value passed to `encodeValue` counts against the connection's
  * memory and REPLY_BYTES_MAX until `build` ends.
  */
-export async function gathering(
-  { line }: Session,
-  gather: (keep: (bytes: Uint8Array) => Reply) => Promise<Reply>,
+export async function withReplyAccounting(
+  { connection }: Session,
+  build: (encodeValue: (bytes: Uint8Array) => Reply) => Promise<Reply>,
 ): Promise<Reply> {
-  let [held, isOver] = [0, false];
+  let [accountedBytes, isFinished] = [0, false];
   try {
-    return await gather((bytes) => {
-      if (held > REPLY_BYTES_MAX || line.isClosed || isOver)
-        refuse(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
-      const reply = bulk(textOf(bytes));
-      held += reply.length;
-      line.hold(reply.length);
+    return await build((bytes) => {
+      if (accountedBytes > REPLY_BYTES_MAX || connection.isClosed || isFinished)
+        throwRedisError(`ERR the reply would exceed ${REPLY_BYTES_MAX} bytes; request fewer keys`);
+      const reply = bulk(toByteString(bytes));
+      accountedBytes += reply.length;
+      connection.trackMemory(reply.length);
       return reply;
     });
   } finally {
-    isOver = true;
-    line.hold(-held);
+    isFinished = true;
+    connection.trackMemory(-accountedBytes);
   }
 }
 
-function getMany(session: Session, words: Words): Promise<Reply> {
-  return gathering(session, async (keep) => {
+function getMany(session: Session, args: Args): Promise<Reply> {
+  return withReplyAccounting(session, async (encodeValue) => {
     const values = new Map<Buffer, Reply>();
-    await readEach(session, ALL(words), (key, value) => values.set(key, keep(value)));
-    return array(ALL(words).map((key) => values.get(key) ?? nil(session.resp3)));
+    await readKeys(session, allArgs(args), (key, value) => values.set(key, encodeValue(value)));
+    return array(allArgs(args).map((key) => values.get(key) ?? nil(session.resp3)));
   });
 }
 
-async function exists(session: Session, words: Words): Promise<Reply> {
+async function exists(session: Session, args: Args): Promise<Reply> {
   let count = 0;
-  await readEach(session, ALL(words), () => count++);
+  await readKeys(session, allArgs(args), () => count++);
   return integer(count);
 }
 
@@ -134,65 +134,65 @@ async function exists(session: Session, words: Words): Promise<Reply> {
  * Implements DEL. It is atomic unless the keys exceed the size of a cross-shard transaction, in which case they are
  * deleted in chunks.
  */
-async function remove(session: Session, words: Words): Promise<Reply> {
-  const pieces: Buffer[][] = [];
-  let room = 0;
-  for (const key of ALL(words)) {
-    if (room <= 0) {
-      pieces.push([]);
-      room = DELETION_BYTES_MAX;
+async function remove(session: Session, args: Args): Promise<Reply> {
+  const chunks: Buffer[][] = [];
+  let remainingBytes = 0;
+  for (const key of allArgs(args)) {
+    if (remainingBytes <= 0) {
+      chunks.push([]);
+      remainingBytes = DELETION_BYTES_MAX;
     }
-    pieces.at(-1)?.push(key);
-    room -= Math.max(key.length, 50);
+    chunks.at(-1)?.push(key);
+    remainingBytes -= Math.max(key.length, 50);
   }
-  const parts = pieces.map((keys) => session.log({ words: [wordAt(words, 0), ...keys], keys }));
+  const deletions = chunks.map((keys) => session.runReplicated({ args: [argAt(args, 0), ...keys], keys }));
   let count = 0;
-  for (const part of await Promise.allSettled(parts)) {
-    if (part.status === 'fulfilled') count += integerIn(part.value);
-    else if (parts.length === 1) throw part.reason;
-    else refuse(`UNCERTAIN some of the keys may have been deleted before this error: ${part.reason.message}`);
+  for (const deletion of await Promise.allSettled(deletions)) {
+    if (deletion.status === 'fulfilled') count += parseIntegerReply(deletion.value);
+    else if (deletions.length === 1) throw deletion.reason;
+    else throwRedisError(`UNCERTAIN some of the keys may have been deleted before this error: ${deletion.reason.message}`);
   }
   return integer(count);
 }
 
-export const DATA: Commands = {
-  get: GET,
-  strlen: readsOne((value) => integer(value?.length ?? 0)),
-  type: readsOne((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
-  mget: reads(-2, getMany),
-  exists: reads(-2, exists),
-  touch: reads(-2, exists),
-  getrange: asks(4),
-  substr: asks(4),
-  ttl: asks(2),
-  pttl: asks(2),
-  expiretime: asks(2),
-  pexpiretime: asks(2),
-  set: { ...writes(-3), run: set },
-  setnx: writes(3),
-  setex: writes(4),
-  psetex: writes(4),
-  getset: writes(3),
-  getdel: writes(2),
-  getex: writes(-2),
-  mset: writes(-3, PAIRS),
-  msetnx: writes(-3, PAIRS),
-  append: writes(3),
-  setrange: writes(4),
-  incr: writes(2),
-  decr: writes(2),
-  incrby: writes(3),
-  decrby: writes(3),
-  incrbyfloat: writes(3),
-  del: { ...writes(-2, ALL), run: remove },
-  unlink: { ...writes(-2, ALL), run: remove },
-  delex: writes(-2),
-  rename: writes(3, TWO),
-  renamenx: writes(3, TWO),
-  copy: writes(-3, TWO),
-  expire: writes(-3),
-  pexpire: writes(-3),
-  expireat: writes(-3),
-  pexpireat: writes(-3),
-  persist: writes(2),
+export const KEY_COMMANDS: Commands = {
+  get: GET_COMMAND,
+  strlen: singleKeyReadCommand((value) => integer(value?.length ?? 0)),
+  type: singleKeyReadCommand((value) => (value === undefined ? '+none\r\n' : '+string\r\n')),
+  mget: readCommand(-2, getMany),
+  exists: readCommand(-2, exists),
+  touch: readCommand(-2, exists),
+  getrange: replicatedReadCommand(4),
+  substr: replicatedReadCommand(4),
+  ttl: replicatedReadCommand(2),
+  pttl: replicatedReadCommand(2),
+  expiretime: replicatedReadCommand(2),
+  pexpiretime: replicatedReadCommand(2),
+  set: { ...writeCommand(-3), run: set },
+  setnx: writeCommand(3),
+  setex: writeCommand(4),
+  psetex: writeCommand(4),
+  getset: writeCommand(3),
+  getdel: writeCommand(2),
+  getex: writeCommand(-2),
+  mset: writeCommand(-3, pairKeys),
+  msetnx: writeCommand(-3, pairKeys),
+  append: writeCommand(3),
+  setrange: writeCommand(4),
+  incr: writeCommand(2),
+  decr: writeCommand(2),
+  incrby: writeCommand(3),
+  decrby: writeCommand(3),
+  incrbyfloat: writeCommand(3),
+  del: { ...writeCommand(-2, allArgs), run: remove },
+  unlink: { ...writeCommand(-2, allArgs), run: remove },
+  delex: writeCommand(-2),
+  rename: writeCommand(3, firstTwoArgs),
+  renamenx: writeCommand(3, firstTwoArgs),
+  copy: writeCommand(-3, firstTwoArgs),
+  expire: writeCommand(-3),
+  pexpire: writeCommand(-3),
+  expireat: writeCommand(-3),
+  pexpireat: writeCommand(-3),
+  persist: writeCommand(2),
 };

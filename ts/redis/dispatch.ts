@@ -1,38 +1,38 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../base/errors.js';
-import { type Command, type Lane, wordAt } from './command.js';
-import { DATA, GET, getAmongWrites } from './data.js';
-import { GREETINGS, NO_AUTH } from './greetings.js';
-import { LISTINGS } from './listing.js';
-import { PUBSUB } from './pubsub.js';
-import { type Answer, nameOf, OK, refuse, settled, textOf, wrongArity } from './replies.js';
-import { REQUEST_BYTES_MAX, type Words } from './request-reader.js';
-import { SCRIPTS } from './scripts.js';
-import { SENTINEL } from './sentinel.js';
+import { type Command, type OrderingClass, argAt } from './command.js';
+import { KEY_COMMANDS, GET_COMMAND, getThroughLog } from './data.js';
+import { CONNECTION_COMMANDS, NO_AUTH } from './greetings.js';
+import { KEYSPACE_COMMANDS } from './listing.js';
+import { PUBSUB_COMMANDS } from './pubsub.js';
+import { type ReplyOrPromise, lowerCaseArg, OK, throwRedisError, catchToReply, toByteString, throwWrongArity } from './replies.js';
+import { REQUEST_BYTES_MAX, type Args } from './request-reader.js';
+import { SCRIPT_COMMANDS } from './scripts.js';
+import { SENTINEL_COMMANDS } from './sentinel.js';
 import type { Session } from './session.js';
-import { TRANSACTIONS } from './transaction.js';
+import { TRANSACTION_COMMANDS } from './transaction.js';
 
 export const COMMANDS: ReadonlyMap<string, Command> = new Map(
-  [DATA, LISTINGS, TRANSACTIONS, SCRIPTS, PUBSUB, GREETINGS, SENTINEL].flatMap((commands) => Object.entries(commands)),
+  [KEY_COMMANDS, KEYSPACE_COMMANDS, TRANSACTION_COMMANDS, SCRIPT_COMMANDS, PUBSUB_COMMANDS, CONNECTION_COMMANDS, SENTINEL_COMMANDS].flatMap((commands) => Object.entries(commands)),
 );
 const WITH_SUBCOMMANDS = new Set([...COMMANDS.keys()].flatMap((name) => name.split('|').slice(0, -1)));
-const BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
+const ALLOWED_BEFORE_AUTH = new Set(['auth', 'hello', 'quit', 'reset']);
 /** Quotas never reject these commands, because client and server must agree on whether a transaction is open. */
-const FREE = new Set([...BEFORE_AUTH, 'multi', 'exec', 'discard']);
-const NO_NEEDS = (): [] => [];
-const OF_LISTENERS = new Set(['subscribe', 'psubscribe', 'unsubscribe', 'punsubscribe', 'ping', 'quit', 'reset']);
+const EXEMPT_FROM_LIMITS = new Set([...ALLOWED_BEFORE_AUTH, 'multi', 'exec', 'discard']);
+const noPermissions = (): [] => [];
+const ALLOWED_WHILE_SUBSCRIBED = new Set(['subscribe', 'psubscribe', 'unsubscribe', 'punsubscribe', 'ping', 'quit', 'reset']);
 
-export interface Call {
+export interface ParsedCommand {
   readonly name: string;
   /** Undefined if the command is unknown. */
   readonly command: Command | undefined;
-  readonly words: Words;
+  readonly args: Args;
 }
 
-export function callOf(words: Words): Call {
-  const first = nameOf(words[0]);
-  const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${nameOf(words[1])}` : first;
-  return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), words };
+export function lookUpCommand(args: Args): ParsedCommand {
+  const first = lowerCaseArg(args[0]);
+  const name = WITH_SUBCOMMANDS.has(first) ? `${first}|${lowerCaseArg(args[1])}` : first;
+  return { name, command: first.includes('|') ? undefined : COMMANDS.get(name), args };
 }
 
 /**
@@ -41,74 +41,74 @@ export function callOf(words: Words): Call {
  * @param isBetweenWrites - True if writes are in flight and more are queued. A GET then runs as a write, because as a
  *   read it would stall the pipeline for two round trips.
  */
-export function laneOf({ transaction, shared }: Session, { command }: Call, isAmongWrites: boolean): Lane | undefined {
-  if (command?.lane === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
-  if (transaction.isWatching || transaction.isMixed) return 'alone';
-  if (command.mayRunAgain && shared.store.hasMissedKeys) return 'alone';
-  if (command === GET && isAmongWrites) return 'write';
+export function orderingFor({ transaction, context }: Session, { command }: ParsedCommand, isBetweenWrites: boolean): OrderingClass | undefined {
+  if (command?.ordering === undefined || (transaction.isOpen && command.inMulti !== 'runs')) return undefined;
+  if (transaction.isWatching || transaction.hasLocalCommands) return 'alone';
+  if (command.mayRetry && context.store.hasSeenUndeclaredKeys) return 'alone';
+  if (command === GET_COMMAND && isBetweenWrites) return 'write';
   // A message must follow the writes that it may announce. With a single shard, the log already guarantees that order.
-  if (command.lane === 'publish' && shared.store.parts.shardMap.onlyShard !== undefined) return 'write';
-  return command.lane;
+  if (command.ordering === 'publish' && context.store.deps.shardMap.onlyShard !== undefined) return 'write';
+  return command.ordering;
 }
 
 /** Validates and executes a command, and audits it if required. @throws RedisError, EraftError */
-export function answer(session: Session, call: Call, lane: Lane | undefined): Answer {
+export function dispatch(session: Session, call: ParsedCommand, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
-  const { name, words } = call;
+  const { name, args } = call;
   let command: Command;
   try {
-    command = admitted(session, call);
+    command = validateCall(session, call);
   } catch (error) {
-    transaction.fail();
+    transaction.markFailed();
     // a pipelined EXEC may follow, and must not run unguarded
-    if (name === 'watch' && EraftError.is(error)) transaction.spoil();
+    if (name === 'watch' && EraftError.is(error)) transaction.invalidateWatch();
     throw error;
   }
-  if (command.isAct !== true) return perform(session, command, words, lane);
-  const tell = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
-  return settled(() => perform(session, command, words, lane)).then((reply) => {
-    tell?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
+  if (command.isAudited !== true) return execute(session, command, args, ordering);
+  const logOutcome = session.caller?.beginAudit({ action: `redis.${name.replace('|', '.')}` });
+  return catchToReply(() => execute(session, command, args, ordering)).then((reply) => {
+    logOutcome?.(/^(?:-|\+(?=QUEUED))(\w+)/.exec(reply)?.[1] ?? 'ok');
     return reply;
   });
 }
 
-function perform(session: Session, command: Command, words: Words, lane: Lane | undefined): Answer {
+function execute(session: Session, command: Command, args: Args, ordering: OrderingClass | undefined): ReplyOrPromise {
   const { transaction } = session;
-  if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, words);
-  if (command === GET && lane === 'write') return getAmongWrites(session, words);
-  const { run, logged } = command;
-  if (logged !== undefined && (run === undefined || transaction.isWatching)) {
-    const request = logged(session, words);
-    if (run === undefined || transaction.watchedAmong(request.keys)?.length) return session.log(request);
+  if (transaction.isOpen && command.inMulti !== 'runs') return transaction.add(command, args);
+  if (command === GET_COMMAND && ordering === 'write') return getThroughLog(session, args);
+  const { run, replicated } = command;
+  if (replicated !== undefined && (run === undefined || transaction.isWatching)) {
+    const request = replicated(session, args);
+    if (run === undefined || transaction.watchedStampsFor(request.keys)?.length) return session.runReplicated(request);
   }
-  return run?.(session, words) ?? OK;
+  return run?.(session, args) ?? OK;
 }
 
-function admitted(session: Session, { name, command, words }: Call): Command {
-  if (command === undefined) return unknown(words);
-  const { arity, needs = NO_NEEDS } = command;
-  if (arity < 0 ? words.length < -arity : words.length !== arity) wrongArity(name);
-  if (session.caller === undefined && !BEFORE_AUTH.has(name)) refuse(NO_AUTH);
-  const bytes = words.reduce((sum, word) => sum + word.length, 0);
-  const refusal = FREE.has(name) ? undefined : session.caller?.authorize(needs, words, bytes);
-  if (refusal !== undefined) throw refusal;
-  if (session.onlyListens && !OF_LISTENERS.has(name))
-    refuse(
+function validateCall(session: Session, { name, command, args }: ParsedCommand): Command {
+  if (command === undefined) return rejectUnknownCommand(args);
+  const { arity, permissions = noPermissions } = command;
+  if (arity < 0 ? args.length < -arity : args.length !== arity) throwWrongArity(name);
+  if (session.caller === undefined && !ALLOWED_BEFORE_AUTH.has(name)) throwRedisError(NO_AUTH);
+  const bytes = args.reduce((sum, arg) => sum + arg.length, 0);
+  const rejection = EXEMPT_FROM_LIMITS.has(name) ? undefined : session.caller?.authorize(permissions, args, bytes);
+  if (rejection !== undefined) throw rejection;
+  if (session.isInSubscriberMode && !ALLOWED_WHILE_SUBSCRIBED.has(name))
+    throwRedisError(
       `ERR Can't execute '${name}': only (P)SUBSCRIBE / (P)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context`,
     );
   if (command.inMulti === 'refused' && session.transaction.isOpen)
-    refuse('ERR Command not allowed inside a transaction');
+    throwRedisError('ERR Command not allowed inside a transaction');
   return command;
 }
 
-function unknown(words: Words): never {
-  if (words.length === 0) refuse(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
-  const quoted = (word: Buffer): string => `'${textOf(word.subarray(0, 128))}'`;
-  const first = nameOf(words[0]);
+function rejectUnknownCommand(args: Args): never {
+  if (args.length === 0) throwRedisError(`ERR request exceeds maximum allowed size (${REQUEST_BYTES_MAX} bytes)`);
+  const quoted = (arg: Buffer): string => `'${toByteString(arg.subarray(0, 128))}'`;
+  const first = lowerCaseArg(args[0]);
   if (WITH_SUBCOMMANDS.has(first))
-    return words.length === 1
-      ? wrongArity(first)
-      : refuse(`ERR unknown subcommand ${quoted(wordAt(words, 1))}. See docs/redis.md.`);
-  const args = words.slice(1, 8).map((word) => `${quoted(word)} `);
-  return refuse(`ERR unknown command ${quoted(wordAt(words, 0))}, with args beginning with: ${args.join('')}`);
+    return args.length === 1
+      ? throwWrongArity(first)
+      : throwRedisError(`ERR unknown subcommand ${quoted(argAt(args, 1))}. See docs/redis.md.`);
+  const quotedArgs = args.slice(1, 8).map((arg) => `${quoted(arg)} `);
+  return throwRedisError(`ERR unknown command ${quoted(argAt(args, 0))}, with args beginning with: ${quotedArgs.join('')}`);
 }

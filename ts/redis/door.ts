@@ -14,17 +14,17 @@ import type { TlsAcceptor } from '../tls/gate.js';
 import type { TlsContext } from '../tls/tls.js';
 import { type HostPort, tryParseHostPort, isWildcard } from '../transport/address.js';
 import { Broker } from './broker.js';
-import { Connection } from './connection.js';
-import type { DoorStatus } from './other-doors.js';
-import { Pace } from './pace.js';
-import { Recent } from './recent.js';
+import { RedisConnection } from './connection.js';
+import type { RedisStatusFields } from './other-doors.js';
+import { TimeSlicer } from './pace.js';
+import { LruCache } from './recent.js';
 import { Sentinel } from './sentinel.js';
-import type { RedisCounts, RedisService } from './service.js';
-import type { Shared } from './session.js';
+import type { RedisStats, RedisService } from './service.js';
+import type { RedisContext } from './session.js';
 import { RedisStore } from './store.js';
-import { Strangers } from './strangers.js';
+import { PreAuthConnections } from './strangers.js';
 
-export type { RedisCounts, RedisService };
+export type { RedisStats, RedisService };
 
 const SCRIPTS_BYTES_MAX = 16 * MiB;
 const CURSORS_BYTES_MAX = 8 * MiB;
@@ -33,7 +33,7 @@ const KEEP_ALIVE_MS = 60_000;
  * With TLS, this many connections beyond the limit may complete the handshake, so that they can receive the error
  * reply.
  */
-const SURPLUS_MAX = 16;
+const TLS_EXTRA_CONNECTIONS = 16;
 
 export interface RedisAddresses {
   readonly listen: HostPort;
@@ -44,7 +44,7 @@ export interface RedisAddresses {
   readonly advertise?: string | undefined;
 }
 
-export interface RedisDoorOptions extends RedisAddresses {
+export interface RedisServerOptions extends RedisAddresses {
   /** The time allowed for a client to send AUTH, if authentication is required. */
   readonly handshakeMs: number;
   readonly connectionsMax: number;
@@ -52,25 +52,25 @@ export interface RedisDoorOptions extends RedisAddresses {
    * The memory limit for the requests, replies and subscriptions of all connections. When it is exceeded, the
    * connection that uses the most is closed.
    */
-  readonly heldBytesMax: number;
+  readonly memoryBytesMax: number;
   readonly tls?: TlsContext | undefined;
   readonly drainMs: number;
   readonly logger: Logger;
 }
 
-export class RedisDoor {
-  readonly counts: RedisCounts = {
+export class RedisServer {
+  readonly stats: RedisStats = {
     connections: 0,
     opened: 0,
     dropped: 0,
     commands: 0,
     errors: 0,
     subscriptions: 0,
-    heldBytes: 0,
+    memoryBytes: 0,
   };
-  readonly #options: RedisDoorOptions;
+  readonly #options: RedisServerOptions;
   readonly #clock = systemClock({ keepAlive: false });
-  readonly #connections = new Set<Connection>();
+  readonly #connections = new Set<RedisConnection>();
   readonly #server = createServer({
     noDelay: true,
     allowHalfOpen: true,
@@ -78,13 +78,13 @@ export class RedisDoor {
     keepAliveInitialDelay: KEEP_ALIVE_MS,
   });
   #port = 0;
-  #gate: TlsAcceptor | undefined;
-  #shared: Shared | undefined;
-  #stopListening: (() => void) | undefined;
+  #tlsAcceptor: TlsAcceptor | undefined;
+  #context: RedisContext | undefined;
+  #unsubscribeLeaderChange: (() => void) | undefined;
 
-  constructor(options: RedisDoorOptions) {
+  constructor(options: RedisServerOptions) {
     this.#options = options;
-    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + SURPLUS_MAX;
+    if (options.tls !== undefined) this.#server.maxConnections = options.connectionsMax + TLS_EXTRA_CONNECTIONS;
   }
 
   /**
@@ -93,32 +93,32 @@ export class RedisDoor {
   async listen(): Promise<void> {
     await once(this.#server.listen({ ...this.#options.listen, exclusive: true }), 'listening');
     this.#port = (this.#server.address() as AddressInfo).port;
-    const pass = (socket: Socket): void => this.#accept(socket);
-    const gate = this.#options.tls?.createAcceptor({
+    const accept = (socket: Socket): void => this.#accept(socket);
+    const tlsAcceptor = this.#options.tls?.createAcceptor({
       accepts: 'clients',
       pendingMax: this.#server.maxConnections / 4,
-      onAccepted: pass,
-      encodeRejection: (why) => `-ERR ERAFT_TLS: ${why}\r\n`,
+      onAccepted: accept,
+      encodeRejection: (reason) => `-ERR ERAFT_TLS: ${reason}\r\n`,
     });
-    this.#gate = gate;
-    this.#server.on('connection', gate === undefined ? pass : (socket) => gate.accept(socket));
+    this.#tlsAcceptor = tlsAcceptor;
+    this.#server.on('connection', tlsAcceptor === undefined ? accept : (socket) => tlsAcceptor.accept(socket));
     this.#server.on('error', (error) => this.#options.logger.warn('cannot accept a Redis client', { error }));
   }
 
   /** The listening address as host:port. */
   get address(): string {
-    return this.#addressAt(this.#options.listen.host);
+    return this.#formatAddress(this.#options.listen.host);
   }
 
-  serve(service: RedisService): void {
+  attach(service: RedisService): void {
     const { logger, listen, advertise } = this.#options;
-    const { counts } = this;
+    const { stats } = this;
     const store = new RedisStore({ transport: new LocalTransport(service) });
-    const pace = new Pace(this.#clock);
-    const broker = new Broker({ service, store, counts, pace, logger });
+    const timeSlicer = new TimeSlicer(this.#clock);
+    const broker = new Broker({ service, store, stats, timeSlicer, logger });
     const sentinel = new Sentinel(service, broker);
-    const [scripts, cursors] = [new Recent(SCRIPTS_BYTES_MAX), new Recent(CURSORS_BYTES_MAX)];
-    this.#shared = {
+    const [scripts, cursors] = [new LruCache(SCRIPTS_BYTES_MAX), new LruCache(CURSORS_BYTES_MAX)];
+    this.#context = {
       service,
       store,
       broker,
@@ -126,60 +126,60 @@ export class RedisDoor {
       scripts,
       cursors,
       sessions: new Set(),
-      strangers: new Strangers(this.#clock, this.#options.handshakeMs, Math.ceil(this.#options.connectionsMax / 10)),
-      counts,
-      pace,
+      preAuth: new PreAuthConnections(this.#clock, this.#options.handshakeMs, Math.ceil(this.#options.connectionsMax / 10)),
+      stats,
+      timeSlicer,
       clock: this.#clock,
       logger,
     };
-    const told = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
-    const redisAddress = advertise ?? this.#addressAt((told ?? listen).host);
-    service.setExtraStatusFields((): DoorStatus => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
-    this.#stopListening = service.onLeaderChange(() => {
+    const advertisedHostPort = isWildcard(listen.host) ? tryParseHostPort(service.status().address) : null;
+    const redisAddress = advertise ?? this.#formatAddress((advertisedHostPort ?? listen).host);
+    service.setExtraStatusFields((): RedisStatusFields => ({ redisAddress, hasRedisSubscribers: broker.hasSubscribers }));
+    this.#unsubscribeLeaderChange = service.onLeaderChange(() => {
       sentinel.onLeaderChange().catch((error) => logger.warn('cannot notify Redis clients of the new leader', { error }));
     });
   }
 
   /** Stops listening, and waits at most `drainMs` for commands in flight. */
   async close(): Promise<void> {
-    this.#stopListening?.();
-    this.#gate?.close();
-    this.#shared?.service.setExtraStatusFields(() => ({}));
+    this.#unsubscribeLeaderChange?.();
+    this.#tlsAcceptor?.close();
+    this.#context?.service.setExtraStatusFields(() => ({}));
     const closed = once(this.#server.close(), 'close');
     for (const connection of this.#connections) connection.end();
-    const late = this.#clock.after(this.#options.drainMs, () => {
+    const drainTimer = this.#clock.after(this.#options.drainMs, () => {
       for (const connection of this.#connections) connection.destroy();
     });
     await closed;
-    late.cancel();
-    await this.#shared?.store.close({ timeoutMs: 1 });
+    drainTimer.cancel();
+    await this.#context?.store.close({ timeoutMs: 1 });
   }
 
-  #addressAt(host: string): string {
+  #formatAddress(host: string): string {
     return `${host.includes(':') ? `[${host}]` : host}:${this.#port}`;
   }
 
   #accept(socket: Socket): void {
     socket.on('error', () => undefined); // 'close' follows and cleans up
-    if (this.#shared === undefined || this.#connections.size >= this.#options.connectionsMax) {
-      const why =
-        this.#shared === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
-      this.counts.dropped++;
-      socket.end(`-${why}\r\n`, () => socket.destroy());
+    if (this.#context === undefined || this.#connections.size >= this.#options.connectionsMax) {
+      const reason =
+        this.#context === undefined ? 'LOADING eraft is recovering its data' : 'ERR max number of clients reached';
+      this.stats.dropped++;
+      socket.end(`-${reason}\r\n`, () => socket.destroy());
       return;
     }
-    const connection = new Connection(socket, this.#shared, () => this.#makeRoom());
-    this.counts.connections = this.#connections.add(connection).size;
+    const connection = new RedisConnection(socket, this.#context, () => this.#enforceMemoryLimit());
+    this.stats.connections = this.#connections.add(connection).size;
     socket.on('close', () => {
       this.#connections.delete(connection);
-      this.counts.connections--;
+      this.stats.connections--;
     });
   }
 
-  #makeRoom(): void {
-    while (this.counts.heldBytes > this.#options.heldBytesMax) {
-      const largest = [...this.#connections].reduce((a, b) => (b.heldBytes > a.heldBytes ? b : a));
-      largest.drop('the memory limit for all Redis clients is exceeded, and this client uses the most');
+  #enforceMemoryLimit(): void {
+    while (this.stats.memoryBytes > this.#options.memoryBytesMax) {
+      const largest = [...this.#connections].reduce((a, b) => (b.memoryBytes > a.memoryBytes ? b : a));
+      largest.evict('the memory limit for all Redis clients is exceeded, and this client uses the most');
     }
   }
 }

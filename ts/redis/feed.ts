@@ -10,43 +10,43 @@ import type { WatchDeps, RawChange } from '../client/watches/history.js';
  */
 const LINGER_MS = 10_000;
 
-export interface FeedReader {
+export interface ChangeFeedConsumer {
   /** A bit mask in which bit n selects changes of kind n. */
   readonly kinds: number;
   /** The next change is not delivered until the returned promise resolves. */
   onChange(change: RawChange): Promise<void>;
   /** Called if the feed failed and may have missed changes. */
-  onLost(error: unknown): void;
+  onGap(error: unknown): void;
 }
 
 /**
  * Follows selected kinds of changes in all shards. Keeping a change log makes writes more expensive, so the feed is
  * reference-counted and runs only while it is retained.
  */
-export class Feed {
-  readonly #parts: WatchDeps;
-  readonly #reader: FeedReader;
-  #holders = 0;
-  #running: { readonly begun: Promise<unknown>; readonly stop: AbortController } | undefined;
-  #lingering: Timer | undefined;
+export class ChangeFeed {
+  readonly #deps: WatchDeps;
+  readonly #consumer: ChangeFeedConsumer;
+  #refCount = 0;
+  #running: { readonly started: Promise<unknown>; readonly abortController: AbortController } | undefined;
+  #lingerTimer: Timer | undefined;
 
-  constructor(parts: WatchDeps, reader: FeedReader) {
-    this.#parts = parts;
-    this.#reader = reader;
-    parts.closeHooks.add(() => this.#stop());
+  constructor(deps: WatchDeps, consumer: ChangeFeedConsumer) {
+    this.#deps = deps;
+    this.#consumer = consumer;
+    deps.closeHooks.add(() => this.#stop());
   }
 
-  get isHeld(): boolean {
-    return this.#holders > 0;
+  get isRetained(): boolean {
+    return this.#refCount > 0;
   }
 
-  hold(): void {
-    this.#holders++;
-    this.#lingering?.cancel();
+  retain(): void {
+    this.#refCount++;
+    this.#lingerTimer?.cancel();
   }
 
   release(): void {
-    if (--this.#holders === 0) this.#lingering = this.#parts.clock.after(LINGER_MS, () => this.#stop());
+    if (--this.#refCount === 0) this.#lingerTimer = this.#deps.clock.after(LINGER_MS, () => this.#stop());
   }
 
   /**
@@ -55,28 +55,28 @@ export class Feed {
    *
    * @throws EraftError if the shards' change logs cannot be opened.
    */
-  begun(): Promise<unknown> {
+  started(): Promise<unknown> {
     if (this.#running === undefined) {
-      const parts = this.#parts;
-      const stop = new AbortController();
-      const begun = startCursors(parts, parseRange({}), parts.clock.now() + parts.timeoutMs, stop.signal);
-      this.#running = { begun, stop };
-      this.#follow(begun, stop.signal).catch((error) => {
-        if (stop.signal.aborted) return;
+      const deps = this.#deps;
+      const abortController = new AbortController();
+      const started = startCursors(deps, parseRange({}), deps.clock.now() + deps.timeoutMs, abortController.signal);
+      this.#running = { started, abortController };
+      this.#follow(started, abortController.signal).catch((error) => {
+        if (abortController.signal.aborted) return;
         this.#stop();
-        this.#reader.onLost(error);
+        this.#consumer.onGap(error);
       });
     }
-    return this.#running.begun;
+    return this.#running.started;
   }
 
-  async #follow(begun: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
-    for await (const { changes } of pollChanges(this.#parts, await begun, this.#reader.kinds, signal))
-      for (const change of changes) if (!signal.aborted) await this.#reader.onChange(change);
+  async #follow(started: Promise<ShardCursor[]>, signal: AbortSignal): Promise<void> {
+    for await (const { changes } of pollChanges(this.#deps, await started, this.#consumer.kinds, signal))
+      for (const change of changes) if (!signal.aborted) await this.#consumer.onChange(change);
   }
 
   #stop(): void {
-    this.#running?.stop.abort();
+    this.#running?.abortController.abort();
     this.#running = undefined;
   }
 }

@@ -3,54 +3,54 @@ import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { parseRange } from '../client/range.js';
 import { type Permission, keyPermission, OBSERVE } from '../kv/access/access.js';
-import { isAboutKeys, type Kind, OF_SENTINEL } from './broker.js';
-import { type Command, type Commands, READS_ALL, wordAt } from './command.js';
-import { demandPattern, matches, prefixOf } from './glob.js';
-import { array, bulk, integer, nil, push, type Reply, refuse, textOf } from './replies.js';
+import { mayMatchKeyspaceEvents, type SubscriptionKind, SENTINEL_CHANNELS } from './broker.js';
+import { type Command, type Commands, requireReadAll, argAt } from './command.js';
+import { validatePattern, matchesGlob, literalPrefix } from './glob.js';
+import { array, bulk, integer, nil, push, type Reply, throwRedisError, toByteString } from './replies.js';
 
-const KEYSPACE = '__keyspace@0__:';
+const KEYSPACE_PREFIX = '__keyspace@0__:';
 /** The longest channel that can receive a message: the keyspace channel of a key of maximum size. */
-const CHANNEL_BYTES_MAX = KEYSPACE.length + LIMITS.keyBytesMax;
+const CHANNEL_BYTES_MAX = KEYSPACE_PREFIX.length + LIMITS.keyBytesMax;
 
 /**
  * A key's `__keyspace` channel requires read access to that key. `__keyevent` channels reveal all keys, so they require
  * read access to all of them.
  */
-function needsOfSubscription(kind: Kind, name: string): Permission[] {
-  if (OF_SENTINEL.test(name)) return [];
-  if (!name.startsWith(KEYSPACE) && isAboutKeys(kind, name)) return READS_ALL();
-  const key = name.startsWith(KEYSPACE) ? name.slice(KEYSPACE.length) : name;
+function subscriptionPermissions(kind: SubscriptionKind, name: string): Permission[] {
+  if (SENTINEL_CHANNELS.test(name)) return [];
+  if (!name.startsWith(KEYSPACE_PREFIX) && mayMatchKeyspaceEvents(kind, name)) return requireReadAll();
+  const key = name.startsWith(KEYSPACE_PREFIX) ? name.slice(KEYSPACE_PREFIX.length) : name;
   if (kind === 'channel') return [keyPermission('read', fromLatin1(key))];
-  return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(prefixOf(key)) }) }];
+  return [{ right: 'read', keys: parseRange({ prefix: fromLatin1(literalPrefix(key)) }) }];
 }
 
-function subscribes(word: string, kind: Kind): Command {
+function subscribeCommand(commandName: string, kind: SubscriptionKind): Command {
   return {
     arity: -2,
-    lane: 'subscribe',
+    ordering: 'subscribe',
     inMulti: 'refused',
-    needs: (words) => words.slice(1).flatMap((name) => needsOfSubscription(kind, textOf(name))),
-    async run(session, words) {
-      const names = words.slice(1).map(textOf);
-      if (kind === 'pattern') names.forEach(demandPattern);
-      if (names.some(({ length }) => length > CHANNEL_BYTES_MAX)) refuse('ERR channel exceeds maximum allowed size');
-      const joined = session.shared.broker.join(session, kind, names, session.subscribing);
-      session.subscribing = joined.catch(() => undefined);
-      const counts = await joined;
-      return names.map((name, i) => push(session.resp3, [bulk(word), bulk(name), integer(counts[i] ?? 0)])).join('');
+    permissions: (args) => args.slice(1).flatMap((name) => subscriptionPermissions(kind, toByteString(name))),
+    async run(session, args) {
+      const names = args.slice(1).map(toByteString);
+      if (kind === 'pattern') names.forEach(validatePattern);
+      if (names.some(({ length }) => length > CHANNEL_BYTES_MAX)) throwRedisError('ERR channel exceeds maximum allowed size');
+      const subscribed = session.context.broker.subscribe(session, kind, names, session.lastSubscribe);
+      session.lastSubscribe = subscribed.catch(() => undefined);
+      const counts = await subscribed;
+      return names.map((name, i) => push(session.resp3, [bulk(commandName), bulk(name), integer(counts[i] ?? 0)])).join('');
     },
   };
 }
 
-function unsubscribes(word: string, kind: Kind): Command {
+function unsubscribeCommand(commandName: string, kind: SubscriptionKind): Command {
   return {
     arity: -1,
     inMulti: 'refused',
-    run(session, words) {
-      const names = words.length > 1 ? words.slice(1).map(textOf) : [...session.subscribed[kind]];
-      const confirm = (name: string): string => push(session.resp3, [bulk(word), name, integer(session.subscriptions)]);
+    run(session, args) {
+      const names = args.length > 1 ? args.slice(1).map(toByteString) : [...session.subscribed[kind]];
+      const confirm = (name: string): string => push(session.resp3, [bulk(commandName), name, integer(session.subscriptions)]);
       const replies = names.map((name) => {
-        session.shared.broker.leave(session, kind, name);
+        session.context.broker.unsubscribe(session, kind, name);
         return confirm(bulk(name));
       });
       return replies.join('') || confirm(nil(session.resp3));
@@ -58,46 +58,46 @@ function unsubscribes(word: string, kind: Kind): Command {
   };
 }
 
-export const PUBSUB: Commands = {
-  subscribe: subscribes('subscribe', 'channel'),
-  psubscribe: subscribes('psubscribe', 'pattern'),
-  unsubscribe: unsubscribes('unsubscribe', 'channel'),
-  punsubscribe: unsubscribes('punsubscribe', 'pattern'),
+export const PUBSUB_COMMANDS: Commands = {
+  subscribe: subscribeCommand('subscribe', 'channel'),
+  psubscribe: subscribeCommand('psubscribe', 'pattern'),
+  unsubscribe: unsubscribeCommand('unsubscribe', 'channel'),
+  punsubscribe: unsubscribeCommand('punsubscribe', 'pattern'),
   publish: {
     arity: 3,
-    lane: 'publish',
-    needs: (words) => [keyPermission('write', wordAt(words, 1))],
-    logged: ({ shared }, words) => ({
-      words,
+    ordering: 'publish',
+    permissions: (args) => [keyPermission('write', argAt(args, 1))],
+    replicated: ({ context }, args) => ({
+      args,
       keys: [],
-      finish: () => shared.broker.audience(textOf(words[1])).then(integer),
+      postProcess: () => context.broker.countReceivers(toByteString(args[1])).then(integer),
     }),
   },
   'pubsub|numsub': {
     arity: -2,
-    lane: 'read',
-    needs: (words) => words.slice(2).map((channel) => keyPermission('read', channel)),
-    async run({ shared }, words) {
-      const channels = words.slice(2).map(textOf);
-      const counts = await shared.broker.rollCall.count(channels);
+    ordering: 'read',
+    permissions: (args) => args.slice(2).map((channel) => keyPermission('read', channel)),
+    async run({ context }, args) {
+      const channels = args.slice(2).map(toByteString);
+      const counts = await context.broker.numsub.count(channels);
       return array(channels.flatMap((channel, i) => [bulk(channel), integer(counts[i] ?? 0)]));
     },
   },
   'pubsub|numpat': {
     arity: 2,
-    needs: () => [OBSERVE],
-    run: ({ shared }) => integer(shared.broker.names('pattern').length),
+    permissions: () => [OBSERVE],
+    run: ({ context }) => integer(context.broker.names('pattern').length),
   },
   'pubsub|channels': {
     arity: -2,
-    lane: 'alone',
-    needs: READS_ALL,
-    async run({ shared }, words) {
-      const pattern = words.length > 2 ? demandPattern(textOf(words[2])) : '*';
+    ordering: 'alone',
+    permissions: requireReadAll,
+    async run({ context }, args) {
+      const pattern = args.length > 2 ? validatePattern(toByteString(args[2])) : '*';
       const found: Reply[] = [];
-      await shared.pace.each(
-        shared.broker.names('channel').values(),
-        (name) => matches(pattern, name) && found.push(bulk(name)),
+      await context.timeSlicer.forEach(
+        context.broker.names('channel').values(),
+        (name) => matchesGlob(pattern, name) && found.push(bulk(name)),
       );
       return array(found);
     },

@@ -1,7 +1,7 @@
-const ENTRY_BYTES = 256;
+const ENTRY_OVERHEAD_BYTES = 256;
 
 /** A size-limited map from names to bytes that evicts the least recently used entries. */
-export class Recent {
+export class LruCache {
   readonly #entries = new Map<string, Buffer>();
   readonly #bytesMax: number;
   #bytes = 0;
@@ -20,11 +20,11 @@ export class Recent {
   add(name: string, bytes: Uint8Array): void {
     if (this.get(name) !== undefined) return;
     this.#entries.set(name, Buffer.from(new Uint8Array(bytes).buffer));
-    this.#bytes += ENTRY_BYTES + bytes.length;
+    this.#bytes += ENTRY_OVERHEAD_BYTES + bytes.length;
     for (const [oldest, { length }] of this.#entries) {
       if (this.#bytes <= this.#bytesMax) break;
       this.#entries.delete(oldest);
-      this.#bytes -= ENTRY_BYTES + length;
+      this.#bytes -= ENTRY_OVERHEAD_BYTES + length;
     }
   }
 

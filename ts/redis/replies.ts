@@ -5,19 +5,19 @@ import { EraftError } from '../base/errors.js';
 
 /** A RESP-encoded reply. */
 export type Reply = string;
-export type Answer = Reply | Promise<Reply>;
+export type ReplyOrPromise = Reply | Promise<Reply>;
 
 export const OK: Reply = '+OK\r\n';
 
-export function textOf(bytes: Uint8Array | undefined): string {
+export function toByteString(bytes: Uint8Array | undefined): string {
   return bytes === undefined ? '' : toLatin1(bytes);
 }
 
 /** Returns the first 128 bytes of a command or option name in lower case. */
-export const nameOf = (word: Buffer | undefined): string => word?.toString('latin1', 0, 128).toLowerCase() ?? '';
+export const lowerCaseArg = (arg: Buffer | undefined): string => arg?.toString('latin1', 0, 128).toLowerCase() ?? '';
 
 export const integer = (number: number): Reply => `:${number}\r\n`;
-export const integerIn = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
+export const parseIntegerReply = (reply: Reply): number => Number.parseInt(reply.slice(1), 10);
 export const bulk = (text: string): Reply => `$${text.length}\r\n${text}\r\n`;
 export const nil = (resp3: boolean): Reply => (resp3 ? '_\r\n' : '$-1\r\n');
 export const array = (items: readonly Reply[]): Reply => `*${items.length}\r\n${items.join('')}`;
@@ -35,39 +35,39 @@ export function map(resp3: boolean, fields: Readonly<Record<string, Reply>>): Re
  */
 export class RedisError extends Error {}
 
-export function refuse(why: string): never {
-  throw new RedisError(why);
+export function throwRedisError(message: string): never {
+  throw new RedisError(message);
 }
 
-export const SYNTAX = 'ERR syntax error';
+export const SYNTAX_ERROR = 'ERR syntax error';
 
-export function wrongArity(name: string): never {
-  return refuse(`ERR wrong number of arguments for '${name}' command`);
+export function throwWrongArity(name: string): never {
+  return throwRedisError(`ERR wrong number of arguments for '${name}' command`);
 }
 
-export function parseInteger(word: Buffer | undefined): number {
-  const text = nameOf(word);
-  return /^(0|-?[1-9]\d{0,18})$/.test(text) ? Number(text) : refuse('ERR value is not an integer or out of range');
+export function parseInteger(arg: Buffer | undefined): number {
+  const text = lowerCaseArg(arg);
+  return /^(0|-?[1-9]\d{0,18})$/.test(text) ? Number(text) : throwRedisError('ERR value is not an integer or out of range');
 }
 
 /** Encodes a RedisError or EraftError as a reply. Returns undefined for any other exception, which indicates a bug. */
 export function errorReply(error: unknown): Reply | undefined {
-  const line = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
-  if (error instanceof RedisError) return line(error.message);
+  const errorLine = (text: string): Reply => `-${text.replaceAll(/[\r\n]/g, ' ')}\r\n`;
+  if (error instanceof RedisError) return errorLine(error.message);
   if (!EraftError.is(error)) return undefined;
-  return line(`${prefixOf(error)} ${textOf(Buffer.from(error.message))} (${error.code})`);
+  return errorLine(`${errorPrefix(error)} ${toByteString(Buffer.from(error.message))} (${error.code})`);
 }
 
-function prefixOf({ code, outcome, retryable }: EraftError): string {
+function errorPrefix({ code, outcome, retryable }: EraftError): string {
   if (outcome === 'unknown') return 'UNCERTAIN';
   if (code === 'ERAFT_FORBIDDEN') return 'NOPERM';
   return retryable ? 'TRYAGAIN' : 'ERR';
 }
 
 /** Calls `run` and converts a RedisError or EraftError to an error reply. Other exceptions propagate. */
-export async function settled(answer: () => Answer): Promise<Reply> {
+export async function catchToReply(run: () => ReplyOrPromise): Promise<Reply> {
   try {
-    return await answer();
+    return await run();
   } catch (error) {
     return errorReply(error) ?? Promise.reject(error);
   }

@@ -7,19 +7,19 @@
 import Parser from 'redis-parser';
 import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS, MiB } from '../base/limits.js';
-import { refuse } from './replies.js';
+import { throwRedisError } from './replies.js';
 
 /** A command name and its arguments. An empty array stands for a request that was skipped because it was too large. */
-export type Words = readonly Buffer[];
+export type Args = readonly Buffer[];
 
 export const REQUEST_BYTES_MAX = LIMITS.batchBytesMax;
 /** The largest lengths that Redis accepts. Larger ones are protocol errors. */
-const WORDS_MAX = 2 ** 31 - 1;
-const WORD_BYTES_MAX = 512 * MiB;
+const ARGS_MAX = 2 ** 31 - 1;
+const ARG_BYTES_MAX = 512 * MiB;
 const LINE_BYTES_MAX = 64 * KiB;
 const DIGITS_MAX = 11;
 const [STAR, DOLLAR, MINUS, ZERO, CR, LF] = [42, 36, 45, 48, 13, 10];
-const NOTHING = Buffer.alloc(0);
+const EMPTY = Buffer.alloc(0);
 
 export class RequestReader {
   readonly #parser: Parser;
@@ -27,48 +27,48 @@ export class RequestReader {
    * The received bytes, followed in memory by `#spareCapacity` unused ones. They are never overwritten, because parsed
    * arguments point into them.
    */
-  #bytes: Buffer = NOTHING;
-  #room = 0;
+  #buffer: Buffer = EMPTY;
+  #spareCapacity = 0;
   /**
    * The offsets at which the current request starts, and up to which it is validated. The latter may lie beyond the
    * received bytes.
    */
-  #start = 0;
-  #at = 0;
+  #requestStart = 0;
+  #checkedUpTo = 0;
   /** The arguments of the current request that are not yet validated. Undefined until its header line has been read. */
-  #wordsLeft: number | undefined;
+  #argsRemaining: number | undefined;
   #isTooLarge = false;
-  #words: Words = [];
+  #parsedArgs: Args = [];
 
   constructor() {
     this.#parser = new Parser({
       returnBuffers: true,
-      returnReply: (words: Words) => {
-        this.#words = words;
+      returnReply: (args: Args) => {
+        this.#parsedArgs = args;
       },
-      returnError: (error) => broken(error.message),
+      returnError: (error) => throwProtocolError(error.message),
     });
   }
 
-  get heldBytes(): number {
-    return this.#bytes.length + this.#room;
+  get memoryBytes(): number {
+    return this.#buffer.length + this.#spareCapacity;
   }
 
-  take(chunk: Buffer): void {
-    const from = Math.min(this.#isTooLarge ? this.#at : this.#start, this.#bytes.length);
-    const kept = this.#bytes.length - from;
-    const length = kept + chunk.length;
-    if (kept === 0) {
-      [this.#bytes, this.#room] = [chunk, 0];
-    } else if (chunk.length <= this.#room) {
-      this.#bytes = Buffer.from(this.#bytes.buffer, this.#bytes.byteOffset + from, length);
-      this.#room -= chunk.copy(this.#bytes, kept);
+  append(chunk: Buffer): void {
+    const keepFrom = Math.min(this.#isTooLarge ? this.#checkedUpTo : this.#requestStart, this.#buffer.length);
+    const keptBytes = this.#buffer.length - keepFrom;
+    const length = keptBytes + chunk.length;
+    if (keptBytes === 0) {
+      [this.#buffer, this.#spareCapacity] = [chunk, 0];
+    } else if (chunk.length <= this.#spareCapacity) {
+      this.#buffer = Buffer.from(this.#buffer.buffer, this.#buffer.byteOffset + keepFrom, length);
+      this.#spareCapacity -= chunk.copy(this.#buffer, keptBytes);
     } else {
-      this.#bytes = Buffer.concat([this.#bytes.subarray(from), chunk], length + kept).subarray(0, length);
-      this.#room = kept;
+      this.#buffer = Buffer.concat([this.#buffer.subarray(keepFrom), chunk], length + keptBytes).subarray(0, length);
+      this.#spareCapacity = keptBytes;
     }
-    this.#start -= from;
-    this.#at -= from;
+    this.#requestStart -= keepFrom;
+    this.#checkedUpTo -= keepFrom;
   }
 
   /**
@@ -76,94 +76,94 @@ export class RequestReader {
    *
    * @throws RedisError on a protocol violation, after which the reader is unusable.
    */
-  next(): Words | undefined {
-    while (this.#wordsLeft === undefined) {
-      if (this.#start === this.#bytes.length) {
-        this.take(NOTHING);
+  next(): Args | undefined {
+    while (this.#argsRemaining === undefined) {
+      if (this.#requestStart === this.#buffer.length) {
+        this.append(EMPTY);
         return undefined;
       }
-      if (this.#bytes[this.#start] !== STAR) {
-        const words = this.#inline();
-        if (words?.length !== 0) return words;
+      if (this.#buffer[this.#requestStart] !== STAR) {
+        const args = this.#readInline();
+        if (args?.length !== 0) return args;
         continue;
       }
-      const count = this.#length('multibulk', -WORDS_MAX, WORDS_MAX);
+      const count = this.#readLength('multibulk', -ARGS_MAX, ARGS_MAX);
       if (count === undefined) return undefined;
-      if (count > 0) this.#wordsLeft = count;
-      else this.#start = this.#at;
+      if (count > 0) this.#argsRemaining = count;
+      else this.#requestStart = this.#checkedUpTo;
     }
-    for (; this.#wordsLeft > 0; this.#wordsLeft--) {
-      if (this.#at >= this.#bytes.length) return undefined;
-      if (this.#bytes[this.#at] !== DOLLAR)
-        broken(`expected '$', got '${this.#bytes.toString('latin1', this.#at, this.#at + 1)}'`);
-      const length = this.#length('bulk', 0, WORD_BYTES_MAX);
+    for (; this.#argsRemaining > 0; this.#argsRemaining--) {
+      if (this.#checkedUpTo >= this.#buffer.length) return undefined;
+      if (this.#buffer[this.#checkedUpTo] !== DOLLAR)
+        throwProtocolError(`expected '$', got '${this.#buffer.toString('latin1', this.#checkedUpTo, this.#checkedUpTo + 1)}'`);
+      const length = this.#readLength('bulk', 0, ARG_BYTES_MAX);
       if (length === undefined) return undefined;
-      this.#at += length + 2;
-      this.#isTooLarge ||= this.#at - this.#start > REQUEST_BYTES_MAX;
+      this.#checkedUpTo += length + 2;
+      this.#isTooLarge ||= this.#checkedUpTo - this.#requestStart > REQUEST_BYTES_MAX;
     }
-    return this.#at > this.#bytes.length ? undefined : this.#decode();
+    return this.#checkedUpTo > this.#buffer.length ? undefined : this.#decode();
   }
 
-  #decode(): Words {
-    if (!this.#isTooLarge) this.#parser.execute(this.#bytes.subarray(this.#start, this.#at));
-    const words = this.#words;
-    this.#words = [];
-    this.#start = this.#at;
-    this.#wordsLeft = undefined;
+  #decode(): Args {
+    if (!this.#isTooLarge) this.#parser.execute(this.#buffer.subarray(this.#requestStart, this.#checkedUpTo));
+    const args = this.#parsedArgs;
+    this.#parsedArgs = [];
+    this.#requestStart = this.#checkedUpTo;
+    this.#argsRemaining = undefined;
     this.#isTooLarge = false;
-    return words;
+    return args;
   }
 
   /** Consumes a line such as `*3` or `$5` and returns its number. Returns undefined if the line is incomplete. */
-  #length(what: string, least: number, most: number): number | undefined {
-    const bytes = this.#bytes;
-    const isNegative = least < 0 && bytes[this.#at + 1] === MINUS;
-    const first = this.#at + (isNegative ? 2 : 1);
+  #readLength(label: string, min: number, max: number): number | undefined {
+    const bytes = this.#buffer;
+    const isNegative = min < 0 && bytes[this.#checkedUpTo + 1] === MINUS;
+    const first = this.#checkedUpTo + (isNegative ? 2 : 1);
     let number = 0;
-    for (let at = first; at + 1 < bytes.length; at++) {
-      if (at > first && bytes[at] === CR && bytes[at + 1] === LF) {
-        this.#at = at + 2;
+    for (let index = first; index + 1 < bytes.length; index++) {
+      if (index > first && bytes[index] === CR && bytes[index + 1] === LF) {
+        this.#checkedUpTo = index + 2;
         return isNegative ? -number : number;
       }
-      const digit = (bytes[at] ?? 0) - ZERO;
+      const digit = (bytes[index] ?? 0) - ZERO;
       number = 10 * number + digit;
-      if (digit < 0 || digit > 9 || number > most || at - first > DIGITS_MAX) broken(`invalid ${what} length`);
+      if (digit < 0 || digit > 9 || number > max || index - first > DIGITS_MAX) throwProtocolError(`invalid ${label} length`);
     }
     return undefined;
   }
 
-  #inline(): Words | undefined {
-    const end = this.#bytes.indexOf(LF, this.#at);
-    this.#at = end < 0 ? this.#bytes.length : end + 1;
-    if (this.#at - this.#start > LINE_BYTES_MAX) broken('too big inline request');
+  #readInline(): Args | undefined {
+    const end = this.#buffer.indexOf(LF, this.#checkedUpTo);
+    this.#checkedUpTo = end < 0 ? this.#buffer.length : end + 1;
+    if (this.#checkedUpTo - this.#requestStart > LINE_BYTES_MAX) throwProtocolError('too big inline request');
     if (end < 0) return undefined;
-    const line = this.#bytes.toString('latin1', this.#start, end);
-    this.#start = this.#at;
+    const line = this.#buffer.toString('latin1', this.#requestStart, end);
+    this.#requestStart = this.#checkedUpTo;
     if (line.length === 0) return [];
     // Reject HTTP, because a web page could make a browser send Redis commands in the body of a request.
-    if (/^(post|host:) /i.test(line)) broken('this port speaks the Redis protocol, not HTTP');
-    return Array.from(line.matchAll(WORD), unquoted).map(fromLatin1);
+    if (/^(post|host:) /i.test(line)) throwProtocolError('this port speaks the Redis protocol, not HTTP');
+    return Array.from(line.matchAll(INLINE_ARG), unquote).map(fromLatin1);
   }
 }
 
-const WORD = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
+const INLINE_ARG = /(?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)')(?![^ \t\r])|[^ \t\r]+/g;
 const ESCAPES: Readonly<Record<string, string>> = { n: '\n', r: '\r', t: '\t', b: '\b', a: '\x07' };
 
-function unquoted([word, double, single]: RegExpMatchArray): string {
-  if (single !== undefined) return single.replaceAll("\\'", "'");
-  if (double === undefined) return /^["']/.test(word) ? broken('unbalanced quotes in request') : word;
-  return double.replaceAll(/\\(x[\da-fA-F]{2}|.)/g, (_, sign: string) =>
-    sign.length > 1 ? String.fromCharCode(Number(`0${sign}`)) : (ESCAPES[sign] ?? sign),
+function unquote([arg, doubleQuoted, singleQuoted]: RegExpMatchArray): string {
+  if (singleQuoted !== undefined) return singleQuoted.replaceAll("\\'", "'");
+  if (doubleQuoted === undefined) return /^["']/.test(arg) ? throwProtocolError('unbalanced quotes in request') : arg;
+  return doubleQuoted.replaceAll(/\\(x[\da-fA-F]{2}|.)/g, (_, escaped: string) =>
+    escaped.length > 1 ? String.fromCharCode(Number(`0${escaped}`)) : (ESCAPES[escaped] ?? escaped),
   );
 }
 
-function broken(why: string): never {
-  return refuse(`ERR Protocol error: ${why}`);
+function throwProtocolError(reason: string): never {
+  return throwRedisError(`ERR Protocol error: ${reason}`);
 }
 
 /** Estimates the memory that the arguments occupy. */
-export function weightOf(words: Words): number {
+export function estimateMemoryBytes(args: Args): number {
   let bytes = 0;
-  for (const word of words) bytes += 128 + word.length;
+  for (const arg of args) bytes += 128 + arg.length;
   return bytes;
 }

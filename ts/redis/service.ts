@@ -14,7 +14,7 @@ export interface RedisService extends FrameService {
   onLeaderChange(listener: () => void): () => void;
 }
 
-export interface RedisCounts {
+export interface RedisStats {
   connections: number;
   opened: number;
   /** Connections that were rejected or closed because of a limit. */
@@ -22,5 +22,5 @@ export interface RedisCounts {
   commands: number;
   errors: number;
   subscriptions: number;
-  heldBytes: number;
+  memoryBytes: number;
 }

@@ -3,42 +3,42 @@ import type { Clock, Timer } from '../base/clock.js';
 import { KiB } from '../base/limits.js';
 
 /** Leaves space for commands that are pipelined after AUTH. One socket read delivers up to 64 KiB. */
-const BYTES_MAX = 128 * KiB;
+const PRE_AUTH_BYTES_MAX = 128 * KiB;
 
-interface Stranger {
+interface Destroyable {
   destroy(): void;
 }
 
-export class Strangers {
+export class PreAuthConnections {
   readonly #clock: Clock;
-  readonly #patienceMs: number;
-  readonly #max: number;
+  readonly #timeoutMs: number;
+  readonly #connectionsMax: number;
   /** Ordered from oldest to newest. */
-  readonly #all = new Map<Stranger, { readonly timer: Timer; bytes: number }>();
+  readonly #connections = new Map<Destroyable, { readonly timer: Timer; bytes: number }>();
 
-  constructor(clock: Clock, patienceMs: number, max: number) {
+  constructor(clock: Clock, timeoutMs: number, connectionsMax: number) {
     this.#clock = clock;
-    this.#patienceMs = patienceMs;
-    this.#max = max;
+    this.#timeoutMs = timeoutMs;
+    this.#connectionsMax = connectionsMax;
   }
 
   /** At the limit, closes the oldest connection, so that an attacker's idle connections cannot lock out new clients. */
-  add(stranger: Stranger): void {
-    if (this.#all.has(stranger)) return;
-    if (this.#all.size >= this.#max) this.#all.keys().next().value?.destroy();
-    this.#all.set(stranger, { timer: this.#clock.after(this.#patienceMs, () => stranger.destroy()), bytes: 0 });
+  add(connection: Destroyable): void {
+    if (this.#connections.has(connection)) return;
+    if (this.#connections.size >= this.#connectionsMax) this.#connections.keys().next().value?.destroy();
+    this.#connections.set(connection, { timer: this.#clock.after(this.#timeoutMs, () => connection.destroy()), bytes: 0 });
   }
 
-  heard(from: Stranger, bytes: number): void {
-    const known = this.#all.get(from);
-    if (known === undefined) return;
-    known.bytes += bytes;
-    if (known.bytes > BYTES_MAX) from.destroy();
+  onBytesReceived(connection: Destroyable, bytes: number): void {
+    const state = this.#connections.get(connection);
+    if (state === undefined) return;
+    state.bytes += bytes;
+    if (state.bytes > PRE_AUTH_BYTES_MAX) connection.destroy();
   }
 
   /** Called when the connection has authenticated or closed. */
-  delete(stranger: Stranger): void {
-    this.#all.get(stranger)?.timer.cancel();
-    this.#all.delete(stranger);
+  delete(connection: Destroyable): void {
+    this.#connections.get(connection)?.timer.cancel();
+    this.#connections.delete(connection);
   }
 }

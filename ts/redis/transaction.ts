@@ -9,25 +9,25 @@
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { keyPermission } from '../kv/access/access.js';
-import { type Command, type Commands, finished, type Logged } from './command.js';
-import { type Answer, array, OK, type Reply, refuse, settled, textOf } from './replies.js';
-import { REQUEST_BYTES_MAX, type Words, weightOf } from './request-reader.js';
+import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
+import { type ReplyOrPromise, array, OK, type Reply, throwRedisError, catchToReply, toByteString } from './replies.js';
+import { REQUEST_BYTES_MAX, type Args, estimateMemoryBytes } from './request-reader.js';
 import type { Session } from './session.js';
-import { isPossibleKey } from './store.js';
+import { isValidKey } from './store.js';
 
 const WATCH = fromLatin1('watch');
 const STAMP_BYTES = 16;
 
-type Queued = readonly [command: Command, words: Words];
+type QueuedCommand = readonly [command: Command, words: Args];
 
 export class Transaction {
   readonly #session: Session;
   readonly #watched = new Map<string, string>();
-  #queue: Queued[] | undefined;
+  #queue: QueuedCommand[] | undefined;
   #queuedBytes = 0;
-  #heldBytes = 0;
+  #memoryBytes = 0;
   #hasFailed = false;
-  #isSpoiled = false;
+  #isWatchInvalid = false;
 
   constructor(session: Session) {
     this.#session = session;
@@ -42,40 +42,40 @@ export class Transaction {
   }
 
   /** True if the queue has commands that do not run in the state machine. They run on this node after the others. */
-  get isMixed(): boolean {
-    return this.#queue?.some(([command]) => command.logged === undefined) ?? false;
+  get hasLocalCommands(): boolean {
+    return this.#queue?.some(([command]) => command.replicated === undefined) ?? false;
   }
 
   open(): Reply {
-    if (this.isOpen) refuse('ERR MULTI calls can not be nested');
+    if (this.isOpen) throwRedisError('ERR MULTI calls can not be nested');
     this.#queue = [];
     return OK;
   }
 
-  add(command: Command, words: Words): Reply {
-    this.#queuedBytes += words.reduce((bytes, word) => bytes + 4 + word.length, 4);
+  add(command: Command, args: Args): Reply {
+    this.#queuedBytes += args.reduce((bytes, arg) => bytes + 4 + arg.length, 4);
     if (this.#queuedBytes > REQUEST_BYTES_MAX) {
-      this.fail();
-      refuse(`ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`);
+      this.markFailed();
+      throwRedisError(`ERR the transaction exceeds the limit of ${REQUEST_BYTES_MAX} bytes; split it into smaller ones`);
     }
-    if (isTooLarge(command, words)) {
-      this.fail();
-      refuse(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
+    if (hasOversizedValue(command, args)) {
+      this.markFailed();
+      throwRedisError(`ERR the value exceeds the limit of ${LIMITS.valueBytesMax} bytes`);
     }
     // Copy the arguments, or they would keep the whole receive buffer alive.
-    this.#queue?.push([command, words.map((word) => Buffer.from(word))]);
-    this.#hold(weightOf(words));
+    this.#queue?.push([command, args.map((arg) => Buffer.from(arg))]);
+    this.#trackMemory(estimateMemoryBytes(args));
     return '+QUEUED\r\n';
   }
 
   /** Records that a command was rejected before it was queued, which makes EXEC fail with EXECABORT. */
-  fail(): void {
+  markFailed(): void {
     this.#hasFailed = this.isOpen;
   }
 
   /** Records that a watched key has or may have changed, which makes EXEC return nil. */
-  spoil(): void {
-    this.#isSpoiled = true;
+  invalidateWatch(): void {
+    this.#isWatchInvalid = true;
   }
 
   discard(): Reply {
@@ -83,78 +83,78 @@ export class Transaction {
     this.#watched.clear();
     this.#queuedBytes = 0;
     this.#hasFailed = false;
-    this.#isSpoiled = false;
-    if (this.#heldBytes > 0) this.#hold(-this.#heldBytes);
+    this.#isWatchInvalid = false;
+    if (this.#memoryBytes > 0) this.#trackMemory(-this.#memoryBytes);
     return OK;
   }
 
-  async watch(given: Words): Promise<Reply> {
-    if (this.isOpen) refuse('ERR WATCH inside MULTI is not allowed');
-    const keys = given.filter((key) => isPossibleKey(key) && !this.#watched.has(textOf(key)));
+  async watch(requestedKeys: Args): Promise<Reply> {
+    if (this.isOpen) throwRedisError('ERR WATCH inside MULTI is not allowed');
+    const keys = requestedKeys.filter((key) => isValidKey(key) && !this.#watched.has(toByteString(key)));
     try {
-      const result = await this.#session.shared.store.run({
+      const result = await this.#session.context.store.run({
         commands: keys.map((key) => [WATCH, key]),
         keys,
         resp3: false,
       });
       for (const [i, reply] of result.replies().entries())
-        this.#watched.set(textOf(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
+        this.#watched.set(toByteString(keys[i]), reply.slice(-STAMP_BYTES - 2, -2));
     } catch (error) {
-      this.spoil(); // a pipelined EXEC may follow, and must not run unguarded
+      this.invalidateWatch(); // a pipelined EXEC may follow, and must not run unguarded
       throw error;
     }
-    this.#hold(weightOf(keys));
+    this.#trackMemory(estimateMemoryBytes(keys));
     return OK;
   }
 
-  watchedAmong(keys: Words): (readonly [string, string])[] | undefined {
+  watchedStampsFor(keys: Args): (readonly [string, string])[] | undefined {
     if (!this.isWatching) return undefined;
-    return keys.map(textOf).flatMap((key) => {
+    return keys.map(toByteString).flatMap((key) => {
       const stamp = this.#watched.get(key);
       return stamp === undefined ? [] : [[key, stamp] as const];
     });
   }
 
   async exec(): Promise<Reply> {
-    const queue = this.#queue ?? refuse('ERR EXEC without MULTI');
-    const [watched, hasFailed, isSpoiled] = [[...this.#watched], this.#hasFailed, this.#isSpoiled];
-    const { resp3, shared, caller } = this.#session;
-    const notRun = resp3 ? '_\r\n' : '*-1\r\n';
+    const queue = this.#queue ?? throwRedisError('ERR EXEC without MULTI');
+    const [watched, hasFailed, isWatchInvalid] = [[...this.#watched], this.#hasFailed, this.#isWatchInvalid];
+    const { resp3, context, caller } = this.#session;
+    const abortedReply = resp3 ? '_\r\n' : '*-1\r\n';
     this.discard();
-    if (hasFailed) refuse('EXECABORT Transaction discarded because of previous errors.');
-    if (isSpoiled) return notRun;
+    if (hasFailed) throwRedisError('EXECABORT Transaction discarded because of previous errors.');
+    if (isWatchInvalid) return abortedReply;
     // Skip the log, because no quota was charged for this request.
     if (queue.length === 0 && watched.length === 0) return array([]);
-    const steps = queue.map((queued) => this.#stepOf(queued));
-    const logged = steps.filter((step) => typeof step !== 'function');
-    const [commands, keys] = [logged.map(({ words }) => words), logged.flatMap(({ keys }) => keys)];
-    const result = await shared.store.run({ commands, keys, resp3, watched, ifUnchanged: true, fence: caller?.aclScope });
-    if (result.hasWatchedKeyChanged) return notRun;
-    const ofLog = result.replies().reverse();
+    const steps = queue.map((queued) => this.#prepareStep(queued));
+    const replicated = steps.filter((step) => typeof step !== 'function');
+    const [commands, keys] = [replicated.map(({ args }) => args), replicated.flatMap(({ keys }) => keys)];
+    const result = await context.store.run({ commands, keys, resp3, watched, ifUnchanged: true, aclScope: caller?.aclScope });
+    if (result.hasWatchedKeyChanged) return abortedReply;
+    const replicatedReplies = result.replies().reverse();
     const replies: Reply[] = [];
-    let room = REQUEST_BYTES_MAX;
+    let remainingBytes = REQUEST_BYTES_MAX;
     for (const step of steps) {
-      if (typeof step !== 'function') replies.push(await finished(step, ofLog.pop()));
+      if (typeof step !== 'function') replies.push(await postProcessReply(step, replicatedReplies.pop()));
       else {
-        const reply = room > 0 ? await settled(step) : '-ERR not executed: the reply of the transaction is already too large\r\n';
-        room -= reply.length;
+        const reply = remainingBytes > 0 ? await catchToReply(step) : '-ERR not executed: the reply of the transaction is already too large\r\n';
+        remainingBytes -= reply.length;
         replies.push(reply);
       }
     }
     return array(replies);
   }
 
-  #stepOf([{ logged, run }, words]: Queued): Logged | (() => Answer) {
+  #prepareStep([{ replicated, run }, args]: QueuedCommand): ReplicatedCommand | (() => ReplyOrPromise) {
     try {
-      return logged?.(this.#session, words) ?? (() => run?.(this.#session, words) ?? OK);
+      return replicated?.(this.#session, args) ?? (() => run?.(this.#session, args) ?? OK);
     } catch (error) {
       return () => Promise.reject(error);
     }
   }
 
-  #hold(bytes: number): void {
-    this.#heldBytes += bytes;
-    this.#session.line.hold(bytes);
+  #trackMemory(bytes: number): void {
+    this.#memoryBytes += bytes;
+    this.#session.connection.trackMemory(bytes);
   }
 }
 
@@ -162,24 +162,24 @@ export class Transaction {
  * Redis has no such limit, so clients do not expect one write to fail while the rest of the transaction is applied. An
  * oversized value therefore aborts the whole transaction. Script arguments may be larger.
  */
-function isTooLarge({ lane, mayRunAgain }: Command, words: Words): boolean {
-  return lane === 'write' && !mayRunAgain && words.some(({ length }) => length > LIMITS.valueBytesMax);
+function hasOversizedValue({ ordering, mayRetry }: Command, args: Args): boolean {
+  return ordering === 'write' && !mayRetry && args.some(({ length }) => length > LIMITS.valueBytesMax);
 }
 
-export const TRANSACTIONS: Commands = {
+export const TRANSACTION_COMMANDS: Commands = {
   multi: { arity: 1, inMulti: 'runs', run: ({ transaction }) => transaction.open() },
-  exec: { arity: 1, inMulti: 'runs', lane: 'write', mayRunAgain: true, run: ({ transaction }) => transaction.exec() },
+  exec: { arity: 1, inMulti: 'runs', ordering: 'write', mayRetry: true, run: ({ transaction }) => transaction.exec() },
   discard: {
     arity: 1,
     inMulti: 'runs',
-    run: ({ transaction }) => (transaction.isOpen ? transaction.discard() : refuse('ERR DISCARD without MULTI')),
+    run: ({ transaction }) => (transaction.isOpen ? transaction.discard() : throwRedisError('ERR DISCARD without MULTI')),
   },
   watch: {
     arity: -2,
     inMulti: 'runs',
-    lane: 'alone',
-    needs: (words) => words.slice(1).map((key) => keyPermission('read', key)),
-    run: ({ transaction }, words) => transaction.watch(words.slice(1)),
+    ordering: 'alone',
+    permissions: (args) => args.slice(1).map((key) => keyPermission('read', key)),
+    run: ({ transaction }, args) => transaction.watch(args.slice(1)),
   },
   unwatch: { arity: 1, run: ({ transaction }) => transaction.discard() },
 };

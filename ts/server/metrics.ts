@@ -6,7 +6,7 @@ import Registry from 'prom-client/lib/registry.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
-import type { RedisCounts } from '../redis/door.js';
+import type { RedisStats } from '../redis/door.js';
 import type { ConnectionStats } from './connection-hub.js';
 import type { HttpStats } from './http/api.js';
 import type { MetricsSnapshot, ServedNode } from './served.js';
@@ -60,7 +60,7 @@ export interface MetricsSources {
   readonly node: ServedNode;
   readonly connections: ConnectionStats;
   readonly http: HttpStats;
-  readonly redis: RedisCounts | undefined;
+  readonly redis: RedisStats | undefined;
   readonly responseMemory: ResponseMemory;
   readonly logger: Logger;
 }
@@ -247,14 +247,14 @@ export class Metrics {
     storageGauge('eraft_store_views', 'Open read snapshots of scans', (stats) => stats.storeViews);
   }
 
-  #registerRedis(redis: RedisCounts): void {
+  #registerRedis(redis: RedisStats): void {
     this.#gauge('eraft_redis_connections', 'Open Redis connections', () => redis.connections);
     this.#counter('eraft_redis_connections_opened_total', 'Redis connections opened', () => redis.opened);
     this.#counter('eraft_redis_connections_dropped_total', 'Redis connections closed for exceeding a limit', () => redis.dropped);
     this.#counter('eraft_redis_commands_total', 'Redis commands received', () => redis.commands);
     this.#counter('eraft_redis_errors_total', 'Redis commands answered with an error', () => redis.errors);
     this.#gauge('eraft_redis_subscriptions', 'Subscriptions to channels and patterns', () => redis.subscriptions);
-    this.#gauge('eraft_redis_held_bytes', 'Memory used for Redis clients', () => redis.heldBytes);
+    this.#gauge('eraft_redis_held_bytes', 'Memory used for Redis clients', () => redis.memoryBytes);
   }
 
   #registerServer(): void {

@@ -15,7 +15,7 @@ import type { KeyValue } from '../client/key-value.js';
 import { KeyValueClient } from '../client/linked-key-value.js';
 import { LocalTransport } from '../client/local-link.js';
 import { SOCKET_PATH } from '../client/network/endpoints.js';
-import type { RedisAddresses, RedisDoor } from '../redis/door.js';
+import type { RedisAddresses, RedisServer } from '../redis/door.js';
 import type { TlsContext } from '../tls/tls.js';
 import { isLoopback } from '../transport/address.js';
 import { ConnectionHub } from './connection-hub.js';
@@ -61,7 +61,7 @@ export class Server implements AsyncDisposable {
   readonly #hub: ConnectionHub;
   readonly #http: HttpApi;
   readonly #logger: Logger;
-  #redis: RedisDoor | undefined;
+  #redis: RedisServer | undefined;
   #kv: KeyValue | undefined;
   #trend: TrendRecorder | undefined;
   #closed: Promise<void> | undefined;
@@ -129,7 +129,7 @@ export class Server implements AsyncDisposable {
       node,
       connections: this.#hub.stats,
       http: this.#http.stats,
-      redis: this.#redis?.counts,
+      redis: this.#redis?.stats,
       responseMemory,
       logger: this.#logger,
     });
@@ -148,7 +148,7 @@ export class Server implements AsyncDisposable {
       metrics: () => metrics.read(),
     });
     this.#hub.attach(service);
-    this.#redis?.serve(service);
+    this.#redis?.attach(service);
     responseMemory.onRead = () => service.resumeReads();
   }
 
@@ -191,14 +191,14 @@ async function openRedis(
   limits: ServerLimits,
   logger: Logger,
   tls?: TlsContext,
-): Promise<RedisDoor> {
-  const { RedisDoor } = await import('../redis/door.js');
+): Promise<RedisServer> {
+  const { RedisServer } = await import('../redis/door.js');
   const connectionsMax = clampToDescriptorLimit(limits.redisConnectionsMax, 2);
-  const redisServer = new RedisDoor({
+  const redisServer = new RedisServer({
     ...addresses,
     tls,
     connectionsMax,
-    heldBytesMax: limits.redisBytesTotalMax,
+    memoryBytesMax: limits.redisBytesTotalMax,
     drainMs: limits.drainMs,
     handshakeMs: limits.handshakeMs,
     logger,

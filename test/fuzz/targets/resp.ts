@@ -1,6 +1,6 @@
 // Fuzz targets for the Redis protocol. The semantics of Redis commands are fuzzed in Rust.
 import assert from 'node:assert/strict';
-import { demandPattern, matches, prefixOf } from '../../../ts/redis/glob.js';
+import { validatePattern, matchesGlob, literalPrefix } from '../../../ts/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
 import { RequestReader } from '../../../ts/redis/request-reader.js';
 import { decoder, stream, type Target } from '../decoder.js';
@@ -15,10 +15,10 @@ function requests(chunks: readonly Buffer[]): string[][] | undefined {
   const found = [];
   let bytes = 0;
   for (const chunk of chunks) {
-    reader.take(chunk);
+    reader.append(chunk);
     bytes += chunk.length;
     for (let words = reader.next(); words !== undefined; words = reader.next()) found.push(words);
-    assert.ok(reader.heldBytes <= 2 * bytes, 'the reader allocated memory for bytes that have not arrived');
+    assert.ok(reader.memoryBytes <= 2 * bytes, 'the reader allocated memory for bytes that have not arrived');
   }
   return found.length === 0 ? undefined : found.map((words) => words.map(textOf));
 }
@@ -45,10 +45,10 @@ export const RESP: Target = {
     samples: ['user:*:[a-c]? user:12:bx', '\\*[^x\\]]* *ab'],
     decode(input) {
       const [pattern = '', text = ''] = textOf(input).split(' ');
-      return matches(demandPattern(pattern), text) ? { pattern, text } : undefined;
+      return matchesGlob(validatePattern(pattern), text) ? { pattern, text } : undefined;
     },
     // Only keys with this prefix are scanned and access-checked, so every match must have it.
-    check: ({ pattern, text }) => assert.ok(text.startsWith(prefixOf(pattern))),
+    check: ({ pattern, text }) => assert.ok(text.startsWith(literalPrefix(pattern))),
     isRefusal,
   }),
 };
