@@ -20,7 +20,7 @@ export const get: Subject = {
           perCall: 1,
           awaited: () => store.get(KEY, { consistency: 'stale' }),
         },
-        { name: 'store.getCached()', unit: 'get', perCall: 1, call: () => store.peek(KEY) },
+        { name: 'store.getCached()', unit: 'get', perCall: 1, call: () => store.getCached(KEY) },
       ],
       close: () => store.close(),
     };

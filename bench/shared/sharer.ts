@@ -48,7 +48,7 @@ void keepProbing();
 for await (const line of createInterface({ input: process.stdin })) {
   wanted = (JSON.parse(line) as Order).inFlight;
   await probe(); // Completes after any pending probe, so that the statistics include that one too.
-  process.stdout.write(`${JSON.stringify({ holds: store.holdsFolder, puts, worstMs } satisfies Tally)}\n`);
+  process.stdout.write(`${JSON.stringify({ holds: store.ownsDirectory, puts, worstMs } satisfies Tally)}\n`);
   [puts, worstMs] = [0, 0];
   while (writers < wanted) void write();
 }

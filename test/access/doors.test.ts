@@ -4,7 +4,7 @@ import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { toBuildInfo } from '../../ts/base/feature-level.js';
 import { BUILD } from '../../ts/base/version.js';
-import { askToJoin } from '../../ts/embed/joining.js';
+import { joinCluster } from '../../ts/embed/joining.js';
 import { CHANGE, encodeChangeRequest } from '../../ts/proto/change-frames.js';
 import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
@@ -124,8 +124,8 @@ guardedTest('a join request needs an admin token, on both the client port and th
   const { good, bad } = await keysOf(node);
   const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
   const attempts = [node.address, node.peerAddress].flatMap((at) => [
-    ...bad.map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), UNKNOWN)),
-    ...[good.writer, good.monitor].map((token) => assert.rejects(askToJoin(at, newcomer, undefined, token), FORBIDDEN)),
+    ...bad.map((token) => assert.rejects(joinCluster(at, newcomer, undefined, token), UNKNOWN)),
+    ...[good.writer, good.monitor].map((token) => assert.rejects(joinCluster(at, newcomer, undefined, token), FORBIDDEN)),
   ]);
   await Promise.all(attempts);
   const listen = `127.0.0.1:${await freePort()}`;

@@ -186,7 +186,7 @@ test("recovery is rejected for a directory without data, and while an earlier re
     assert.deepEqual([readdirSync(empty), readdirSync(folder)], [[], ['empty']]);
     const dir = join(folder, 'data');
     await filled(dir);
-    const recovered = await Store.recover({ dir, confirm: ({ others }) => others.length === 0 });
+    const recovered = await Store.recover({ dir, confirm: ({ peers }) => peers.length === 0 });
     assert.equal(recovered, join(dir, 'before-recovery'));
     assert.equal(await keysIn(dir), 100);
     const again = await rejectionMessage(Store.recover({ dir, confirm: () => true }), 'ERAFT_CONFIG');

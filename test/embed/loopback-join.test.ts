@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { askToJoin } from '../../ts/embed/joining.js';
+import { joinCluster } from '../../ts/embed/joining.js';
 import { Store } from '../../ts/index.js';
 import { SMALL } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';
@@ -30,7 +30,7 @@ test('a node with a loopback address cannot join if a member is on another machi
     const { address } = await first.serve({ listen: await loopback() });
     await first.cluster.join({ ...BUILD, uid: '1'.repeat(16), address: FAR });
     const newcomer = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
-    await assert.rejects(askToJoin(address, newcomer), { code: 'ERAFT_CONFIG' });
+    await assert.rejects(joinCluster(address, newcomer), { code: 'ERAFT_CONFIG' });
 
     const addresses = ['--listen', await loopback(), '--peer-listen', newcomer.address, '--join', address];
     const { code, stderr } = await eraft(['serve', '--data-dir', join(folder, 'b'), ...addresses]);
@@ -39,7 +39,7 @@ test('a node with a loopback address cannot join if a member is on another machi
     const withoutLogLines = stderr.replaceAll(/^\{.*\n/gm, '');
     assertGolden('a member is on another machine', withoutLogLines);
     assert.equal((await first.cluster.nodes()).length, 2);
-    assert.equal((await askToJoin(address, { ...newcomer, address: '203.0.113.8:2470' })).id, 3);
+    assert.equal((await joinCluster(address, { ...newcomer, address: '203.0.113.8:2470' })).id, 3);
   }),
 );
 
@@ -48,7 +48,7 @@ test('a node with a loopback address cannot join through a remote peer port unle
     const listen = await loopback();
     await using first = await Store.open({ ...SMALL, dir: join(folder, 'a'), listen });
     const newcomer = { ...BUILD, uid: '2'.repeat(16), address: await loopback() };
-    const fromAfar = () => askToJoin(listen, newcomer, undefined, undefined, async () => true);
+    const fromAfar = () => joinCluster(listen, newcomer, undefined, undefined, async () => true);
     await assert.rejects(fromAfar(), goldenError('the peer port is on another machine', 'ERAFT_CONFIG'));
     assert.equal((await first.cluster.nodes()).length, 1);
     await first.cluster.join(newcomer);

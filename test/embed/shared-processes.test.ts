@@ -50,7 +50,7 @@ for (const [how, start] of Object.entries(ENDS)) {
     };
     const told: number[] = [];
     const write = async (turns: number): Promise<void> => {
-      while (!store.holdsFolder) {
+      while (!store.ownsDirectory) {
         // Staggers the writers, so that several batches are in flight.
         for (let i = 0; i < turns; i++) await setImmediate();
         told.push((await store.increment('n')).value);

@@ -6,7 +6,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { Client } from '../../ts/client.js';
-import { rehearse } from '../../ts/embed/shared/rehearsal.js';
+import { warmUp } from '../../ts/embed/shared/rehearsal.js';
 import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
 import { freePort } from '../support/ports.js';
@@ -26,7 +26,7 @@ for (const name of ['short', 'long-'.repeat(40)]) {
       const counts: Promise<{ value: number }>[] = [];
       while (stores.size > 0) {
         await Promise.all([...stores].map((store) => store.has('n')));
-        const [holder, second] = [...stores].filter((store) => store.holdsFolder);
+        const [holder, second] = [...stores].filter((store) => store.ownsDirectory);
         assert.ok(holder !== undefined && second === undefined);
         stores.delete(holder);
         for (const store of stores) counts.push(store.increment('n'));
@@ -53,7 +53,7 @@ storesTest('an IPC client supports the same calls as the owner', async (open) =>
   await other.put('large', value);
   const reads = Array.from({ length: 24 }, () => other.get('large')); // The responses exceed the limit on unread bytes.
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
-  assert.equal(other.peek('large'), null);
+  assert.equal(other.getCached('large'), null);
   assert.equal((await other.metrics()).commitIndex, (await holder.metrics()).commitIndex);
   assert.ok((await buffer(other.backup())).length > value.length);
   assert.equal((await other.compact()).length, 1);
@@ -86,7 +86,7 @@ storesTest('the data directory of a cluster member can be shared', async (open, 
 });
 
 storesTest('the warm-up completes and writes no files', async (_, dir) => {
-  await rehearse(dir);
+  await warmUp(dir);
   assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });
 

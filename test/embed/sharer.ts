@@ -6,5 +6,5 @@ import { Store } from '../../ts/index.js';
 const store = await Store.open({ dir: process.argv[2] ?? '', shared: true, timeoutMs: 30_000 });
 await store.increment('opened');
 (parentPort ?? process).on('message', () => undefined);
-if (parentPort === null) process.send?.(store.holdsFolder);
-else parentPort.postMessage(store.holdsFolder);
+if (parentPort === null) process.send?.(store.ownsDirectory);
+else parentPort.postMessage(store.ownsDirectory);

@@ -7,7 +7,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { joinedOf } from '../../ts/embed/joining.js';
+import { toJoinResult } from '../../ts/embed/joining.js';
 import { type JoinResult, type JoinRequest, KvNode, type KvNodeOptions } from '../../ts/kv/replica.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
@@ -135,7 +135,7 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
     const joining = async (newcomer: JoinRequest): Promise<JoinResult> => {
       const answer = await ask(first, membersFrame({ type: 'join', ...newcomer }, 10_000));
       assert.ok(answer.kind === 'members', codeOf(answer));
-      return joinedOf(answer.members, newcomer);
+      return toJoinResult(answer.members, newcomer);
     };
     await (await KvNode.open({ ...options, join: joining })).close();
     await rm(options.dir, { recursive: true });

@@ -49,7 +49,7 @@ export interface ServeOptions {
 }
 
 /** A running server, as returned by {@link Store.serve}. It keeps the process alive until it or its store is closed. */
-export interface Serving extends AsyncDisposable {
+export interface ServerHandle extends AsyncDisposable {
   /** The address of the WebSocket and HTTP listener as `host:port`, with the actual port if port 0 was requested. */
   readonly address: string;
   /** The address of the Redis listener as `host:port`, or undefined if the `redis` option was not set. */
@@ -66,7 +66,7 @@ export interface Serving extends AsyncDisposable {
 }
 
 /** The store's options that affect its server. */
-export interface DoorSettings {
+export interface ServeDefaults {
   readonly advertise: string | undefined;
   readonly logger: Logger;
   readonly shared: boolean;
@@ -77,27 +77,27 @@ const RETRY_MS = 100;
 const loadServer = () => import('../server/server.js');
 
 /** The server of a Store. With a shared directory, it listens only while this process is the owner. */
-export class Doors implements Serving {
+export class EmbeddedServer implements ServerHandle {
   address: string;
   redisAddress: string | undefined;
   readonly #options: ServeOptions;
-  readonly #settings: DoorSettings;
-  readonly #letExit: () => void;
+  readonly #defaults: ServeDefaults;
+  readonly #releaseKeepAlive: () => void;
   #opening: Promise<unknown> | undefined;
-  #open: { readonly server: Server; readonly node: KvNode } | undefined;
+  #listening: { readonly server: Server; readonly node: KvNode } | undefined;
   /** Set only if the server has its own certificate instead of the node's. */
   #tls: TlsContext | undefined;
-  #retry: Timer | undefined;
+  #retryTimer: Timer | undefined;
   #closing: Promise<void> | undefined;
 
   /** @throws TypeError or EraftError ERAFT_CONFIG if the options are invalid. */
-  constructor(options: ServeOptions, settings: DoorSettings) {
-    check(options, settings);
+  constructor(options: ServeOptions, defaults: ServeDefaults) {
+    validateServeOptions(options, defaults);
     this.address = options.listen;
     this.redisAddress = options.redis;
     this.#options = { ...options };
-    this.#settings = settings;
-    this.#letExit = keepAlive();
+    this.#defaults = defaults;
+    this.#releaseKeepAlive = keepAlive();
   }
 
   get isClosed(): boolean {
@@ -121,19 +121,19 @@ export class Doors implements Serving {
   takeOver(node: KvNode): void {
     if (this.isClosed) return;
     this.open(node).catch((error: unknown) => {
-      if (this.#retry === undefined) this.#settings.logger.warn('cannot listen for clients yet; retrying', { error });
-      this.#retry = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
+      if (this.#retryTimer === undefined) this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
+      this.#retryTimer = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
     });
   }
 
   /** Transfers leadership and then closes the server. Called before the node closes. */
-  async leave(): Promise<void> {
-    await this.#open?.server.transferAndClose(this.#open.node);
+  async transferAndClose(): Promise<void> {
+    await this.#listening?.server.transferAndClose(this.#listening.node);
     await this.close();
   }
 
   close(): Promise<void> {
-    this.#closing ??= this.#close().finally(this.#letExit);
+    this.#closing ??= this.#close().finally(this.#releaseKeepAlive);
     return this.#closing;
   }
 
@@ -142,16 +142,16 @@ export class Doors implements Serving {
   }
 
   async #listen(node: KvNode): Promise<void> {
-    const { listen, advertise = this.#settings.advertise, server: front = 'auto', limits = {} } = this.#options;
-    const { logger } = this.#settings;
+    const { listen, advertise = this.#defaults.advertise, server: backend = 'auto', limits = {} } = this.#options;
+    const { logger } = this.#defaults;
     const { Server } = await loadServer();
-    const { redis: at, redisAdvertise } = this.#options;
-    const redis = at === undefined ? undefined : { listen: parseHostPort(at), advertise: redisAdvertise };
+    const { redis: redisListen, redisAdvertise } = this.#options;
+    const redis = redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise };
     this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
     const tls = this.#tls ?? node.tls;
-    const server = await Server.listen({ ...parseHostPort(listen), redis, server: front, limits, logger, tls });
+    const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
     if (tls !== undefined) node.certificates.add(tls);
-    this.#open = { server, node };
+    this.#listening = { server, node };
     this.address = server.address;
     this.redisAddress = server.redisAddress;
     node.service.advertise(advertise ?? server.address);
@@ -160,13 +160,13 @@ export class Doors implements Serving {
 
   async #close(): Promise<void> {
     await this.#opening;
-    this.#open?.node.service.advertise(this.#settings.advertise ?? '');
-    await this.#open?.server.close();
-    if (this.#tls !== undefined) this.#open?.node.certificates.delete(this.#tls);
+    this.#listening?.node.service.advertise(this.#defaults.advertise ?? '');
+    await this.#listening?.server.close();
+    if (this.#tls !== undefined) this.#listening?.node.certificates.delete(this.#tls);
   }
 }
 
-const NAMES = {
+const OPTION_NAMES = {
   listen: true,
   advertise: true,
   redis: true,
@@ -177,32 +177,32 @@ const NAMES = {
   limits: true,
 } satisfies Record<keyof ServeOptions, true>;
 
-const KNOWN = { '': Object.keys(NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
+const KNOWN_OPTIONS = { '': Object.keys(OPTION_NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
 
-function check(options: ServeOptions, settings: DoorSettings): void {
+function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): void {
   if (typeof options?.listen !== 'string')
     throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
-  assertKnownOptions('serve', options, '', KNOWN);
-  assertKnownOptions('serve', options.limits, 'limits', KNOWN);
+  assertKnownOptions('serve', options, '', KNOWN_OPTIONS);
+  assertKnownOptions('serve', options.limits, 'limits', KNOWN_OPTIONS);
   validateServerLimits({ ...DEFAULT_SERVER_LIMITS, ...options.limits });
-  const { listen, advertise = settings.advertise, server = 'auto' } = options;
-  if (!['auto', 'uws', 'ws'].includes(server)) refuse(`server must be 'auto', 'uws' or 'ws', not ${server}`);
+  const { listen, advertise = defaults.advertise, server = 'auto' } = options;
+  if (!['auto', 'uws', 'ws'].includes(server)) throwConfigError(`server must be 'auto', 'uws' or 'ws', not ${server}`);
   if (options.tls !== undefined) validateTlsOptions('serve', options.tls, false);
-  checkAddress(listen, options, settings);
-  if (options.redis !== undefined) checkAddress(options.redis, options, settings);
+  validateListenAddress(listen, options, defaults);
+  if (options.redis !== undefined) validateListenAddress(options.redis, options, defaults);
   if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
   if (advertise !== undefined) parseHostPort(advertise);
   else if (isWildcard(parseHostPort(listen).host))
-    refuse(`the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`);
+    throwConfigError(`the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`);
 }
 
-function checkAddress(address: string, options: ServeOptions, { shared, protection }: DoorSettings): void {
+function validateListenAddress(address: string, options: ServeOptions, { shared, protection }: ServeDefaults): void {
   const { tls = protection.tls, insecure = protection.insecure } = options;
   validateExposure(address, 'clients', { ...protection, tls, insecure });
   if (shared && parseHostPort(address).port === 0)
-    refuse('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
+    throwConfigError('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
 }
 
-function refuse(why: string): never {
-  throw new EraftError('ERAFT_CONFIG', why);
+function throwConfigError(message: string): never {
+  throw new EraftError('ERAFT_CONFIG', message);
 }

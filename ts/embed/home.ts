@@ -6,17 +6,17 @@ import type { KvNodeEvents, KvNode } from '../kv/replica.js';
 import type { KvService } from '../kv/service.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 
-export interface HomeEvents extends KvNodeEvents {
+export interface NodeHandleEvents extends KvNodeEvents {
   takeover: [node: KvNode];
 }
 
 /** The node's properties that a Store exposes synchronously. */
-export type Facts = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
+export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
 
-export interface Home {
-  readonly link: LocalTransport;
-  readonly events: EventEmitter<HomeEvents>;
-  readonly facts: Facts;
+export interface NodeHandle {
+  readonly transport: LocalTransport;
+  readonly events: EventEmitter<NodeHandleEvents>;
+  readonly state: NodeState;
   /** Undefined if the node runs in another process or thread. */
   readonly node: KvNode | undefined;
   ready(timeoutMs: number | undefined): Promise<void>;
@@ -24,15 +24,15 @@ export interface Home {
   close(): Promise<void>;
 }
 
-export function ownHome(node: KvNode): Home {
-  const events = new EventEmitter<HomeEvents>();
+export function localNodeHandle(node: KvNode): NodeHandle {
+  const events = new EventEmitter<NodeHandleEvents>();
   node.events.on('leader', (leader) => events.emit('leader', leader));
   node.events.on('state', (role, term) => events.emit('state', role, term));
   node.events.on('failed', (error) => events.emit('failed', error));
   return {
-    link: new LocalTransport(node.service),
+    transport: new LocalTransport(node.service),
     events,
-    facts: node.service,
+    state: node.service,
     node,
     ready: (timeoutMs) => node.ready(timeoutMs),
     metrics: async () => node.metrics(),

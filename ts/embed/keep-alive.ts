@@ -10,6 +10,6 @@ export function keepAlive(): () => void {
 }
 
 /** Keeps the process alive until `work` settles. */
-export function keepingAlive<T>(work: Promise<T>): Promise<T> {
+export function keepAliveUntil<T>(work: Promise<T>): Promise<T> {
   return work.finally(keepAlive());
 }

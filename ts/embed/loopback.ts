@@ -4,13 +4,13 @@ import { createServer } from 'node:net';
 import { EraftError } from '../base/errors.js';
 import { tryParseHostPort, isLoopback } from '../transport/address.js';
 
-export class LoopbackRefusal extends EraftError {
+export class LoopbackJoinError extends EraftError {
   /** @param memberAddress - The address of a member on another machine. */
-  constructor(own: string, member: string) {
+  constructor(ownAddress: string, memberAddress: string) {
     super(
       'ERAFT_CONFIG',
-      `cannot join with the peer address ${own}\n` +
-        `  why:  the node at ${member} is on another machine, and cannot reach a loopback address on this one\n` +
+      `cannot join with the peer address ${ownAddress}\n` +
+        `  why:  the node at ${memberAddress} is on another machine, and cannot reach a loopback address on this one\n` +
         '  do:   set --peer-listen (the listen option) to an address of this machine that the other nodes can reach',
     );
   }
@@ -24,7 +24,7 @@ export function isLoopbackAddress(address: string): boolean {
  * Returns true only if the operating system reports that the address is not local. Returns false if in doubt, for
  * example for a name that does not resolve.
  */
-export async function isOfOtherMachine(address: string): Promise<boolean> {
+export async function isRemoteAddress(address: string): Promise<boolean> {
   const host = tryParseHostPort(address)?.host;
   if (host === undefined || isLoopback(host)) return false;
   // Try to bind the address. Listing the network interfaces would miss those whose link is down.

@@ -9,7 +9,7 @@ import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
-import { askToJoin } from './joining.js';
+import { joinCluster } from './joining.js';
 
 /**
  * Options for a node that runs in your process. With only `dir`, it is a standalone store: durable, but not replicated.
@@ -91,7 +91,7 @@ export interface NodeOptions {
   readonly heartbeatIntervalMs?: number | undefined;
 }
 
-const NAMES = {
+const OPTION_NAMES = {
   dir: true,
   mustExist: true,
   id: true,
@@ -114,8 +114,8 @@ const NAMES = {
   heartbeatIntervalMs: true,
 } satisfies Record<keyof NodeOptions, true>;
 
-const KNOWN = {
-  '': Object.keys(NAMES),
+const KNOWN_OPTIONS = {
+  '': Object.keys(OPTION_NAMES),
   storage: Object.keys(STORAGE_DEFAULTS),
   limits: Object.keys(DEFAULT_NODE_LIMITS),
 };
@@ -125,37 +125,37 @@ const KNOWN = {
  * @param extraOptionNames - Options that this function accepts in addition to NodeOptions.
  * @throws TypeError for mistakes that the types would catch; EraftError ERAFT_CONFIG for invalid values.
  */
-export function checkOptions(who: string, options: NodeOptions, more: readonly string[]): void {
+export function validateNodeOptions(apiName: string, options: NodeOptions, extraOptionNames: readonly string[]): void {
   if (typeof options !== 'object' || options === null)
-    throw new TypeError(`${who} requires an options object with the data directory, such as { dir: "./data" }`);
+    throw new TypeError(`${apiName} requires an options object with the data directory, such as { dir: "./data" }`);
   if (typeof options.dir !== 'string' || options.dir === '')
     throw new TypeError('dir must be the path of the data directory');
-  assertKnownOptions(who, options, '', { ...KNOWN, '': [...KNOWN[''], ...more] });
-  assertKnownOptions(who, options.storage, 'storage', KNOWN);
+  assertKnownOptions(apiName, options, '', { ...KNOWN_OPTIONS, '': [...KNOWN_OPTIONS[''], ...extraOptionNames] });
+  assertKnownOptions(apiName, options.storage, 'storage', KNOWN_OPTIONS);
   validateTuning(options.storage ?? {});
-  assertKnownOptions(who, options.limits, 'limits', KNOWN);
+  assertKnownOptions(apiName, options.limits, 'limits', KNOWN_OPTIONS);
   if (options.join !== undefined && (options.listen === undefined || options.peers !== undefined)) {
-    const why =
+    const problem =
       options.peers === undefined ? 'listen must be set to an address that other nodes can reach' : 'peers must not be set';
-    throw new EraftError('ERAFT_CONFIG', `${why} when joining a cluster`);
+    throw new EraftError('ERAFT_CONFIG', `${problem} when joining a cluster`);
   }
   const listen = options.listen ?? options.peers?.[options.id ?? 0];
-  if (options.tls !== undefined) validateTlsOptions(who, options.tls, listen !== undefined);
+  if (options.tls !== undefined) validateTlsOptions(apiName, options.tls, listen !== undefined);
   if (listen) validateExposure(listen, 'nodes', options);
 }
 
 /** Converts the public options to those of KvNode. @throws EraftError ERAFT_CONFIG if the log sizes conflict. */
-export function replicaOptionsOf(options: NodeOptions): KvNodeOptions {
+export function toKvNodeOptions(options: NodeOptions): KvNodeOptions {
   const { segmentBytes = STORAGE_DEFAULTS.segmentBytes } = options.storage ?? {};
   const { maxLogBytes = DEFAULT_NODE_LIMITS.maxLogBytes } = options.limits ?? {};
   validateLogSizes(segmentBytes, maxLogBytes);
-  const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...rest } = options;
+  const { timeoutMs: _, listen, advertise, join: endpoints, joinToken = options.rootToken, ...remaining } = options;
   const join =
     endpoints === undefined
       ? undefined
-      : (newcomer: JoinRequest, tls?: TlsContext) => askToJoin(endpoints, newcomer, tls, joinToken);
-  const logger = rest.logger && safeLogger(rest.logger);
+      : (joinRequest: JoinRequest, tls?: TlsContext) => joinCluster(endpoints, joinRequest, tls, joinToken);
+  const logger = remaining.logger && safeLogger(remaining.logger);
   // An idle standalone store lets the process exit. A node that listens for peers keeps it alive.
   const keepAlive = Object.keys(options.peers ?? {}).length > 0 || listen !== undefined;
-  return { ...rest, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
+  return { ...remaining, join, logger, peerListen: listen, clientAddress: advertise, keepAlive };
 }

@@ -6,9 +6,9 @@ import { assertKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
-import { type Holdings, holdingsOf } from './holdings.js';
-import { shardsIn } from './surviving-shards.js';
-import { forgetLook, lastWrite, type Survivor, survey } from './survivor.js';
+import { type SurvivingLog, survivingLogOf } from './holdings.js';
+import { findSurvivingShards } from './surviving-shards.js';
+import { restoreLogWriteTime, lastLogWriteTime, type Survivor, inspectSurvivor } from './survivor.js';
 
 /** Options for {@link Store.recover}. */
 export interface RecoverOptions {
@@ -28,7 +28,7 @@ export interface RecoverOptions {
   readonly dryRun?: boolean | undefined;
 }
 
-const GROUP = 1;
+const META_GROUP = 1;
 
 /** See `Store.recover`. */
 export async function recover(options: RecoverOptions): Promise<string | null> {
@@ -36,33 +36,33 @@ export async function recover(options: RecoverOptions): Promise<string | null> {
   const { dir, confirm, force = false, dryRun = false } = options;
   if (typeof dir !== 'string' || dir === '') throw new TypeError('dir must be the path of the data directory');
   if (typeof confirm !== 'function') throw new TypeError('confirm must be a function that returns whether to proceed');
-  const written = await lastWrite(dir);
+  const lastWritten = await lastLogWriteTime(dir);
   const storage = await openSurvivor(dir, force && !dryRun);
-  let kept: string | null = null;
+  let oldDataDir: string | null = null;
   try {
-    const group = storage.recoveredGroups().find((each) => each.group === GROUP);
-    if (group === undefined) throw nothingIn(dir);
-    const holdings = holdingsOf(group, storage.snapshots.latest(GROUP), storage.identity.replica);
-    const held = shardsIn(storage);
-    if (holdings.lastIndex === 0 || held.shards.length === 0) throw nothingIn(dir);
-    const objection = checkBuildSupportsLevel(holdings.conf.level, toBuildInfo(BUILD));
-    if (objection !== '') throw new EraftError('ERAFT_VERSION', objection);
-    const survivor = await survey(storage, group, holdings, held, written);
-    if (survivor.problems.length > 0 && !force && !dryRun) throw refusal(dir, survivor.problems);
-    if ((await confirm(survivor)) && !dryRun) kept = await begin(storage, dir, holdings, held.snapshots);
+    const group = storage.recoveredGroups().find((candidate) => candidate.group === META_GROUP);
+    if (group === undefined) throw noDataError(dir);
+    const log = survivingLogOf(group, storage.snapshots.latest(META_GROUP), storage.identity.replica);
+    const surviving = findSurvivingShards(storage);
+    if (log.lastIndex === 0 || surviving.shards.length === 0) throw noDataError(dir);
+    const levelError = checkBuildSupportsLevel(log.conf.level, toBuildInfo(BUILD));
+    if (levelError !== '') throw new EraftError('ERAFT_VERSION', levelError);
+    const survivor = await inspectSurvivor(storage, group, log, surviving, lastWritten);
+    if (survivor.problems.length > 0 && !force && !dryRun) throw cannotRecoverError(dir, survivor.problems);
+    if ((await confirm(survivor)) && !dryRun) oldDataDir = await createNewCluster(storage, dir, log, surviving.pendingSnapshotIds);
   } finally {
     await storage.close();
-    if (kept === null) await forgetLook(dir, written);
+    if (oldDataDir === null) await restoreLogWriteTime(dir, lastWritten);
   }
-  if (kept !== null) await putInPlace(dir);
-  return kept;
+  if (oldDataDir !== null) await completeDirectorySwap(dir);
+  return oldDataDir;
 }
 
 /**
  * Opens the directory once, which swaps the recovered data into place. If it is locked, a service manager has already
  * restarted the node, and that process completes the swap.
  */
-async function putInPlace(dir: string): Promise<void> {
+async function completeDirectorySwap(dir: string): Promise<void> {
   try {
     await (await openSurvivor(dir, false)).close();
   } catch (error) {
@@ -71,25 +71,25 @@ async function putInPlace(dir: string): Promise<void> {
 }
 
 /** Writes the new cluster's data. Returns the directory in which the old data is kept. */
-function begin(
+function createNewCluster(
   { token, identity }: Storage,
   dir: string,
-  { conf }: Holdings,
+  { conf }: SurvivingLog,
   snapshots: readonly string[],
 ): Promise<string> {
   const uid = randomBytes(8).toString('hex');
-  return recoverDataDir(token, snapshots, encodeGroupConf(alone(conf, identity.replica, uid)), { dir, uid });
+  return recoverDataDir(token, snapshots, encodeGroupConf(singleNodeConf(conf, identity.replica, uid)), { dir, uid });
 }
 
 /**
  * Returns a configuration with this node as its only voter. The target number of voters is preserved, so nodes that
  * join later are promoted until it is reached.
  */
-function alone({ members, nextId, voters, level, splitLimits }: GroupConf, id: number, uid: string): GroupConf {
+function singleNodeConf({ members, nextId, voters, level, splitLimits }: GroupConf, id: number, uid: string): GroupConf {
   const address = members.get(id)?.address ?? '';
   return {
     members: new Map([[id, { uid, role: ROLE.voter, address }]]),
-    nextId: Math.max(nextId, id + 1, ...[...members.keys()].map((taken) => taken + 1)),
+    nextId: Math.max(nextId, id + 1, ...[...members.keys()].map((memberId) => memberId + 1)),
     voters,
     level,
     splitLimits,
@@ -103,19 +103,19 @@ async function openSurvivor(dir: string, repair: boolean): Promise<Storage> {
     return await openStorage({ ...options, onProgress: () => undefined });
   } catch (error) {
     if (!EraftError.is(error)) throw error;
-    if (error.code === 'ERAFT_DATA_MISSING') throw nothingIn(dir);
-    if (error.code === 'ERAFT_DATA_DAMAGED' && !repair) throw refusal(dir, ['its data is corrupted'], error);
+    if (error.code === 'ERAFT_DATA_MISSING') throw noDataError(dir);
+    if (error.code === 'ERAFT_DATA_DAMAGED' && !repair) throw cannotRecoverError(dir, ['its data is corrupted'], error);
     throw error;
   }
 }
 
-function nothingIn(dir: string): EraftError {
+function noDataError(dir: string): EraftError {
   return new EraftError('ERAFT_DATA_MISSING', `nothing to recover: ${dir} contains no node data`);
 }
 
-function refusal(dir: string, problems: readonly string[], cause?: EraftError): EraftError {
-  const text =
+function cannotRecoverError(dir: string, problems: readonly string[], cause?: EraftError): EraftError {
+  const message =
     `cannot recover ${dir}\n  why:  ${problems.join('; ')}\n` +
     '  do:   fix the problem, or use another surviving node or a backup. As a last resort, set force (--force); data that this directory lacks is then lost';
-  return new EraftError(cause?.code ?? 'ERAFT_CONFIG', text, cause && { cause });
+  return new EraftError(cause?.code ?? 'ERAFT_CONFIG', message, cause && { cause });
 }

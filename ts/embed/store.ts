@@ -17,12 +17,12 @@ import { KvNode, type KvNodeOptions } from '../kv/replica.js';
 import { resolveTls } from '../kv/replica-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { type DoorSettings, Doors, type ServeOptions, type Serving } from './doors.js';
-import { type Home, ownHome } from './home.js';
-import { keepingAlive } from './keep-alive.js';
-import { checkOptions, type NodeOptions, replicaOptionsOf } from './options.js';
+import { type ServeDefaults, EmbeddedServer, type ServeOptions, type ServerHandle } from './doors.js';
+import { type NodeHandle, localNodeHandle } from './home.js';
+import { keepAliveUntil } from './keep-alive.js';
+import { validateNodeOptions, type NodeOptions, toKvNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
-import { SHARED_LIMITS, SHARED_STORAGE, SharedFolder } from './shared/folder.js';
+import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS, SharedDirectory } from './shared/folder.js';
 
 /** Options for {@link Store.open}. */
 export interface StoreOptions extends NodeOptions {
@@ -73,33 +73,33 @@ export type StoreEnvironment = Pick<KvNodeOptions, 'access' | 'environment'>;
  * console.log(await kv.get('user/1')); // 'Ada'
  */
 export class Store extends KeyValueClient {
-  readonly #home: Home;
-  readonly #settings: DoorSettings;
+  readonly #handle: NodeHandle;
+  readonly #serveDefaults: ServeDefaults;
   readonly #events = new EventEmitter<StoreEvents>();
-  #doors: Doors | undefined;
-  #stopWatching: (() => void) | undefined;
+  #server: EmbeddedServer | undefined;
+  #stopWatchingTls: (() => void) | undefined;
   #isClosed = false;
 
-  private constructor(home: Home, timeoutMs: number | undefined, settings: DoorSettings) {
-    const { link, events } = home;
-    const readAtOnce: ReadCached = (key, isLinearizable) =>
-      home.node === undefined ? null : home.node.service.cachedReads.tryRead(key, isLinearizable);
-    super({ transport: link, readCached: readAtOnce, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
-    this.#home = home;
-    this.#settings = settings;
-    let isOut = false; // report this node's removal only once
+  private constructor(handle: NodeHandle, timeoutMs: number | undefined, serveDefaults: ServeDefaults) {
+    const { transport, events } = handle;
+    const readCached: ReadCached = (key, isLinearizable) =>
+      handle.node === undefined ? null : handle.node.service.cachedReads.tryRead(key, isLinearizable);
+    super({ transport, readCached, source: 'Store', ...(timeoutMs === undefined ? {} : { timeoutMs }) });
+    this.#handle = handle;
+    this.#serveDefaults = serveDefaults;
+    let wasRemoved = false; // report this node's removal only once
     events.on('leader', (leader) => {
-      if (isOut && leader.removed === true) return;
-      isOut = leader.removed === true;
+      if (wasRemoved && leader.removed === true) return;
+      wasRemoved = leader.removed === true;
       this.#events.emit('leader', leader);
     });
     events.on('state', (role, term) => this.#events.emit('state', role, term));
     events.on('takeover', (node) => {
-      this.#doors?.takeOver(node);
+      this.#server?.takeOver(node);
       this.#events.emit('takeover');
     });
     events.on('failed', (error) => {
-      link.end(error);
+      transport.end(error);
       this.#events.emit('failed', error);
     });
   }
@@ -132,18 +132,18 @@ export class Store extends KeyValueClient {
    * });
    */
   static async open(options: StoreOptions, environment: StoreEnvironment = {}): Promise<Store> {
-    const { shared = false, ...rest } = checked(options);
-    const given = replicaOptionsOf(rest);
-    const tls = given.tls && (await resolveTls(given.tls, given));
-    const replica = { ...given, tls, ...environment };
-    const [{ timeoutMs, advertise }, { logger }] = [rest, replica];
-    const opening: Promise<Home> = shared
-      ? SharedFolder.open(replica, timeoutMs)
-      : KvNode.open(replica).then(ownHome);
-    const settings = { advertise, shared, protection: rest, logger: logger ?? SILENT_LOGGER };
-    const store = new Store(await keepingAlive(opening), timeoutMs, settings);
+    const { shared = false, ...nodeOptions } = resolveStoreOptions(options);
+    const baseOptions = toKvNodeOptions(nodeOptions);
+    const tls = baseOptions.tls && (await resolveTls(baseOptions.tls, baseOptions));
+    const kvNodeOptions = { ...baseOptions, tls, ...environment };
+    const [{ timeoutMs, advertise }, { logger }] = [nodeOptions, kvNodeOptions];
+    const opening: Promise<NodeHandle> = shared
+      ? SharedDirectory.open(kvNodeOptions, timeoutMs)
+      : KvNode.open(kvNodeOptions).then(localNodeHandle);
+    const serveDefaults = { advertise, shared, protection: nodeOptions, logger: logger ?? SILENT_LOGGER };
+    const store = new Store(await keepAliveUntil(opening), timeoutMs, serveDefaults);
     // Keep the certificates current, because `serve` or a takeover may need them much later.
-    store.#stopWatching = tls?.watch();
+    store.#stopWatchingTls = tls?.watch();
     return store;
   }
 
@@ -175,7 +175,7 @@ export class Store extends KeyValueClient {
    * });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepingAlive(recover(options));
+    return keepAliveUntil(recover(options));
   }
 
   /**
@@ -186,7 +186,7 @@ export class Store extends KeyValueClient {
    * console.log(store.clusterId);
    */
   get clusterId(): string {
-    return this.#home.facts.clusterId;
+    return this.#handle.state.clusterId;
   }
 
   /**
@@ -196,7 +196,7 @@ export class Store extends KeyValueClient {
    * const isLeader = store.leader.id === store.id;
    */
   get id(): number {
-    return this.#home.facts.nodeId;
+    return this.#handle.state.nodeId;
   }
 
   /**
@@ -207,7 +207,7 @@ export class Store extends KeyValueClient {
    * if (store.leader.id === 0) console.log('no leader is known');
    */
   get leader(): { readonly id: number; readonly address: string } {
-    return this.#home.facts.leader;
+    return this.#handle.state.leader;
   }
 
   /**
@@ -217,7 +217,7 @@ export class Store extends KeyValueClient {
    * if (store.role === 'leader') console.log('this node is the leader');
    */
   get role(): NodeRole {
-    return this.#home.facts.role;
+    return this.#handle.state.role;
   }
 
   /**
@@ -227,8 +227,8 @@ export class Store extends KeyValueClient {
    * const store = await Store.open({ dir: './data', shared: true });
    * console.log(store.ownsDirectory ? 'owner' : 'IPC client');
    */
-  get holdsFolder(): boolean {
-    return this.#home.node !== undefined;
+  get ownsDirectory(): boolean {
+    return this.#handle.node !== undefined;
   }
 
   /**
@@ -241,8 +241,8 @@ export class Store extends KeyValueClient {
    * @example
    * await store.ready({ timeoutMs: 10_000 });
    */
-  async ready(o: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
-    await keepingAlive(this.#home.ready(o.timeoutMs));
+  async ready(options: { readonly timeoutMs?: number | undefined } = {}): Promise<void> {
+    await keepAliveUntil(this.#handle.ready(options.timeoutMs));
   }
 
   /**
@@ -260,19 +260,19 @@ export class Store extends KeyValueClient {
    * const server = await store.serve({ listen: '127.0.0.1:2460' });
    * console.log(`try: eraft status --endpoints ${server.address}`);
    */
-  async serve(options: ServeOptions): Promise<Serving> {
+  async serve(options: ServeOptions): Promise<ServerHandle> {
     if (this.#isClosed) throw closedError();
-    const before = this.#doors;
-    if (before?.isClosed === false)
-      throw new EraftError('ERAFT_CONFIG', `this store is already serving at ${before.address}; close that server first`);
-    const doors = new Doors(options, this.#settings);
-    this.#doors = doors;
+    const existing = this.#server;
+    if (existing?.isClosed === false)
+      throw new EraftError('ERAFT_CONFIG', `this store is already serving at ${existing.address}; close that server first`);
+    const server = new EmbeddedServer(options, this.#serveDefaults);
+    this.#server = server;
     try {
-      await doors.open(this.#home.node);
+      await server.open(this.#handle.node);
       if (this.#isClosed) throw closedError();
-      return doors;
+      return server;
     } catch (error) {
-      await doors.close();
+      await server.close();
       throw error;
     }
   }
@@ -289,7 +289,7 @@ export class Store extends KeyValueClient {
    */
   async metrics(): Promise<MetricsSnapshot> {
     if (this.#isClosed) throw closedError();
-    return await keepingAlive(this.#home.metrics());
+    return await keepAliveUntil(this.#handle.metrics());
   }
 
   /**
@@ -306,7 +306,7 @@ export class Store extends KeyValueClient {
    * const cached = store.getCached('user/1');
    * const value = cached === null ? await store.get('user/1') : cached;
    */
-  peek(key: Bytes): OwnedBytes | undefined | null {
+  getCached(key: Bytes): OwnedBytes | undefined | null {
     assertBytes(key, 'key');
     const bytes = byteLength(key);
     if (bytes === 0) throw new EraftError('ERAFT_KEY_EMPTY', 'the key is empty');
@@ -319,7 +319,7 @@ export class Store extends KeyValueClient {
       );
     }
     if (this.#isClosed) throw closedError();
-    const { node } = this.#home;
+    const { node } = this.#handle;
     return node === undefined ? null : node.service.getCached(key);
   }
 
@@ -372,7 +372,7 @@ export class Store extends KeyValueClient {
    * const name = await kv.get('user/1'); // string | undefined
    */
   override as<A extends EncodingName, B extends EncodingName>(key: A, value: B): KeyValue<Encoding[A], Encoding[B]> {
-    return this.#owned(super.as(key, value));
+    return this.#bindClose(super.as(key, value));
   }
 
   /**
@@ -384,21 +384,21 @@ export class Store extends KeyValueClient {
    * @example
    * await store.close({ timeoutMs: 1_000 });
    */
-  override async close(o?: { timeoutMs?: number | undefined }): Promise<void> {
-    await super.close(o);
+  override async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    await super.close(options);
     this.#isClosed = true;
-    this.#stopWatching?.();
-    if (this.#doors !== undefined) await keepingAlive(this.#doors.leave());
-    await keepingAlive(this.#home.close());
+    this.#stopWatchingTls?.();
+    if (this.#server !== undefined) await keepAliveUntil(this.#server.transferAndClose());
+    await keepAliveUntil(this.#handle.close());
   }
 
   /** Makes closing `typedHandle`, or any handle derived from it, close the whole store. */
-  #owned<K, V>(view: KeyValue<K, V>): KeyValue<K, V> {
-    const as = view.as.bind(view);
-    return Object.assign(view, {
-      close: (o?: { timeoutMs?: number | undefined }) => this.close(o),
+  #bindClose<K, V>(typedHandle: KeyValue<K, V>): KeyValue<K, V> {
+    const as = typedHandle.as.bind(typedHandle);
+    return Object.assign(typedHandle, {
+      close: (options?: { timeoutMs?: number | undefined }) => this.close(options),
       [Symbol.asyncDispose]: () => this.close(),
-      as: <A extends EncodingName, B extends EncodingName>(key: A, value: B) => this.#owned(as(key, value)),
+      as: <A extends EncodingName, B extends EncodingName>(key: A, value: B) => this.#bindClose(as(key, value)),
     });
   }
 }
@@ -408,13 +408,13 @@ export class Store extends KeyValueClient {
  *
  * @throws TypeError for mistakes that the types would catch; EraftError ERAFT_CONFIG for invalid values.
  */
-function checked(options: StoreOptions): StoreOptions {
-  checkOptions('Store.open', options, ['shared']);
+function resolveStoreOptions(options: StoreOptions): StoreOptions {
+  validateNodeOptions('Store.open', options, ['shared']);
   const shared = parseFlag(options.shared, 'shared');
   if (shared && options.join !== undefined) {
     const advice = 'Join once without shared, and afterwards open the directory with listen and shared but without join';
     throw new EraftError('ERAFT_CONFIG', `shared cannot be combined with join, because each process would join as a separate node. ${advice}`);
   }
-  const storage = shared ? { ...SHARED_STORAGE, ...options.storage } : options.storage;
-  return { ...options, storage, limits: shared ? { ...SHARED_LIMITS, ...options.limits } : options.limits };
+  const storage = shared ? { ...SHARED_STORAGE_DEFAULTS, ...options.storage } : options.storage;
+  return { ...options, storage, limits: shared ? { ...SHARED_LIMIT_DEFAULTS, ...options.limits } : options.limits };
 }

@@ -2,7 +2,7 @@ import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
 import { formatKey } from '../client/shown.js';
 import { replicaOnNode } from '../host/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
-import { type Holdings, holdingsOf } from './holdings.js';
+import { type SurvivingLog, survivingLogOf } from './holdings.js';
 
 /** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
 export interface SurvivingShard {
@@ -25,69 +25,69 @@ export interface SurvivingShard {
 }
 
 /** The user data in a surviving data directory. */
-export interface ShardsHeld {
+export interface SurvivingData {
   readonly shards: readonly SurvivingShard[];
   /** The ids of received but not yet installed snapshots that are newer than their group's log. */
-  readonly snapshots: readonly string[];
+  readonly pendingSnapshotIds: readonly string[];
   /** Reasons why the data may be incomplete. */
   readonly problems: readonly string[];
 }
 
-interface Held {
+interface LocalShard {
   readonly id: number;
-  readonly place: GroupRange;
-  readonly holdings: Holdings;
+  readonly descriptor: GroupRange;
+  readonly log: SurvivingLog;
 }
 
-const FIRST_GROUP = 1;
-const NOTHING = new Uint8Array(0);
-const ALL_KEYS: GroupRange = { start: NOTHING, end: NOTHING, system: false, bytes: 0 };
+const META_GROUP = 1;
+const EMPTY_KEY = new Uint8Array(0);
+const ALL_KEYS: GroupRange = { start: EMPTY_KEY, end: EMPTY_KEY, system: false, bytes: 0 };
 
-export function shardsIn(storage: Storage): ShardsHeld {
-  const held = heldIn(storage).sort((a, b) => Buffer.compare(a.place.start, b.place.start) || a.id - b.id);
-  const node = storage.identity.replica;
-  const left = held.filter(({ id, holdings }) => id !== FIRST_GROUP && replicaOnNode(holdings.conf, node) === 0);
-  const shards = held.map(({ id, place: { start, end }, holdings: { lastTerm, lastIndex } }) => ({
+export function findSurvivingShards(storage: Storage): SurvivingData {
+  const localShards = listLocalShards(storage).sort((a, b) => Buffer.compare(a.descriptor.start, b.descriptor.start) || a.id - b.id);
+  const nodeId = storage.identity.replica;
+  const removedShards = localShards.filter(({ id, log }) => id !== META_GROUP && replicaOnNode(log.conf, nodeId) === 0);
+  const shards = localShards.map(({ id, descriptor: { start, end }, log: { lastTerm, lastIndex } }) => ({
     ...{ id, start: toJsonBytes(start), end: end.length === 0 ? null : toJsonBytes(end) },
     ...{ lastTerm, lastIndex },
   }));
   return {
     shards,
-    snapshots: held.map(({ holdings }) => holdings.snapshot).filter((id) => id !== ''),
+    pendingSnapshotIds: localShards.map(({ log }) => log.pendingSnapshotId).filter((id) => id !== ''),
     problems: [
-      ...gapsIn(held).map((keys) => `this node has no replica of the keys ${keys}`),
-      ...left.map(({ place }) => `this node was removed from the shard with the keys ${rangeOf(place.start, place.end)}, so its copy may be outdated`),
+      ...findGaps(localShards).map((range) => `this node has no replica of the keys ${range}`),
+      ...removedShards.map(({ descriptor }) => `this node was removed from the shard with the keys ${describeRange(descriptor.start, descriptor.end)}, so its copy may be outdated`),
     ],
   };
 }
 
-function heldIn(storage: Storage): Held[] {
-  const held: Held[] = [];
+function listLocalShards(storage: Storage): LocalShard[] {
+  const localShards: LocalShard[] = [];
   for (const group of storage.recoveredGroups()) {
     const id = group.group;
-    const arrived = storage.snapshots.latest(id);
-    const holdings = holdingsOf(group, arrived, storage.identity.replica);
+    const pendingSnapshot = storage.snapshots.latest(id);
+    const log = survivingLogOf(group, pendingSnapshot, storage.identity.replica);
     // Without an applied descriptor, the meta group's data may still be entirely in its log.
-    const installed = storage.stateMachine.keyRange(id) ?? (id === FIRST_GROUP ? ALL_KEYS : null);
-    const place = holdings.snapshot !== '' && arrived !== null ? { ...arrived, bytes: 0 } : installed;
-    if (place !== null && !place.system) held.push({ id, place, holdings });
+    const installed = storage.stateMachine.keyRange(id) ?? (id === META_GROUP ? ALL_KEYS : null);
+    const descriptor = log.pendingSnapshotId !== '' && pendingSnapshot !== null ? { ...pendingSnapshot, bytes: 0 } : installed;
+    if (descriptor !== null && !descriptor.system) localShards.push({ id, descriptor, log });
   }
-  return held;
+  return localShards;
 }
 
 /** Describes the key ranges that none of the shards covers. The shards must be sorted by start key. */
-function gapsIn(held: readonly Held[]): string[] {
+function findGaps(localShards: readonly LocalShard[]): string[] {
   const gaps: string[] = [];
-  let next: Uint8Array = NOTHING;
-  for (const { start, end } of held.map(({ place }) => place)) {
-    if (Buffer.compare(start, next) > 0) gaps.push(rangeOf(next, start));
+  let coveredUpTo: Uint8Array = EMPTY_KEY;
+  for (const { start, end } of localShards.map(({ descriptor }) => descriptor)) {
+    if (Buffer.compare(start, coveredUpTo) > 0) gaps.push(describeRange(coveredUpTo, start));
     if (end.length === 0) return gaps;
-    if (Buffer.compare(end, next) > 0) next = end;
+    if (Buffer.compare(end, coveredUpTo) > 0) coveredUpTo = end;
   }
-  return [...gaps, rangeOf(next, NOTHING)];
+  return [...gaps, describeRange(coveredUpTo, EMPTY_KEY)];
 }
 
-function rangeOf(start: Uint8Array, end: Uint8Array): string {
+function describeRange(start: Uint8Array, end: Uint8Array): string {
   const from = start.length === 0 ? 'from the start' : `from ${formatKey(start)}`;
   return end.length === 0 ? `${from} to the end` : `${from} up to ${formatKey(end)}`;
 }

@@ -5,8 +5,8 @@ import type { NodeInfo } from '../client/admin/cluster.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import type { GroupRecovery, Storage } from '../storage/index.js';
 import { parseHostPort } from '../transport/address.js';
-import type { Holdings } from './holdings.js';
-import type { ShardsHeld, SurvivingShard } from './surviving-shards.js';
+import type { SurvivingLog } from './holdings.js';
+import type { SurvivingData, SurvivingShard } from './surviving-shards.js';
 
 /**
  * Describes a surviving node's data directory. {@link Store.recover} passes it to the `confirm` callback.
@@ -18,7 +18,7 @@ export interface Survivor {
   /** The surviving node's id. */
   readonly id: number;
   /** The old cluster's id, as 32 hexadecimal digits, or an empty string if this node never learned it. */
-  readonly cluster: string;
+  readonly clusterId: string;
   /** The node's role in its latest configuration. `'removed'` means that the cluster has continued without it. */
   readonly role: NodeInfo['role'] | 'removed';
   /** The term of the last entry in the meta group's log. */
@@ -32,13 +32,13 @@ export interface Survivor {
   /** The shards that have a replica on this node, in key order. */
   readonly shards: readonly SurvivingShard[];
   /** The cluster's other members, according to this node's latest configuration. */
-  readonly others: readonly OtherReplica[];
+  readonly peers: readonly SurvivorPeer[];
   /** Human-readable reasons not to recover this directory. Unless it is empty, recovery requires `force`. */
   readonly problems: readonly string[];
 }
 
 /** Another member of the surviving node's cluster. */
-export interface OtherReplica {
+export interface SurvivorPeer {
   /** The member's node id. */
   readonly id: number;
   /** The member's role: `'voter'`, `'learner'` or `'leaving'`. */
@@ -46,41 +46,41 @@ export interface OtherReplica {
   /** The member's peer address as `host:port`, or an empty string if it is unknown. */
   readonly address: string;
   /** True if `address` accepted a TCP connection within one second, which suggests that the node is still running. */
-  readonly answers: boolean;
+  readonly isReachable: boolean;
 }
 
-const PROBE_MS = 1_000;
+const PROBE_TIMEOUT_MS = 1_000;
 
-export async function survey(
+export async function inspectSurvivor(
   storage: Storage,
   group: GroupRecovery,
-  { lastTerm, lastIndex, conf }: Holdings,
-  { shards, problems: lacks }: ShardsHeld,
+  { lastTerm, lastIndex, conf }: SurvivingLog,
+  { shards, problems: shardProblems }: SurvivingData,
   lastWritten: Date | null,
 ): Promise<Survivor> {
   const { identity, stateMachine } = storage;
   const id = identity.replica;
-  const own = conf.members.get(id);
-  const isRemoved = own === undefined || (own.uid !== null && own.uid !== identity.uid);
-  const role = isRemoved ? 'removed' : roleOf(own);
-  const others = await Promise.all(
+  const self = conf.members.get(id);
+  const isRemoved = self === undefined || (self.uid !== null && self.uid !== identity.uid);
+  const role = isRemoved ? 'removed' : roleOf(self);
+  const peers = await Promise.all(
     [...conf.members]
-      .filter(([other]) => other !== id)
-      .map(async ([other, member]): Promise<OtherReplica> => {
+      .filter(([peerId]) => peerId !== id)
+      .map(async ([peerId, member]): Promise<SurvivorPeer> => {
         const { address } = member;
-        return { id: other, role: roleOf(member), address, answers: await answers(address) };
+        return { id: peerId, role: roleOf(member), address, isReachable: await isReachable(address) };
       }),
   );
   const problems: string[] = [];
   if (isRemoved) problems.push('this node was removed from the cluster, so its data may be outdated');
-  for (const doubt of new Set(storage.recoveredGroups().map(({ damaged }) => damaged?.description))) {
-    if (doubt !== undefined) problems.push(`its log may lack acknowledged writes: ${doubt}`);
+  for (const corruption of new Set(storage.recoveredGroups().map(({ damaged }) => damaged?.description))) {
+    if (corruption !== undefined) problems.push(`its log may lack acknowledged writes: ${corruption}`);
   }
-  problems.push(...lacks);
-  problems.push(...livingMajority(others, role === 'voter'));
+  problems.push(...shardProblems);
+  problems.push(...checkQuorumIsLost(peers, role === 'voter'));
   const committedIndex = Math.max(group.commit, group.appliedIndex);
-  const cluster = stateMachine.clusterId(group.group);
-  return { id, cluster, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, others, problems };
+  const clusterId = stateMachine.clusterId(group.group);
+  return { id, clusterId, role, lastTerm, lastIndex, committedIndex, lastWritten, shards, peers, problems };
 }
 
 function roleOf({ role }: Member): NodeInfo['role'] {
@@ -89,29 +89,29 @@ function roleOf({ role }: Member): NodeInfo['role'] {
 }
 
 /** Returns a problem if the reachable voters, together with this node, still form a quorum. */
-function livingMajority(others: readonly OtherReplica[], votes: boolean): string[] {
-  const voters = others.filter(({ role }) => role === 'voter');
-  const alive = voters.filter((voter) => voter.answers);
-  const own = votes ? 1 : 0;
-  if (alive.length === 0 || (alive.length + own) * 2 <= voters.length + own) return [];
-  const names = alive.map(({ id, address }) => `node ${id} at ${address}`).join(', ');
+function checkQuorumIsLost(peers: readonly SurvivorPeer[], isVoter: boolean): string[] {
+  const voters = peers.filter(({ role }) => role === 'voter');
+  const reachable = voters.filter((voter) => voter.isReachable);
+  const ownVotes = isVoter ? 1 : 0;
+  if (reachable.length === 0 || (reachable.length + ownVotes) * 2 <= voters.length + ownVotes) return [];
+  const names = reachable.map(({ id, address }) => `node ${id} at ${address}`).join(', ');
   return [
     `a quorum still seems to exist: connections are accepted by ${names}. If those nodes have lost their data, stop them first; otherwise restart this node normally instead of recovering it`,
   ];
 }
 
 /** Returns true if a TCP connection to `address` succeeds. */
-function answers(address: string): Promise<boolean> {
+function isReachable(address: string): Promise<boolean> {
   if (address === '') return Promise.resolve(false);
   return new Promise((resolve) => {
-    const socket = connect({ ...parseHostPort(address), timeout: PROBE_MS });
-    const end = (found: boolean): void => {
+    const socket = connect({ ...parseHostPort(address), timeout: PROBE_TIMEOUT_MS });
+    const finish = (isConnected: boolean): void => {
       socket.destroy();
-      resolve(found);
+      resolve(isConnected);
     };
-    socket.once('connect', () => end(true));
-    socket.once('timeout', () => end(false));
-    socket.once('error', () => end(false));
+    socket.once('connect', () => finish(true));
+    socket.once('timeout', () => finish(false));
+    socket.once('error', () => finish(false));
   });
 }
 
@@ -119,20 +119,20 @@ function answers(address: string): Promise<boolean> {
  * Returns the WAL's files with their modification times. Errors are ignored, because opening the directory reports them
  * later.
  */
-async function logFiles(dir: string): Promise<{ readonly path: string; readonly written: Date }[]> {
-  const folder = join(dir, 'log');
-  const names = await readdir(folder).catch(() => []);
+async function logFiles(dir: string): Promise<{ readonly path: string; readonly modifiedAt: Date }[]> {
+  const logDir = join(dir, 'log');
+  const names = await readdir(logDir).catch(() => []);
   const files = names.map(async (name) => {
-    const path = join(folder, name);
-    const found = await stat(path).catch(() => undefined);
-    return found === undefined ? [] : [{ path, written: found.mtime }];
+    const path = join(logDir, name);
+    const fileStat = await stat(path).catch(() => undefined);
+    return fileStat === undefined ? [] : [{ path, modifiedAt: fileStat.mtime }];
   });
   return (await Promise.all(files)).flat();
 }
 
 /** Returns the time of the last write to the WAL, or null if it has no files. */
-export async function lastWrite(dir: string): Promise<Date | null> {
-  const times = (await logFiles(dir)).map(({ written }) => written.getTime());
+export async function lastLogWriteTime(dir: string): Promise<Date | null> {
+  const times = (await logFiles(dir)).map(({ modifiedAt }) => modifiedAt.getTime());
   return times.length === 0 ? null : new Date(Math.max(...times));
 }
 
@@ -140,8 +140,8 @@ export async function lastWrite(dir: string): Promise<Date | null> {
  * Resets the modification times that opening the WAL has changed, so that a later inspection reports the same
  * `lastWritten`.
  */
-export async function forgetLook(dir: string, before: Date | null): Promise<void> {
-  if (before === null) return;
-  const touched = (await logFiles(dir)).filter(({ written }) => written > before);
-  await Promise.all(touched.map(({ path }) => utimes(path, before, before)));
+export async function restoreLogWriteTime(dir: string, original: Date | null): Promise<void> {
+  if (original === null) return;
+  const touched = (await logFiles(dir)).filter(({ modifiedAt }) => modifiedAt > original);
+  await Promise.all(touched.map(({ path }) => utimes(path, original, original)));
 }

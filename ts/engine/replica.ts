@@ -10,8 +10,8 @@ import type { Cluster } from '../client/admin/cluster.js';
 import type { CallOptions, ClusterStatus } from '../client/key-value.js';
 import { CALL_DEFAULTS } from '../client/linked-key-value.js';
 import { validateInteger, TIMEOUT_MS_MAX, parseTimeout } from '../client/options.js';
-import { keepingAlive } from '../embed/keep-alive.js';
-import { checkOptions, type NodeOptions, replicaOptionsOf } from '../embed/options.js';
+import { keepAliveUntil } from '../embed/keep-alive.js';
+import { validateNodeOptions, type NodeOptions, toKvNodeOptions } from '../embed/options.js';
 import { type RecoverOptions, recover } from '../embed/recovery.js';
 import type { StoreEvents } from '../embed/store.js';
 import { KvNode } from '../kv/replica.js';
@@ -131,15 +131,15 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
   static async open<Result, Query, QueryResult>(
     options: ReplicatedStateMachineOptions<Result, Query, QueryResult>,
   ): Promise<ReplicatedStateMachine<Result, Query, QueryResult>> {
-    checkOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
+    validateNodeOptions('Replica.open', options, ['stateMachine', 'snapshotAfterBytes']);
     const { stateMachine, snapshotAfterBytes, ...nodeOptions } = options;
     assertStateMachine(stateMachine);
     if (snapshotAfterBytes !== undefined) validateInteger(snapshotAfterBytes, 'snapshotAfterBytes', 1);
     const timeoutMs = parseTimeout(options.timeoutMs, CALL_DEFAULTS.timeoutMs);
     if (openedMachines.has(stateMachine)) throw new TypeError('this stateMachine instance was already opened. Create a new instance');
-    const opening = KvNode.open({ ...replicaOptionsOf(nodeOptions), kind: 'engine' });
+    const opening = KvNode.open({ ...toKvNodeOptions(nodeOptions), kind: 'engine' });
     openedMachines.add(stateMachine);
-    const node = await keepingAlive(opening).catch((error: unknown) => {
+    const node = await keepAliveUntil(opening).catch((error: unknown) => {
       openedMachines.delete(stateMachine);
       throw error;
     });
@@ -151,7 +151,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
     try {
       if (isAwaitingPeers)
         rebuilt.catch(() => undefined); // reported through the 'failed' event
-      else await keepingAlive(rebuilt);
+      else await keepAliveUntil(rebuilt);
       return instance;
     } catch (error) {
       await instance.close();
@@ -168,7 +168,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    * await ReplicatedStateMachine.recover({ dir: './node-1', confirm: () => true });
    */
   static recover(options: RecoverOptions): Promise<string | null> {
-    return keepingAlive(recover(options));
+    return keepAliveUntil(recover(options));
   }
 
   /** This node's id in the cluster. */
@@ -303,7 +303,7 @@ export class ReplicatedStateMachine<Result = unknown, Query = unknown, QueryResu
    */
   async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
     const timeoutMs = parseTimeout(options?.timeoutMs, this.#timeoutMs);
-    this.#closing ??= keepingAlive(this.#runtime.close(timeoutMs).then(() => this.#node.close()));
+    this.#closing ??= keepAliveUntil(this.#runtime.close(timeoutMs).then(() => this.#node.close()));
     await this.#closing;
   }
 

@@ -1,5 +1,5 @@
 import { EraftError } from '../base/errors.js';
-import { joinedOf } from '../embed/joining.js';
+import { toJoinResult } from '../embed/joining.js';
 import type { StateMachineRuntime } from '../engine/engine.js';
 import { type SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './computer.js';
 import type { Fault } from './options.js';
@@ -107,7 +107,7 @@ export class Nemesis {
       this.#isReplacing = true;
       const replacement = this.#addNode({
         peerListen: `newcomer-${this.counts.replace}:2470`,
-        join: async (request) => joinedOf(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
+        join: async (request) => toJoinResult(await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.join(request)), request),
       });
       await replacement.start();
       await this.retryUntilSuccess(({ journalStore }) => journalStore.cluster.replace(victim.id, replacement.id));

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
-import { Pipe } from '../../../ts/embed/shared/pipe.js';
+import { IpcChannel } from '../../../ts/embed/shared/pipe.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
 import { unpackPieces } from '../../../ts/engine/pieces.js';
 import { decodeGroupConf, encodeGroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
@@ -90,7 +90,7 @@ function piped(chunks: readonly Buffer[]): unknown[] | undefined {
   };
   const found: unknown[] = [];
   const take = (message: unknown): void => void found.push(message);
-  new Pipe(socket as unknown as Socket, { frame: take, note: take, closed: () => undefined });
+  new IpcChannel(socket as unknown as Socket, { onFrame: take, onControlMessage: take, onClose: () => undefined });
   for (const chunk of chunks) listeners.get('data')?.(chunk);
   return socket.destroyed ? undefined : found;
 }

@@ -1,5 +1,5 @@
 import { EraftError } from '../../../ts/base/errors.js';
-import { joinedOf } from '../../../ts/embed/joining.js';
+import { toJoinResult } from '../../../ts/embed/joining.js';
 import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
 import type { Stage } from '../faults/stage.js';
 import type { Replica } from '../replica.js';
@@ -70,7 +70,7 @@ export class Newcomers {
       }
       stage.task(async () => {
         if (!this.#waiting.delete(replica)) return;
-        tell(joinedOf(answer.members, newcomer));
+        tell(toJoinResult(answer.members, newcomer));
         await replica.opening;
       });
     });

@@ -1,7 +1,7 @@
 // Helpers that change the membership of a simulated cluster.
 import assert from 'node:assert/strict';
 import { BUILD } from '../../../ts/base/version.js';
-import { joinedOf } from '../../../ts/embed/joining.js';
+import { toJoinResult } from '../../../ts/embed/joining.js';
 import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
 import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js';
 import { codeOf, membersFrame } from './frames.js';
@@ -52,7 +52,7 @@ export async function joinBy(
     replica.build = build;
     started = replica.start();
   });
-  const joined = joinedOf(await ask(newcomer), newcomer);
+  const joined = toJoinResult(await ask(newcomer), newcomer);
   answer(joined);
   await started;
   return joined.id;

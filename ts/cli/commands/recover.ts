@@ -18,10 +18,10 @@ interface RecoverFlags {
 }
 
 function formatSurvivor(dir: string, survivor: Survivor): string {
-  const others = survivor.others.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
+  const others = survivor.peers.map(({ id, role, address }) => `${id} (${role}${address === '' ? '' : `, ${address}`})`);
   const lines = [
     ['directory', dir],
-    ['cluster', survivor.cluster || 'unknown'],
+    ['cluster', survivor.clusterId || 'unknown'],
     ['node', `${survivor.id} (${survivor.role})`],
     ['other nodes', others.join(', ') || 'none'],
     ['last written', survivor.lastWritten?.toISOString() ?? 'unknown'],

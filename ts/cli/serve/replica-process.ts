@@ -6,8 +6,8 @@ import type { Readable } from 'node:stream';
 import { EraftError } from '../../base/errors.js';
 import type { Logger } from '../../base/logger.js';
 import { VERSION } from '../../base/version.js';
-import { askToJoin } from '../../embed/joining.js';
-import { LoopbackRefusal } from '../../embed/loopback.js';
+import { joinCluster } from '../../embed/joining.js';
+import { LoopbackJoinError } from '../../embed/loopback.js';
 import { type JoinResult, type JoinRequest, KvNode } from '../../kv/replica.js';
 import { Server } from '../../server/server.js';
 import { loadOsScheduler } from '../../storage/index.js';
@@ -161,9 +161,9 @@ function createJoinCallback(
   return async (joinRequest, tls) => {
     logger.info(`requesting to join the cluster at ${endpoints}`);
     try {
-      return await askToJoin(endpoints, joinRequest, tls, token);
+      return await joinCluster(endpoints, joinRequest, tls, token);
     } catch (cause) {
-      if (cause instanceof LoopbackRefusal) throw cause;
+      if (cause instanceof LoopbackJoinError) throw cause;
       if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
       const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
       const advice = isDenied

@@ -24,35 +24,35 @@ import { SEGMENT_BYTES_MIN } from '../../host/options.js';
 import { KvNode, type KvNodeOptions } from '../../kv/replica.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
-import type { Home, HomeEvents } from '../home.js';
+import type { NodeHandle, NodeHandleEvents } from '../home.js';
 import { keepAlive } from '../keep-alive.js';
-import { Holder } from './holder.js';
-import type { News, Note, Refusal } from './pipe.js';
-import { keepRehearsing } from './rehearsal.js';
-import { connectIn } from './socket-file.js';
-import { Visit } from './visit.js';
+import { DirectoryOwner } from './holder.js';
+import type { OwnerStatus, IpcMessage, SerializedError } from './pipe.js';
+import { startWarmUp } from './rehearsal.js';
+import { connectToSocketFile } from './socket-file.js';
+import { IpcClient } from './visit.js';
 
 /**
  * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
  * flushed.
  */
-export const SHARED_STORAGE = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
+export const SHARED_STORAGE_DEFAULTS = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
 /** Also smaller, because a flush covers only the entries that were already applied to RocksDB. */
-export const SHARED_LIMITS = { applyLagBytesMax: 256 * KiB };
+export const SHARED_LIMIT_DEFAULTS = { applyLagBytesMax: 256 * KiB };
 
 /** How long `open` waits by default for an owner that is still recovering. */
-const OPEN_MS = 30_000;
+const OPEN_TIMEOUT_MS = 30_000;
 /** The delay between connection attempts is a twentieth of the elapsed time, clamped to this range. */
-const PAUSE_MS = { min: 4, max: 250 };
+const RETRY_DELAY_MS = { min: 4, max: 250 };
 /** How long to retry a port conflict. An exiting owner may release the lock before its ports. */
-const PORT_MS = 1_000;
+const PORT_RELEASE_MS = 1_000;
 
 const clock = systemClock({ keepAlive: false });
 
-export class SharedFolder implements Home {
-  readonly link = new LocalTransport(undefined);
-  readonly events = new EventEmitter<HomeEvents>();
-  facts: News = {
+export class SharedDirectory implements NodeHandle {
+  readonly transport = new LocalTransport(undefined);
+  readonly events = new EventEmitter<NodeHandleEvents>();
+  state: OwnerStatus = {
     nodeId: 0,
     clusterId: '',
     leader: { id: 0, address: '' },
@@ -62,70 +62,70 @@ export class SharedFolder implements Home {
   };
   readonly #options: KvNodeOptions;
   readonly #timeoutMs: number;
-  readonly #letExit: (() => void) | undefined;
-  readonly #seeking: Promise<void>;
-  readonly #stopRehearsing: () => void;
+  readonly #releaseKeepAlive: (() => void) | undefined;
+  readonly #ownershipLoop: Promise<void>;
+  readonly #stopWarmUp: () => void;
   /** The pending `#waitFor` checks, which run after each state change. */
   readonly #waiters = new Set<() => void>();
-  #holder: Holder | undefined;
-  #visit: Visit | undefined;
-  #isUp = false;
+  #owner: DirectoryOwner | undefined;
+  #ipcClient: IpcClient | undefined;
+  #isConnected = false;
   /** The error of the latest attempt to take the lock, if another process held it. */
-  #locked: EraftError | undefined;
+  #lockError: EraftError | undefined;
   /** The pending metrics request to the owner. Concurrent callers share it. */
-  #measuring: { answer?: MetricsSnapshot | EraftError } | undefined;
-  #over: EraftError | undefined;
+  #metricsRequest: { result?: MetricsSnapshot | EraftError } | undefined;
+  #endReason: EraftError | undefined;
   #closing: Promise<void> | undefined;
 
   private constructor(options: KvNodeOptions, timeoutMs: number) {
     this.#options = { ...options, dir: resolve(options.dir) };
     this.#timeoutMs = timeoutMs;
-    this.#letExit = options.keepAlive === true ? keepAlive() : undefined;
-    this.#stopRehearsing = keepRehearsing(this.#options.dir, clock, () => this.#visit !== undefined);
-    this.#seeking = this.#seek().catch((error: EraftError) => this.#fail(error));
+    this.#releaseKeepAlive = options.keepAlive === true ? keepAlive() : undefined;
+    this.#stopWarmUp = startWarmUp(this.#options.dir, clock, () => this.#ipcClient !== undefined);
+    this.#ownershipLoop = this.#runOwnershipLoop().catch((error: EraftError) => this.#fail(error));
   }
 
   /**
    * Resolves when this process owns the directory, or has received the owner's status. Throws the errors of
    * `KvNode.open`.
    */
-  static async open(options: KvNodeOptions, timeoutMs: number | undefined): Promise<SharedFolder> {
-    const folder = new SharedFolder(options, timeoutMs ?? CALL_DEFAULTS.timeoutMs);
+  static async open(options: KvNodeOptions, timeoutMs: number | undefined): Promise<SharedDirectory> {
+    const directory = new SharedDirectory(options, timeoutMs ?? CALL_DEFAULTS.timeoutMs);
     try {
-      await folder.#opened(timeoutMs ?? OPEN_MS);
+      await directory.#waitUntilOpen(timeoutMs ?? OPEN_TIMEOUT_MS);
       // Throw, because no listener for the 'failed' event exists yet.
-      if (folder.#over !== undefined) throw folder.#over;
-      return folder;
+      if (directory.#endReason !== undefined) throw directory.#endReason;
+      return directory;
     } catch (error) {
-      await folder.close();
+      await directory.close();
       throw error;
     }
   }
 
   get node(): KvNode | undefined {
-    return this.#isUp ? this.#holder?.node : undefined;
+    return this.#isConnected ? this.#owner?.node : undefined;
   }
 
   async ready(timeoutMs: number | undefined): Promise<void> {
-    if (await this.#until(() => this.#isUp && this.facts.isReady, timeoutMs)) return;
-    const why = this.node?.service.noLeaderReason ?? (this.#isUp ? 'no leader is known' : this.#away().message);
-    throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${why}`);
+    if (await this.#waitFor(() => this.#isConnected && this.state.isReady, timeoutMs)) return;
+    const reason = this.node?.service.noLeaderReason ?? (this.#isConnected ? 'no leader is known' : this.#ownerUnavailableError().message);
+    throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${reason}`);
   }
 
   async metrics(): Promise<MetricsSnapshot> {
     if (this.node !== undefined) return this.node.metrics();
-    if (this.#measuring === undefined) this.#visit?.pipe.tell({ what: 'measure' });
-    this.#measuring ??= {};
-    const asked = this.#measuring;
-    await this.#until(() => asked.answer !== undefined, this.#timeoutMs);
-    const { answer = this.#away() } = asked;
-    if (EraftError.is(answer)) throw answer;
-    return answer;
+    if (this.#metricsRequest === undefined) this.#ipcClient?.channel.sendControl({ kind: 'measure' });
+    this.#metricsRequest ??= {};
+    const request = this.#metricsRequest;
+    await this.#waitFor(() => request.result !== undefined, this.#timeoutMs);
+    const { result = this.#ownerUnavailableError() } = request;
+    if (EraftError.is(result)) throw result;
+    return result;
   }
 
   close(): Promise<void> {
     this.#end(closedError());
-    this.#closing ??= this.#seeking.then(() => this.#holder?.close());
+    this.#closing ??= this.#ownershipLoop.then(() => this.#owner?.close());
     return this.#closing;
   }
 
@@ -133,13 +133,13 @@ export class SharedFolder implements Home {
    * Waits at most `timeoutMs` for another owner. If this process has the lock, waits for its own recovery without a
    * limit.
    */
-  async #opened(timeoutMs: number): Promise<void> {
-    if (await this.#until(() => this.#isUp, timeoutMs)) return;
-    await this.#until(() => this.#isUp || this.#locked !== undefined, undefined);
-    if (this.#isUp) return;
-    const why = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
-    throw new EraftError('ERAFT_DATA_LOCKED', `${this.#locked?.message.split('\n')[0]}. ${why}`, {
-      cause: this.#locked,
+  async #waitUntilOpen(timeoutMs: number): Promise<void> {
+    if (await this.#waitFor(() => this.#isConnected, timeoutMs)) return;
+    await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, undefined);
+    if (this.#isConnected) return;
+    const reason = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
+    throw new EraftError('ERAFT_DATA_LOCKED', `${this.#lockError?.message.split('\n')[0]}. ${reason}`, {
+      cause: this.#lockError,
     });
   }
 
@@ -147,44 +147,44 @@ export class SharedFolder implements Home {
    * Alternates between trying the lock and acting as an IPC client, until this process is the owner or the store has
    * closed or failed.
    */
-  async #seek(): Promise<void> {
-    let since = clock.now();
-    let holdAt = since;
-    while (this.#over === undefined) {
-      const triedMs = clock.now() - since;
-      if (clock.now() >= holdAt) {
-        if (await this.#hold(triedMs)) return;
+  async #runOwnershipLoop(): Promise<void> {
+    let startedAt = clock.now();
+    let nextLockAttemptAt = startedAt;
+    while (this.#endReason === undefined) {
+      const elapsedMs = clock.now() - startedAt;
+      if (clock.now() >= nextLockAttemptAt) {
+        if (await this.#tryBecomeOwner(elapsedMs)) return;
         // Back off, to leave the CPU to the new owner while it recovers.
-        holdAt = clock.now() + Math.min(PAUSE_MS.max, triedMs);
+        nextLockAttemptAt = clock.now() + Math.min(RETRY_DELAY_MS.max, elapsedMs);
       }
-      if (await this.#stayWithHolder()) {
-        since = clock.now();
-        holdAt = since;
-      } else await this.#until(() => false, Math.min(PAUSE_MS.max, Math.max(PAUSE_MS.min, triedMs / 20)));
+      if (await this.#runAsIpcClient()) {
+        startedAt = clock.now();
+        nextLockAttemptAt = startedAt;
+      } else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
     }
   }
 
   /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
-  async #hold(triedMs: number): Promise<boolean> {
-    const isTakeover = this.facts.nodeId !== 0;
+  async #tryBecomeOwner(elapsedMs: number): Promise<boolean> {
+    const isTakeover = this.state.nodeId !== 0;
     const { dir, mustExist, logger } = this.#options;
-    this.#locked = undefined;
+    this.#lockError = undefined;
     const node = await KvNode.open({ ...this.#options, mustExist: isTakeover || mustExist }).catch(
       (error: EraftError) => {
-        if (error.code === 'ERAFT_DATA_LOCKED') this.#locked = error;
-        else if (error.code !== 'ERAFT_PORT_IN_USE' || triedMs > PORT_MS) throw error;
-        this.#wake();
+        if (error.code === 'ERAFT_DATA_LOCKED') this.#lockError = error;
+        else if (error.code !== 'ERAFT_PORT_IN_USE' || elapsedMs > PORT_RELEASE_MS) throw error;
+        this.#notifyWaiters();
       },
     );
     if (node === undefined) return false;
-    const holder = new Holder(node, (note) => this.#hear(note, node.service));
-    this.#holder = holder;
+    const owner = new DirectoryOwner(node, (message) => this.#onMessage(message, node.service));
+    this.#owner = owner;
     try {
-      await holder.listen(dir);
-      if (this.#over !== undefined) throw this.#over;
+      await owner.listen(dir);
+      if (this.#endReason !== undefined) throw this.#endReason;
     } catch (error) {
-      this.#holder = undefined;
-      await holder.close();
+      this.#owner = undefined;
+      await owner.close();
       throw error;
     }
     logger?.info('this process is now the owner of the shared directory', { dir });
@@ -192,118 +192,118 @@ export class SharedFolder implements Home {
   }
 
   /** Connects to the owner, and resolves when the connection ends. Returns false if no owner responded. */
-  async #stayWithHolder(): Promise<boolean> {
-    const visit = await connectIn(this.#options.dir, (socket) => {
-      this.#visit = new Visit(socket, (note, from) => this.#hear(note, from));
-      if (this.#over !== undefined) this.#visit.pipe.close();
-      else if (this.#measuring !== undefined) this.#visit.pipe.tell({ what: 'measure' });
-      return this.#visit;
+  async #runAsIpcClient(): Promise<boolean> {
+    const ipcClient = await connectToSocketFile(this.#options.dir, (socket) => {
+      this.#ipcClient = new IpcClient(socket, (message, service) => this.#onMessage(message, service));
+      if (this.#endReason !== undefined) this.#ipcClient.channel.close();
+      else if (this.#metricsRequest !== undefined) this.#ipcClient.channel.sendControl({ kind: 'measure' });
+      return this.#ipcClient;
     });
-    const wasThere = (await visit?.over) === true;
-    this.#visit = undefined;
-    this.#isUp = false;
-    this.link.detach(this.#away());
-    return wasThere;
+    const ownerResponded = (await ipcClient?.closed) === true;
+    this.#ipcClient = undefined;
+    this.#isConnected = false;
+    this.transport.detach(this.#ownerUnavailableError());
+    return ownerResponded;
   }
 
-  #hear(note: Note, from: FrameService): void {
-    if (this.#over !== undefined) return;
-    if (note.what === 'end') this.#fail(errorOf(note.error));
-    else if (note.what === 'metrics') this.#measured(note.metrics);
-    else if (note.what === 'refused') this.#measured(errorOf(note.error));
-    else if (note.what === 'news') {
-      const objection = this.#objectionTo(note);
-      if (objection === undefined) this.#learn(note.news, from);
-      else this.#fail(objection);
+  #onMessage(message: IpcMessage, service: FrameService): void {
+    if (this.#endReason !== undefined) return;
+    if (message.kind === 'end') this.#fail(deserializeError(message.error));
+    else if (message.kind === 'metrics') this.#resolveMetrics(message.metrics);
+    else if (message.kind === 'refused') this.#resolveMetrics(deserializeError(message.error));
+    else if (message.kind === 'news') {
+      const ownerError = this.#validateOwner(message);
+      if (ownerError === undefined) this.#applyStatus(message.status, service);
+      else this.#fail(ownerError);
     }
-    this.#wake();
+    this.#notifyWaiters();
   }
 
-  #objectionTo({ news, versions: [min, max] }: Note & { what: 'news' }): EraftError | undefined {
-    const { dir, id = news.nodeId } = this.#options;
+  #validateOwner({ status, versions: [min, max] }: IpcMessage & { kind: 'news' }): EraftError | undefined {
+    const { dir, id = status.nodeId } = this.#options;
     if (min > PROTOCOL_VERSION_MAX || max < PROTOCOL_VERSION_MIN)
       return new EraftError(
         'ERAFT_VERSION',
         `the owner of ${dir} uses an incompatible protocol version; upgrade the process with the older eraft`,
       );
-    if (id !== news.nodeId)
+    if (id !== status.nodeId)
       return new EraftError(
         'ERAFT_DATA_MISMATCH',
-        `${dir} belongs to node ${news.nodeId}, not ${id}; correct the id or dir option`,
+        `${dir} belongs to node ${status.nodeId}, not ${id}; correct the id or dir option`,
       );
-    if (this.facts.clusterId === '' || [this.facts.clusterId, ''].includes(news.clusterId)) return undefined;
+    if (this.state.clusterId === '' || [this.state.clusterId, ''].includes(status.clusterId)) return undefined;
     return new EraftError(
       'ERAFT_WRONG_CLUSTER',
       `${dir} now contains a different store, which was recreated or restored; open it again`,
     );
   }
 
-  #learn(news: News, from: FrameService): void {
-    const before = this.facts;
+  #applyStatus(status: OwnerStatus, service: FrameService): void {
+    const previous = this.state;
     // Send no requests until the new owner has confirmed the cluster id.
-    if (news.clusterId === '' && before.clusterId !== '') return;
-    this.facts = news;
-    if (!this.#isUp) {
-      this.#isUp = true;
-      this.link.attach(from);
+    if (status.clusterId === '' && previous.clusterId !== '') return;
+    this.state = status;
+    if (!this.#isConnected) {
+      this.#isConnected = true;
+      this.transport.attach(service);
       const { node } = this;
-      if (node !== undefined && this.#measuring !== undefined) this.#measured(node.metrics());
+      if (node !== undefined && this.#metricsRequest !== undefined) this.#resolveMetrics(node.metrics());
       if (node !== undefined) emitSafely(this.events, 'takeover', node);
     }
-    if (!isDeepStrictEqual(news.leader, before.leader)) emitSafely(this.events, 'leader', news.leader);
-    if (news.role !== before.role || news.term !== before.term) emitSafely(this.events, 'state', news.role, news.term);
+    if (!isDeepStrictEqual(status.leader, previous.leader)) emitSafely(this.events, 'leader', status.leader);
+    if (status.role !== previous.role || status.term !== previous.term) emitSafely(this.events, 'state', status.role, status.term);
   }
 
-  #measured(answer: MetricsSnapshot | EraftError): void {
-    if (this.#measuring !== undefined) this.#measuring.answer = answer;
-    this.#measuring = undefined;
+  #resolveMetrics(result: MetricsSnapshot | EraftError): void {
+    if (this.#metricsRequest !== undefined) this.#metricsRequest.result = result;
+    this.#metricsRequest = undefined;
   }
 
   #fail(error: EraftError): void {
-    if (this.#over !== undefined) return;
+    if (this.#endReason !== undefined) return;
     this.#end(error);
-    this.facts = { ...this.facts, role: 'failed' };
+    this.state = { ...this.state, role: 'failed' };
     emitSafely(this.events, 'failed', error);
   }
 
   #end(reason: EraftError): void {
-    this.#over ??= reason;
-    this.#visit?.pipe.close();
-    this.#stopRehearsing();
-    this.#letExit?.();
-    this.#wake();
+    this.#endReason ??= reason;
+    this.#ipcClient?.channel.close();
+    this.#stopWarmUp();
+    this.#releaseKeepAlive?.();
+    this.#notifyWaiters();
   }
 
-  #away(): EraftError {
-    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, { cause: this.#locked });
+  #ownerUnavailableError(): EraftError {
+    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, { cause: this.#lockError });
   }
 
   /**
    * Waits until `condition` holds, and returns false after `timeoutMs`. Rejects with `#endReason` if the store closes
    * or fails.
    */
-  #until(holds: () => boolean, ms: number | undefined): Promise<boolean> {
-    return new Promise((done, reject) => {
+  #waitFor(condition: () => boolean, timeoutMs: number | undefined): Promise<boolean> {
+    return new Promise((resolveWait, reject) => {
       const settle = (): void => {
         timer?.cancel();
-        this.#waiters.delete(look);
-        if (this.#over === undefined) done(holds());
-        else reject(this.#over);
+        this.#waiters.delete(check);
+        if (this.#endReason === undefined) resolveWait(condition());
+        else reject(this.#endReason);
       };
-      const look = (): void => {
-        if (this.#over !== undefined || holds()) settle();
+      const check = (): void => {
+        if (this.#endReason !== undefined || condition()) settle();
       };
-      const timer = ms === undefined ? undefined : clock.after(ms, settle);
-      this.#waiters.add(look);
-      look();
+      const timer = timeoutMs === undefined ? undefined : clock.after(timeoutMs, settle);
+      this.#waiters.add(check);
+      check();
     });
   }
 
-  #wake(): void {
-    for (const look of this.#waiters) look();
+  #notifyWaiters(): void {
+    for (const check of this.#waiters) check();
   }
 }
 
-function errorOf({ code, message }: Refusal): EraftError {
+function deserializeError({ code, message }: SerializedError): EraftError {
   return new EraftError(isErrorCode(code) ? code : 'ERAFT_FAILED', message, { outcome: 'unknown' });
 }

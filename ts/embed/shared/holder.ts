@@ -10,8 +10,8 @@ import type { KvNode } from '../../kv/replica.js';
 import type { Requester } from '../../kv/requester.js';
 import { encodeError } from '../../proto/control-frames.js';
 import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
-import { type News, type Note, Pipe, type Refusal } from './pipe.js';
-import { listenIn } from './socket-file.js';
+import { type OwnerStatus, type IpcMessage, IpcChannel, type SerializedError } from './pipe.js';
+import { listenOnSocketFile } from './socket-file.js';
 
 /**
  * Limits on a client's unread responses. Above the first its requests are paused, and above the second it is
@@ -19,39 +19,39 @@ import { listenIn } from './socket-file.js';
  */
 const PAUSE_BYTES = 4 * MiB;
 const UNREAD_BYTES_MAX = 64 * MiB;
-const VISITORS_MAX = 4_096;
+const CONNECTIONS_MAX = 4_096;
 
-export class Holder {
+export class DirectoryOwner {
   readonly node: KvNode;
-  readonly #onNote: (note: Note) => void;
-  readonly #visitors = new Set<Visitor>();
-  #note: Note;
+  readonly #onMessage: (controlMessage: IpcMessage) => void;
+  readonly #connections = new Set<IpcConnection>();
+  #lastMessage: IpcMessage;
   #term: number;
   #stopListening: (() => Promise<void>) | undefined;
 
   /** @param onMessage - Receives the same status messages as the IPC clients, for the Store in this process. */
-  constructor(node: KvNode, onNote: (note: Note) => void) {
+  constructor(node: KvNode, onMessage: (controlMessage: IpcMessage) => void) {
     this.node = node;
-    this.#onNote = onNote;
+    this.#onMessage = onMessage;
     this.#term = node.service.status().term ?? 0;
-    this.#note = this.#news();
-    const look = (): void => this.#tell(this.#news());
+    this.#lastMessage = this.#statusMessage();
+    const broadcastStatus = (): void => this.#broadcast(this.#statusMessage());
     node.events.on('state', (_role, term) => {
       this.#term = term;
-      look();
+      broadcastStatus();
     });
     node.events.on('failed', (error) => {
-      look();
-      this.#tell({ what: 'end', error: refusalOf(error) });
+      broadcastStatus();
+      this.#broadcast({ kind: 'end', error: serializeError(error) });
     });
-    node.service.onLeaderReachability(look);
-    node.service.whenFormed(look);
+    node.service.onLeaderReachability(broadcastStatus);
+    node.service.whenFormed(broadcastStatus);
   }
 
   /** Starts accepting IPC clients. @throws EraftError ERAFT_IO */
   async listen(dir: string): Promise<void> {
-    this.#stopListening = await listenIn(dir, (socket) => this.#welcome(socket));
-    this.#onNote(this.#note);
+    this.#stopListening = await listenOnSocketFile(dir, (socket) => this.#accept(socket));
+    this.#onMessage(this.#lastMessage);
   }
 
   /**
@@ -61,51 +61,51 @@ export class Holder {
   async close(): Promise<void> {
     await this.node.transferLeadership();
     await this.#stopListening?.();
-    for (const visitor of this.#visitors) visitor.alive = false;
+    for (const connection of this.#connections) connection.alive = false;
     try {
       await this.node.close({ transferLeadership: false });
     } finally {
-      for (const visitor of this.#visitors) visitor.pipe.close();
+      for (const connection of this.#connections) connection.channel.close();
     }
   }
 
-  #welcome(socket: Socket): void {
-    const visitor = new Visitor(socket, this.node, () => this.#visitors.delete(visitor));
-    if (this.#visitors.add(visitor).size > VISITORS_MAX) visitor.pipe.close();
-    else visitor.tell(this.#note);
+  #accept(socket: Socket): void {
+    const connection = new IpcConnection(socket, this.node, () => this.#connections.delete(connection));
+    if (this.#connections.add(connection).size > CONNECTIONS_MAX) connection.channel.close();
+    else connection.sendControl(this.#lastMessage);
   }
 
-  #news(): Note {
+  #statusMessage(): IpcMessage {
     const { nodeId, clusterId, leader, role, canReachLeader } = this.node.service;
-    const news: News = { nodeId, clusterId, leader, role, term: this.#term, isReady: canReachLeader && clusterId !== '' };
-    return { what: 'news', news, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
+    const status: OwnerStatus = { nodeId, clusterId, leader, role, term: this.#term, isReady: canReachLeader && clusterId !== '' };
+    return { kind: 'news', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
   }
 
-  #tell(note: Note): void {
-    if (this.#note.what === 'end' || isDeepStrictEqual(note, this.#note)) return;
-    this.#note = note;
-    for (const visitor of this.#visitors) visitor.tell(note);
-    if (this.#stopListening !== undefined) this.#onNote(note);
+  #broadcast(controlMessage: IpcMessage): void {
+    if (this.#lastMessage.kind === 'end' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
+    this.#lastMessage = controlMessage;
+    for (const connection of this.#connections) connection.sendControl(controlMessage);
+    if (this.#stopListening !== undefined) this.#onMessage(controlMessage);
   }
 }
 
 /** The owner's side of the connection to one IPC client. */
-class Visitor implements Requester {
+class IpcConnection implements Requester {
   alive = true;
-  readonly pipe: Pipe;
+  readonly channel: IpcChannel;
   readonly #socket: Socket;
   readonly #node: KvNode;
   readonly #caller: Caller | undefined;
 
-  constructor(socket: Socket, node: KvNode, onGone: () => void) {
+  constructor(socket: Socket, node: KvNode, onClosed: () => void) {
     this.#socket = socket;
     this.#node = node;
-    this.pipe = new Pipe(socket, {
-      frame: (frame) => this.#take(frame),
-      note: (note) => this.#answer(note),
-      closed: () => {
+    this.channel = new IpcChannel(socket, {
+      onFrame: (frame) => this.#onFrame(frame),
+      onControlMessage: (controlMessage) => this.#onControlMessage(controlMessage),
+      onClose: () => {
         this.alive = false;
-        onGone();
+        onClosed();
       },
     });
     socket.on('drain', () => {
@@ -114,7 +114,7 @@ class Visitor implements Requester {
     });
     const caller = node.service.access.authenticate({ protocol: 'shared', socket: {} });
     if (EraftError.is(caller)) {
-      this.tell({ what: 'end', error: refusalOf(caller) });
+      this.sendControl({ kind: 'end', error: serializeError(caller) });
       socket.end();
     } else this.#caller = caller;
   }
@@ -124,36 +124,36 @@ class Visitor implements Requester {
   }
 
   reply(frame: Uint8Array): void {
-    if (this.alive) this.pipe.send(frame);
-    this.#holdBack();
+    if (this.alive) this.channel.send(frame);
+    this.#applyBackpressure();
   }
 
-  tell(note: Note): void {
-    if (this.alive) this.pipe.tell(note);
-    this.#holdBack();
+  sendControl(controlMessage: IpcMessage): void {
+    if (this.alive) this.channel.sendControl(controlMessage);
+    this.#applyBackpressure();
   }
 
-  #holdBack(): void {
-    if (this.#socket.writableLength > UNREAD_BYTES_MAX) this.pipe.close();
+  #applyBackpressure(): void {
+    if (this.#socket.writableLength > UNREAD_BYTES_MAX) this.channel.close();
     else if (this.sendCapacity === 'none') this.#socket.pause();
   }
 
-  #take(frame: Uint8Array): void {
+  #onFrame(frame: Uint8Array): void {
     if (!this.alive || this.#caller === undefined) return;
     const { group, request } = readFrameHeader(frame);
-    const refusal = this.#caller.authorize(framePermissions, frame);
-    if (refusal === undefined) this.#node.service.handle(frame, this);
-    else this.reply(encodeError(refusal, group, request));
+    const rejection = this.#caller.authorize(framePermissions, frame);
+    if (rejection === undefined) this.#node.service.handle(frame, this);
+    else this.reply(encodeError(rejection, group, request));
   }
 
-  #answer(note: Note): void {
-    if (note.what !== 'measure' || this.#caller === undefined) return;
-    const refusal = this.#caller.authorize(() => [OBSERVE], note);
-    if (refusal === undefined) this.tell({ what: 'metrics', metrics: this.#node.metrics() });
-    else this.tell({ what: 'refused', error: refusalOf(refusal) });
+  #onControlMessage(controlMessage: IpcMessage): void {
+    if (controlMessage.kind !== 'measure' || this.#caller === undefined) return;
+    const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
+    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
+    else this.sendControl({ kind: 'refused', error: serializeError(rejection) });
   }
 }
 
-function refusalOf({ code, message }: EraftError): Refusal {
+function serializeError({ code, message }: EraftError): SerializedError {
   return { code, message };
 }

@@ -10,57 +10,57 @@ import { LIMITS } from '../../base/limits.js';
 import { nextTick } from '../../base/timers.js';
 import type { MetricsSnapshot } from '../../kv/status/metrics.js';
 import { malformed } from '../../proto/table.js';
-import type { Facts } from '../home.js';
+import type { NodeState } from '../home.js';
 
-export interface News extends Facts {
+export interface OwnerStatus extends NodeState {
   readonly term: number;
   readonly isReady: boolean;
 }
 
-export type Note =
+export type IpcMessage =
   /**
    * Sent by the owner on connect and after each change. `versions` is the range of client protocol versions that it
    * supports.
    */
-  | { readonly what: 'news'; readonly news: News; readonly versions: readonly [min: number, max: number] }
+  | { readonly kind: 'news'; readonly status: OwnerStatus; readonly versions: readonly [min: number, max: number] }
   /** The owner's last message: the node has failed or rejected this client, and the client must not take over. */
-  | { readonly what: 'end'; readonly error: Refusal }
+  | { readonly kind: 'end'; readonly error: SerializedError }
   /** Sent to the owner, which responds with the metrics or with an error. */
-  | { readonly what: 'measure' }
-  | { readonly what: 'metrics'; readonly metrics: MetricsSnapshot }
-  | { readonly what: 'refused'; readonly error: Refusal };
+  | { readonly kind: 'measure' }
+  | { readonly kind: 'metrics'; readonly metrics: MetricsSnapshot }
+  | { readonly kind: 'refused'; readonly error: SerializedError };
 
-export interface Refusal {
+export interface SerializedError {
   readonly code: ErrorCode;
   readonly message: string;
 }
 
-export interface PipeEvents {
+export interface IpcChannelEvents {
   /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */
-  frame(frame: Uint8Array): void;
-  note(note: Note): void;
+  onFrame(onFrame: Uint8Array): void;
+  onControlMessage(onControlMessage: IpcMessage): void;
   /** Always the last event. */
-  closed(): void;
+  onClose(): void;
 }
 
 const LENGTH_BYTES = 4;
-const NOTE = 0;
+const CONTROL_MESSAGE_TAG = 0;
 
 /** One end of an IPC connection. It never keeps the process alive. */
-export class Pipe {
+export class IpcChannel {
   readonly #socket: Socket;
-  readonly #events: PipeEvents;
+  readonly #events: IpcChannelEvents;
   /** Received bytes that do not yet form a message. Parsing resumes once there are `#neededBytes` of them. */
   #chunks: Buffer[] = [];
-  #bytes = 0;
-  #needed = LENGTH_BYTES;
+  #bufferedBytes = 0;
+  #neededBytes = LENGTH_BYTES;
 
-  constructor(socket: Socket, events: PipeEvents) {
+  constructor(socket: Socket, events: IpcChannelEvents) {
     this.#socket = socket.unref();
     this.#events = events;
     socket.on('error', () => undefined); // 'close' follows
     socket.on('end', () => socket.destroy());
-    socket.on('close', () => events.closed());
+    socket.on('close', () => events.onClose());
     socket.on('data', (chunk) => {
       try {
         this.#receive(chunk);
@@ -84,8 +84,8 @@ export class Pipe {
     socket.write(bytes);
   }
 
-  tell(note: Note): void {
-    this.send(Buffer.from(String.fromCharCode(NOTE) + JSON.stringify(note)));
+  sendControl(message: IpcMessage): void {
+    this.send(Buffer.from(String.fromCharCode(CONTROL_MESSAGE_TAG) + JSON.stringify(message)));
   }
 
   close(): void {
@@ -94,20 +94,20 @@ export class Pipe {
 
   #receive(chunk: Buffer): void {
     this.#chunks.push(chunk);
-    this.#bytes += chunk.length;
-    if (this.#bytes < this.#needed) return;
-    let rest = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
+    this.#bufferedBytes += chunk.length;
+    if (this.#bufferedBytes < this.#neededBytes) return;
+    let remaining = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
     while (!this.#socket.destroyed) {
-      const length = rest.length < LENGTH_BYTES ? 0 : rest.readUInt32LE();
+      const length = remaining.length < LENGTH_BYTES ? 0 : remaining.readUInt32LE();
       if (length > LIMITS.clientFrameBytesMax) throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
-      this.#needed = LENGTH_BYTES + length;
-      if (rest.length < this.#needed) break;
-      const message = rest.subarray(LENGTH_BYTES, this.#needed);
-      rest = rest.subarray(this.#needed);
-      if (message[0] === NOTE) this.#events.note({ ...JSON.parse(message.toString('utf8', 1)) });
-      else this.#events.frame(message);
+      this.#neededBytes = LENGTH_BYTES + length;
+      if (remaining.length < this.#neededBytes) break;
+      const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
+      remaining = remaining.subarray(this.#neededBytes);
+      if (message[0] === CONTROL_MESSAGE_TAG) this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
+      else this.#events.onFrame(message);
     }
-    this.#chunks = rest.length === 0 ? [] : [rest];
-    this.#bytes = rest.length;
+    this.#chunks = remaining.length === 0 ? [] : [remaining];
+    this.#bufferedBytes = remaining.length;
   }
 }

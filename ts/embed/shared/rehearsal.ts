@@ -8,19 +8,19 @@ import { KeyValueClient } from '../../client/linked-key-value.js';
 import { LocalTransport } from '../../client/local-link.js';
 import { KvNode } from '../../kv/replica.js';
 import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
-import { FOLDER } from './socket-file.js';
+import { SOCKET_DIR } from './socket-file.js';
 
 /** Short-lived programs exit before the first warm-up. */
-const FIRST_MS = 500;
-const EVERY_MS = 60_000;
+const INITIAL_DELAY_MS = 500;
+const INTERVAL_MS = 60_000;
 
 /** Runs a warm-up periodically while `isStandby` returns true. Returns a function that stops it. */
-export function keepRehearsing(dir: string, clock: Clock, isStandingBy: () => boolean): () => void {
+export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean): () => void {
   const run = (): void => {
-    if (isStandingBy()) rehearse(dir).catch(() => undefined); // best effort: a takeover works without it
-    timer = clock.after(EVERY_MS, run);
+    if (isStandby()) warmUp(dir).catch(() => undefined); // best effort: a takeover works without it
+    timer = clock.after(INTERVAL_MS, run);
   };
-  let timer = clock.after(FIRST_MS, run);
+  let timer = clock.after(INITIAL_DELAY_MS, run);
   return () => timer.cancel();
 }
 
@@ -28,19 +28,19 @@ export function keepRehearsing(dir: string, clock: Clock, isStandingBy: () => bo
  * Runs one warm-up. It writes no files, but RocksDB still creates an empty directory, which is placed next to the
  * socket.
  */
-export async function rehearse(dir: string): Promise<void> {
-  const memory = randomUUID();
+export async function warmUp(dir: string): Promise<void> {
+  const memoryStorageId = randomUUID();
   try {
     await using node = await KvNode.open({
-      dir: join(dir, FOLDER, 'rehearsal'),
+      dir: join(dir, SOCKET_DIR, 'rehearsal'),
       storage: { cacheBytes: MiB, memtableBytes: MiB },
-      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memory }) },
+      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memoryStorageId }) },
     });
     await using kv = new KeyValueClient({ transport: new LocalTransport(node.service) });
     await kv.put('key', '');
     await kv.get('key');
     node.service.status();
   } finally {
-    deleteMemoryDisk(memory);
+    deleteMemoryDisk(memoryStorageId);
   }
 }

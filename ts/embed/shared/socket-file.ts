@@ -13,14 +13,14 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 
-export const FOLDER = 'shared';
-const SOCKET = 'socket';
+export const SOCKET_DIR = 'shared';
+const SOCKET_FILE = 'socket';
 /**
  * The maximum length of a socket path on macOS; Linux allows four more bytes. Node.js silently truncates longer paths.
  */
 const PATH_BYTES_MAX = 103;
 /** Connection errors which mean that no owner is currently accepting connections. */
-const NOBODY: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED', 'ECONNRESET', 'EAGAIN']);
+const NO_LISTENER_CODES: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED', 'ECONNRESET', 'EAGAIN']);
 
 /**
  * Listens on the socket of `dir`. The caller must hold the directory's lock. The listener does not keep the process
@@ -29,43 +29,43 @@ const NOBODY: ReadonlySet<unknown> = new Set(['ENOENT', 'ECONNREFUSED', 'ECONNRE
  * @returns A function that stops listening. Call it before releasing the lock.
  * @throws EraftError ERAFT_IO
  */
-export async function listenIn(dir: string, onSocket: (socket: Socket) => void): Promise<() => Promise<void>> {
-  const folder = join(dir, FOLDER);
+export async function listenOnSocketFile(dir: string, onSocket: (socket: Socket) => void): Promise<() => Promise<void>> {
+  const socketDir = join(dir, SOCKET_DIR);
   // If an existing file cannot be deleted, the next `listen` reports that.
-  const remove = () => unlink(join(folder, SOCKET)).catch(() => undefined);
+  const removeSocket = () => unlink(join(socketDir, SOCKET_FILE)).catch(() => undefined);
   const server = createServer(onSocket).unref();
   server.on('error', () => undefined); // a client that was not accepted retries
   try {
-    await mkdir(folder, { recursive: true, mode: 0o700 });
-    await Promise.all([chmod(folder, 0o700), remove()]);
+    await mkdir(socketDir, { recursive: true, mode: 0o700 });
+    await Promise.all([chmod(socketDir, 0o700), removeSocket()]);
     // Without `exclusive`, the primary process of node:cluster would listen on behalf of its worker.
-    await byShortPath(folder, (path) => once(server.listen({ path, exclusive: true }), 'listening'));
+    await withShortPath(socketDir, (path) => once(server.listen({ path, exclusive: true }), 'listening'));
   } catch (cause) {
     server.close();
-    throw unusable(folder, cause);
+    throw socketError(socketDir, cause);
   }
   return async () => {
     server.close();
-    await remove();
+    await removeSocket();
   };
 }
 
 /** Connects and returns the result of `onSocket`, or undefined if no owner is listening. @throws EraftError ERAFT_IO */
-export async function connectIn<T>(dir: string, onSocket: (socket: Socket) => T): Promise<T | undefined> {
-  const folder = join(dir, FOLDER);
+export async function connectToSocketFile<T>(dir: string, onSocket: (socket: Socket) => T): Promise<T | undefined> {
+  const socketDir = join(dir, SOCKET_DIR);
   try {
-    return await byShortPath(folder, async (path) => {
+    return await withShortPath(socketDir, async (path) => {
       const socket = connect({ path });
       try {
         await once(socket, 'connect');
       } catch (error) {
-        if (NOBODY.has((error as NodeJS.ErrnoException).code)) return undefined;
+        if (NO_LISTENER_CODES.has((error as NodeJS.ErrnoException).code)) return undefined;
         throw error;
       }
       return onSocket(socket);
     });
   } catch (cause) {
-    throw unusable(folder, cause);
+    throw socketError(socketDir, cause);
   }
 }
 
@@ -73,21 +73,21 @@ export async function connectIn<T>(dir: string, onSocket: (socket: Socket) => T)
  * Calls `use` with the socket's path. If that is too long, passes a shorter one that goes through a temporary symbolic
  * link.
  */
-async function byShortPath<T>(folder: string, use: (path: string) => Promise<T>): Promise<T> {
-  const fits = (place: string): boolean => Buffer.byteLength(join(place, SOCKET)) <= PATH_BYTES_MAX;
-  if (fits(folder)) return await use(join(folder, SOCKET));
-  const aside = await mkdtemp(join(fits(join(tmpdir(), 'eraft-XXXXXX', FOLDER)) ? tmpdir() : '/tmp', 'eraft-'));
+async function withShortPath<T>(socketDir: string, use: (path: string) => Promise<T>): Promise<T> {
+  const fits = (directory: string): boolean => Buffer.byteLength(join(directory, SOCKET_FILE)) <= PATH_BYTES_MAX;
+  if (fits(socketDir)) return await use(join(socketDir, SOCKET_FILE));
+  const tempDir = await mkdtemp(join(fits(join(tmpdir(), 'eraft-XXXXXX', SOCKET_DIR)) ? tmpdir() : '/tmp', 'eraft-'));
   try {
-    await symlink(folder, join(aside, FOLDER));
-    return await use(join(aside, FOLDER, SOCKET));
+    await symlink(socketDir, join(tempDir, SOCKET_DIR));
+    return await use(join(tempDir, SOCKET_DIR, SOCKET_FILE));
   } finally {
-    await rm(aside, { recursive: true, force: true }).catch(() => undefined);
+    await rm(tempDir, { recursive: true, force: true }).catch(() => undefined);
   }
 }
 
-function unusable(folder: string, cause: unknown): EraftError {
+function socketError(socketDir: string, cause: unknown): EraftError {
   const advice = 'Run all processes as the same user, and keep the data directory on a local file system';
-  return new EraftError('ERAFT_IO', `cannot use the socket in ${folder}: ${(cause as Error).message}. ${advice}`, {
+  return new EraftError('ERAFT_IO', `cannot use the socket in ${socketDir}: ${(cause as Error).message}. ${advice}`, {
     cause,
   });
 }

@@ -1,34 +1,34 @@
 import type { Socket } from 'node:net';
 import type { FrameService } from '../../client/local-link.js';
-import { type Note, Pipe } from './pipe.js';
+import { type IpcMessage, IpcChannel } from './pipe.js';
 
-type Asker = Parameters<FrameService['handle']>[1];
+type FrameRequester = Parameters<FrameService['handle']>[1];
 
 /** A connection to the owner of a shared directory. The Store's transport uses it in place of a local node. */
-export class Visit implements FrameService {
-  readonly pipe: Pipe;
+export class IpcClient implements FrameService {
+  readonly channel: IpcChannel;
   /** Resolves when the connection closes, with true if the owner had sent a control message. */
-  readonly over: Promise<boolean>;
-  #asker: Asker | undefined;
+  readonly closed: Promise<boolean>;
+  #requester: FrameRequester | undefined;
 
-  constructor(socket: Socket, onNote: (note: Note, from: Visit) => void) {
-    let wasHeard = false;
-    let end = (_wasHeard: boolean): void => undefined;
-    this.over = new Promise((resolve) => {
-      end = resolve;
+  constructor(socket: Socket, onMessage: (message: IpcMessage, source: IpcClient) => void) {
+    let ownerResponded = false;
+    let resolveClosed = (_ownerResponded: boolean): void => undefined;
+    this.closed = new Promise((resolve) => {
+      resolveClosed = resolve;
     });
-    this.pipe = new Pipe(socket, {
-      frame: (frame) => this.#asker?.reply(frame),
-      note: (note) => {
-        wasHeard = true;
-        onNote(note, this);
+    this.channel = new IpcChannel(socket, {
+      onFrame: (frame) => this.#requester?.reply(frame),
+      onControlMessage: (message) => {
+        ownerResponded = true;
+        onMessage(message, this);
       },
-      closed: () => end(wasHeard),
+      onClose: () => resolveClosed(ownerResponded),
     });
   }
 
-  handle(frame: Uint8Array, from: Asker): void {
-    this.#asker = from;
-    this.pipe.send(frame);
+  handle(frame: Uint8Array, requester: FrameRequester): void {
+    this.#requester = requester;
+    this.channel.send(frame);
   }
 }
