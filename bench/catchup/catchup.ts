@@ -9,7 +9,7 @@ import { EraftCluster } from '../lib/eraft-cluster.js';
 import { BenchError } from '../lib/errors.js';
 import { SteadyLoad } from '../soak/steady-load.js';
 
-export const WAYS = ['log', 'snapshot', 'replacement'] as const;
+export const CATCH_UP_METHODS = ['log', 'snapshot', 'replacement'] as const;
 /**
  * How the lagging node receives the data that it lacks.
  *
@@ -17,7 +17,7 @@ export const WAYS = ['log', 'snapshot', 'replacement'] as const;
  * - `snapshot`: the leader has compacted the log, and sends a snapshot.
  * - `replacement`: the node has lost its disk, and a new node replaces it.
  */
-export type Way = (typeof WAYS)[number];
+export type CatchUpMethod = (typeof CATCH_UP_METHODS)[number];
 
 export interface CatchUpPlan {
   /** The amount of data that the lagging node lacks. */
@@ -28,8 +28,8 @@ export interface CatchUpPlan {
   readonly seconds: number;
 }
 
-export interface CatchUpFigures {
-  readonly way: Way;
+export interface CatchUpResult {
+  readonly method: CatchUpMethod;
   readonly megabytes: number;
   /**
    * Time from the start of the process until the node has applied all entries that were committed when it began to
@@ -55,8 +55,8 @@ const MIB = 1024 * 1024;
 const VALUE_BYTES = 4_096;
 const CONNECTIONS = 8;
 /** A shorter window would contain too few operations for a p99. */
-const DURING_MS_MIN = 1_000;
-const REPLACE_MS = 600_000;
+const SAMPLE_WINDOW_MS_MIN = 1_000;
+const REPLACE_TIMEOUT_MS = 600_000;
 /** The pause after the bulk writes, while RocksDB compaction and the kernel's writeback finish. */
 const SETTLE_SECONDS = 15;
 
@@ -64,36 +64,36 @@ const SETTLE_SECONDS = 15;
  * For `log`, retains the whole log. Otherwise limits it to an eighth of the missed data, but at least to the minimum of
  * 256 MiB.
  */
-function flagsOf(way: Way, { megabytes }: CatchUpPlan): string[] {
-  return ['--max-log-bytes', way === 'log' ? '-1' : String(Math.max(256, megabytes / 8) * MIB)];
+function serveFlags(method: CatchUpMethod, { megabytes }: CatchUpPlan): string[] {
+  return ['--max-log-bytes', method === 'log' ? '-1' : String(Math.max(256, megabytes / 8) * MIB)];
 }
 
-export async function catchUp(way: Way, plan: CatchUpPlan, { place, note }: BenchContext): Promise<CatchUpFigures> {
-  const cluster = await EraftCluster.start(place, { replicas: 3, name: way, flags: flagsOf(way, plan) });
+export async function measureCatchUp(method: CatchUpMethod, plan: CatchUpPlan, { workspace, logProgress }: BenchContext): Promise<CatchUpResult> {
+  const cluster = await EraftCluster.start(workspace, { nodes: 3, name: method, flags: serveFlags(method, plan) });
   const connect = (): Promise<Client> => Client.connect(cluster.endpoints, { timeoutMs: 30_000 });
   const clients = await Promise.all(Array.from({ length: CONNECTIONS }, connect));
   try {
-    const absent = (await cluster.leaderId()) === 3 ? 2 : 3;
-    const isNew = way === 'replacement';
-    if (!isNew) await cluster.killReplica(absent);
-    note(`${way}: writing ${plan.megabytes} MB that node ${absent} ${isNew ? 'will lose' : 'will miss'}`);
+    const laggingNode = (await cluster.leaderId()) === 3 ? 2 : 3;
+    const isReplacement = method === 'replacement';
+    if (!isReplacement) await cluster.killNode(laggingNode);
+    logProgress(`${method}: writing ${plan.megabytes} MB that node ${laggingNode} ${isReplacement ? 'will lose' : 'will miss'}`);
     await prefillKeys(fillPlan(plan, cluster.endpoints), clients, () => undefined);
-    if (isNew) await cluster.killReplica(absent);
-    const restarted = way === 'log' ? await restart(cluster, absent, note) : {};
-    return { ...(await measure(way, plan, cluster, clients, absent)), ...restarted };
+    if (isReplacement) await cluster.killNode(laggingNode);
+    const restartResult = method === 'log' ? await measureRestart(cluster, laggingNode, logProgress) : {};
+    return { ...(await measureUnderLoad(method, plan, cluster, clients, laggingNode)), ...restartResult };
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
     await cluster.stop();
   }
 }
 
-async function measure(
-  way: Way,
+async function measureUnderLoad(
+  method: CatchUpMethod,
   plan: CatchUpPlan,
   cluster: EraftCluster,
   clients: readonly Client[],
-  absent: number,
-): Promise<CatchUpFigures> {
+  laggingNode: number,
+): Promise<CatchUpResult> {
   const recorder = new Recorder();
   const load = new SteadyLoad(loadPlan(plan, cluster.endpoints), clients, recorder);
   try {
@@ -101,25 +101,25 @@ async function measure(
     recorder.takeRecent();
     await delay(plan.seconds * 1_000);
     const before = recorder.takeRecent();
-    const termBefore = await termOf(cluster);
+    const termBefore = await highestTerm(cluster);
     const started = performance.now();
-    if (way === 'replacement') await cluster.joinInPlaceOf(absent);
-    else await cluster.startReplica(absent);
-    const serves = performance.now();
+    if (method === 'replacement') await cluster.startReplacement(laggingNode);
+    else await cluster.startNode(laggingNode);
+    const servingSince = performance.now();
     recorder.takeRecent(); // Discard the samples from process startup, whose CPU cost is unrelated to the catch-up.
-    if (way === 'replacement') await replace(clients[0], absent);
-    else await cluster.caughtUp(absent);
+    if (method === 'replacement') await replaceNode(clients[0], laggingNode);
+    else await cluster.waitForCatchUp(laggingNode);
     const seconds = (performance.now() - started) / 1_000;
-    await delay(Math.max(0, serves + DURING_MS_MIN - performance.now()));
+    await delay(Math.max(0, servingSince + SAMPLE_WINDOW_MS_MIN - performance.now()));
     const during = recorder.takeRecent();
     return {
-      way,
+      method,
       megabytes: plan.megabytes,
       seconds,
       megabytesPerSecond: plan.megabytes / seconds,
       p99BeforeMs: before.p99Us / 1_000,
       p99DuringMs: during.p99Us / 1_000,
-      elections: (await termOf(cluster)) - termBefore,
+      elections: (await highestTerm(cluster)) - termBefore,
       errors: recorder.errors,
     };
   } finally {
@@ -128,32 +128,32 @@ async function measure(
 }
 
 /** Replaces `laggingNode` with the newest node. Resolves when the new node is a voter, and therefore has all data. */
-async function replace(client: Client | undefined, absent: number): Promise<void> {
+async function replaceNode(client: Client | undefined, laggingNode: number): Promise<void> {
   const nodes = (await client?.cluster.nodes()) ?? [];
-  const newcomer = Math.max(...nodes.map(({ id }) => id));
-  await client?.cluster.replace(absent, newcomer, { timeoutMs: REPLACE_MS });
+  const newNode = Math.max(...nodes.map(({ id }) => id));
+  await client?.cluster.replace(laggingNode, newNode, { timeoutMs: REPLACE_TIMEOUT_MS });
 }
 
 /** Kills and restarts the up-to-date follower. Its log is long because it is retained for the lagging node. */
-async function restart(
+async function measureRestart(
   cluster: EraftCluster,
-  absent: number,
-  note: (text: string) => void,
-): Promise<Pick<CatchUpFigures, 'restartSeconds' | 'restartLogBytes'>> {
+  laggingNode: number,
+  logProgress: (text: string) => void,
+): Promise<Pick<CatchUpResult, 'restartSeconds' | 'restartLogBytes'>> {
   const leader = await cluster.leaderId();
-  const follower = [1, 2, 3].find((id) => id !== absent && id !== leader) ?? 0;
-  const logBytes = (await cluster.facts()).find(({ id }) => id === follower)?.logBytes ?? Number.NaN;
-  note(`log: restarting node ${follower} with ${Math.round(logBytes / MIB)} MiB of log`);
-  await cluster.killReplica(follower);
+  const follower = [1, 2, 3].find((id) => id !== laggingNode && id !== leader) ?? 0;
+  const logBytes = (await cluster.nodeSummaries()).find(({ id }) => id === follower)?.logBytes ?? Number.NaN;
+  logProgress(`log: restarting node ${follower} with ${Math.round(logBytes / MIB)} MiB of log`);
+  await cluster.killNode(follower);
   const started = performance.now();
-  await cluster.startReplica(follower);
+  await cluster.startNode(follower);
   return { restartSeconds: (performance.now() - started) / 1_000, restartLogBytes: logBytes };
 }
 
-async function termOf(cluster: EraftCluster): Promise<number> {
-  const facts = await cluster.facts();
-  if (facts.length === 0) throw new BenchError('cannot fetch the cluster status');
-  return Math.max(...facts.map(({ term }) => term ?? 0));
+async function highestTerm(cluster: EraftCluster): Promise<number> {
+  const summaries = await cluster.nodeSummaries();
+  if (summaries.length === 0) throw new BenchError('cannot fetch the cluster status');
+  return Math.max(...summaries.map(({ term }) => term ?? 0));
 }
 
 function fillPlan(plan: CatchUpPlan, endpoints: readonly string[]): BenchPlan {

@@ -2,9 +2,9 @@
 import { join } from 'node:path';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
-import { type EraftLoad, type LoadFigures, loadEraft } from '../lib/eraft-load.js';
+import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
-import { type Measured, measureInTurns, type System } from '../lib/rounds.js';
+import { type RoundResults, measureInterleaved, type Measurable } from '../lib/rounds.js';
 import { diskBytesOf } from '../soak/watch.js';
 
 export interface CompactionPlan {
@@ -17,14 +17,14 @@ export interface CompactionPlan {
  * With `never`, the log grows and no snapshots are taken. With `always`, the log is compacted continuously and a
  * snapshot is taken every few seconds.
  */
-export type Compaction = 'never' | 'always';
+export type CompactionMode = 'never' | 'always';
 
-export interface CompactionFigures {
-  readonly never: Measured<LoadFigures>;
-  readonly always: Measured<LoadFigures>;
+export interface CompactionResult {
+  readonly never: RoundResults<LoadMetrics>;
+  readonly always: RoundResults<LoadMetrics>;
   readonly maxLogBytes: number;
   /** The peak size of the compacting leader's data directory, excluding the store. */
-  readonly besideStoreBytes: number;
+  readonly peakNonStoreBytes: number;
   /** The number of snapshots that the leader took. */
   readonly snapshots: number;
 }
@@ -32,11 +32,11 @@ export interface CompactionFigures {
 const MIB = 1024 * 1024;
 const MAX_LOG_BYTES = 256 * MIB; // Four WAL segments, the minimum allowed.
 const SNAPSHOT_EVERY_MS = 4_000;
-const LOOK_EVERY_MS = 250;
-const FLAGS: { readonly [C in Compaction]: string } = { never: '-1', always: String(MAX_LOG_BYTES) };
+const SAMPLE_EVERY_MS = 250;
+const MAX_LOG_BYTES_BY_MODE: { readonly [C in CompactionMode]: string } = { never: '-1', always: String(MAX_LOG_BYTES) };
 
 /** 1,000 concurrent callers that overwrite 100,000 keys. */
-const LOAD: Omit<EraftLoad, 'seconds'> = {
+const LOAD: Omit<EraftLoadOptions, 'seconds'> = {
   workload: 'put',
   connections: 100,
   inFlight: 10,
@@ -50,66 +50,66 @@ const LOAD: Omit<EraftLoad, 'seconds'> = {
  * Alternates the load between two clusters, with and without compaction; the other cluster is idle. One node of each is
  * down, so the log is retained for it and only `maxLogBytes` triggers compaction.
  */
-export async function compaction(plan: CompactionPlan, { place, note }: BenchContext): Promise<CompactionFigures> {
+export async function measureCompaction(plan: CompactionPlan, { workspace, logProgress }: BenchContext): Promise<CompactionResult> {
   const load = { ...LOAD, seconds: plan.seconds };
   const clusters: EraftCluster[] = [];
-  const start = async (name: Compaction): Promise<EraftCluster> => {
-    const cluster = await EraftCluster.start(place, { replicas: 3, name, flags: ['--max-log-bytes', FLAGS[name]] });
+  const start = async (name: CompactionMode): Promise<EraftCluster> => {
+    const cluster = await EraftCluster.start(workspace, { nodes: 3, name, flags: ['--max-log-bytes', MAX_LOG_BYTES_BY_MODE[name]] });
     clusters.push(cluster);
-    await cluster.killReplica((await cluster.leaderId()) === 3 ? 2 : 3);
+    await cluster.killNode((await cluster.leaderId()) === 3 ? 2 : 3);
     return cluster;
   };
   try {
     const never = await start('never');
     const always = await start('always');
-    const watch = new FolderWatch(join(place.folder, 'always', `node-${await always.leaderId()}`));
-    const systems: System<LoadFigures>[] = [
-      { name: 'never', measure: () => loadEraft(place, never, load) },
-      { name: 'always', measure: () => watch.during(always, () => loadEraft(place, always, load)) },
+    const monitor = new LeaderMonitor(join(workspace.dir, 'always', `node-${await always.leaderId()}`));
+    const systems: Measurable<LoadMetrics>[] = [
+      { name: 'never', measure: () => runEraftLoad(workspace, never, load) },
+      { name: 'always', measure: () => monitor.runDuring(always, () => runEraftLoad(workspace, always, load)) },
     ];
-    const measured = await measureInTurns(systems, plan.rounds, (name, round, { opsPerSecond }) =>
-      note(`compaction ${name}, round ${round}: ${Math.round(opsPerSecond)} puts/s`),
+    const measured = await measureInterleaved(systems, plan.rounds, (name, round, { opsPerSecond }) =>
+      logProgress(`compaction ${name}, round ${round}: ${Math.round(opsPerSecond)} puts/s`),
     );
     if (measured.never === undefined || measured.always === undefined) throw new BenchError('no measurements were taken');
-    const { besideStoreBytes, snapshots } = watch;
-    return { never: measured.never, always: measured.always, maxLogBytes: MAX_LOG_BYTES, besideStoreBytes, snapshots };
+    const { peakNonStoreBytes, snapshots } = monitor;
+    return { never: measured.never, always: measured.always, maxLogBytes: MAX_LOG_BYTES, peakNonStoreBytes, snapshots };
   } finally {
     await Promise.all(clusters.map((cluster) => cluster.stop()));
   }
 }
 
 /** Triggers periodic snapshots on the leader during a measurement, and samples the size of its data directory. */
-class FolderWatch {
-  readonly #folder: string;
-  besideStoreBytes = 0;
+class LeaderMonitor {
+  readonly #dataDir: string;
+  peakNonStoreBytes = 0;
   snapshots = 0;
 
-  constructor(folder: string) {
-    this.#folder = folder;
+  constructor(dataDir: string) {
+    this.#dataDir = dataDir;
   }
 
-  async during<T>(cluster: EraftCluster, work: () => Promise<T>): Promise<T> {
-    const look = setInterval(() => this.#look(), LOOK_EVERY_MS);
-    const endpoint = await cluster.leader();
-    let last: Promise<void> = Promise.resolve();
-    const make = setInterval(() => {
-      last = this.#make(endpoint);
+  async runDuring<T>(cluster: EraftCluster, run: () => Promise<T>): Promise<T> {
+    const sampleTimer = setInterval(() => this.#sampleDiskUsage(), SAMPLE_EVERY_MS);
+    const endpoint = await cluster.leaderEndpoint();
+    let lastSnapshot: Promise<void> = Promise.resolve();
+    const snapshotTimer = setInterval(() => {
+      lastSnapshot = this.#takeSnapshot(endpoint);
     }, SNAPSHOT_EVERY_MS);
     try {
-      return await work();
+      return await run();
     } finally {
-      clearInterval(look);
-      clearInterval(make);
-      await last;
+      clearInterval(sampleTimer);
+      clearInterval(snapshotTimer);
+      await lastSnapshot;
     }
   }
 
-  #look(): void {
-    const beside = diskBytesOf(this.#folder) - diskBytesOf(join(this.#folder, 'store'));
-    this.besideStoreBytes = Math.max(this.besideStoreBytes, beside);
+  #sampleDiskUsage(): void {
+    const nonStoreBytes = diskBytesOf(this.#dataDir) - diskBytesOf(join(this.#dataDir, 'store'));
+    this.peakNonStoreBytes = Math.max(this.peakNonStoreBytes, nonStoreBytes);
   }
 
-  async #make(endpoint: string): Promise<void> {
+  async #takeSnapshot(endpoint: string): Promise<void> {
     const { ok } = await fetch(`http://${endpoint}/v1/snapshot`, { method: 'POST' });
     if (ok) this.snapshots += 1;
   }

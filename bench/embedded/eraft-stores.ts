@@ -6,17 +6,17 @@ import { fileURLToPath } from 'node:url';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
 import { BenchError } from '../lib/errors.js';
-import { Child } from '../lib/processes.js';
+import { ManagedProcess } from '../lib/processes.js';
 import type { MeasuredStore } from './store.js';
 
-const PEER = fileURLToPath(new URL('peer.js', import.meta.url));
-export const PEER_OPEN = 'open';
-const REPLICAS = 3;
-const PATIENCE_MS = 30_000;
+const PEER_SCRIPT = fileURLToPath(new URL('peer.js', import.meta.url));
+export const PEER_READY_LINE = 'open';
+const NODE_COUNT = 3;
+const READY_TIMEOUT_MS = 30_000;
 /** Long enough that the in-process node campaigns first and becomes the leader. It affects only elections. */
 const PEER_ELECTION_TIMEOUT_MS = 6_000;
 
-function measured(store: Store, pids: readonly number[], close: () => Promise<unknown>): MeasuredStore {
+function toMeasuredStore(store: Store, pids: readonly number[], close: () => Promise<unknown>): MeasuredStore {
   return {
     put: (key, value) => store.put(key, value),
     get: (key) => store.get(key),
@@ -27,37 +27,37 @@ function measured(store: Store, pids: readonly number[], close: () => Promise<un
 
 export async function openEraft(dir: string, storage: StoreOptions['storage'] = {}): Promise<MeasuredStore> {
   const store = await Store.open({ dir: join(dir, 'node-1'), storage });
-  await store.ready({ timeoutMs: PATIENCE_MS });
-  return measured(store, [], () => store.close());
+  await store.ready({ timeoutMs: READY_TIMEOUT_MS });
+  return toMeasuredStore(store, [], () => store.close());
 }
 
-export async function openEraftOfThree(dir: string): Promise<MeasuredStore> {
-  const ports = await choosePorts(0, REPLICAS);
+export async function openEraftCluster(dir: string): Promise<MeasuredStore> {
+  const ports = await choosePorts(0, NODE_COUNT);
   const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
   const optionsOf = (id: number): StoreOptions => ({ dir: join(dir, `node-${id}`), id, peers });
   mkdirSync(dir, { recursive: true });
   const children = [2, 3].map((id) => {
     const options: StoreOptions = { ...optionsOf(id), electionTimeoutMs: PEER_ELECTION_TIMEOUT_MS };
-    return new Child(process.execPath, [PEER, JSON.stringify(options)]);
+    return new ManagedProcess(process.execPath, [PEER_SCRIPT, JSON.stringify(options)]);
   });
-  const endPeers = (): Promise<unknown> => Promise.all(children.map((child) => child.stop()));
+  const stopPeers = (): Promise<unknown> => Promise.all(children.map((child) => child.stop()));
   try {
     const [store] = await Promise.all([
       Store.open(optionsOf(1)),
-      ...children.map((child) => child.ready(() => child.stdout.includes(PEER_OPEN))),
+      ...children.map((child) => child.waitUntil(() => child.stdout.includes(PEER_READY_LINE))),
     ]);
-    await untilLeading(store);
+    await waitUntilLeader(store);
     const pids = children.map((child) => child.pid);
-    return measured(store, pids, () => store.close().finally(endPeers));
+    return toMeasuredStore(store, pids, () => store.close().finally(stopPeers));
   } catch (error) {
-    await endPeers();
+    await stopPeers();
     throw error;
   }
 }
 
-async function untilLeading(store: Store): Promise<void> {
-  await store.ready({ timeoutMs: PATIENCE_MS });
-  const deadline = Date.now() + PATIENCE_MS;
+async function waitUntilLeader(store: Store): Promise<void> {
+  await store.ready({ timeoutMs: READY_TIMEOUT_MS });
+  const deadline = Date.now() + READY_TIMEOUT_MS;
   while (store.leader.id !== store.id) {
     if (Date.now() > deadline) throw new BenchError('timed out waiting for the in-process node to become the leader');
     await delay(20);

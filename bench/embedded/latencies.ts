@@ -1,21 +1,21 @@
 // A log-linear latency histogram. Recording takes a few nanoseconds, and costs the same for every store.
 
 /** Buckets per power of two, so a bucket's width is at most 1/128 of its value. */
-const STEPS = 128;
-const STEP_BITS = 7;
+const SUB_BUCKETS = 128;
+const SUB_BUCKET_BITS = 7;
 const NANOS_MAX = 2 ** 32 - 1;
 
 function bucketOf(nanos: number): number {
-  const shift = Math.max(0, 31 - STEP_BITS - Math.clz32(nanos));
-  return shift * STEPS + (nanos >>> shift);
+  const shift = Math.max(0, 31 - SUB_BUCKET_BITS - Math.clz32(nanos));
+  return shift * SUB_BUCKETS + (nanos >>> shift);
 }
 
-function nanosOf(bucket: number): number {
-  const shift = Math.max(0, Math.floor(bucket / STEPS) - 1);
-  return (bucket - shift * STEPS + (shift === 0 ? 0 : 0.5)) * 2 ** shift;
+function midpointNanos(bucket: number): number {
+  const shift = Math.max(0, Math.floor(bucket / SUB_BUCKETS) - 1);
+  return (bucket - shift * SUB_BUCKETS + (shift === 0 ? 0 : 0.5)) * 2 ** shift;
 }
 
-export class Latencies {
+export class LatencyHistogram {
   readonly #counts = new Uint32Array(bucketOf(NANOS_MAX) + 1);
   #total = 0;
 
@@ -40,12 +40,12 @@ export class Latencies {
    * @param quantile - From 0 to 1; 0.5 is the median.
    * @returns The latency in milliseconds, or NaN if the histogram is empty.
    */
-  percentileMs(share: number): number {
-    const wanted = Math.max(1, Math.ceil(this.#total * share));
-    let seen = 0;
+  percentileMs(quantile: number): number {
+    const rank = Math.max(1, Math.ceil(this.#total * quantile));
+    let cumulative = 0;
     for (const [bucket, count] of this.#counts.entries()) {
-      seen += count;
-      if (seen >= wanted) return nanosOf(bucket) / 1e6;
+      cumulative += count;
+      if (cumulative >= rank) return midpointNanos(bucket) / 1e6;
     }
     return Number.NaN;
   }

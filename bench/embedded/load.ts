@@ -1,33 +1,33 @@
 // A closed-loop load: each caller awaits one operation and then starts the next.
 import { seededRandom } from '../../ts/base/random.js';
 import { keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { Latencies } from './latencies.js';
+import { LatencyHistogram } from './latencies.js';
 import type { MeasuredStore } from './store.js';
 
 export const KEY_BYTES = 16;
-const FILLERS = 1_000;
+const FILL_CONCURRENCY = 1_000;
 const SEED = 1;
 
-export const WORKS = ['put', 'get', 'hot-get'] as const;
-export type Work = (typeof WORKS)[number];
+export const WORKLOADS = ['put', 'get', 'hot-get'] as const;
+export type Workload = (typeof WORKLOADS)[number];
 
 export class EmbeddedLoad {
-  readonly latencies = new Latencies();
+  readonly latencies = new LatencyHistogram();
   readonly #store: MeasuredStore;
-  readonly #work: Work;
+  readonly #workload: Workload;
   readonly #keys: readonly string[];
   readonly #value: Uint8Array;
   readonly #nextIndex: () => number;
 
   /** @param keys - The number of keys. The `hot-get` workload reads only the first one. */
-  constructor(store: MeasuredStore, work: Work, keys: number, valueBytes: number) {
+  constructor(store: MeasuredStore, workload: Workload, keys: number, valueBytes: number) {
     const random = seededRandom(SEED);
     this.#store = store;
-    this.#work = work;
+    this.#workload = workload;
     // Generate the keys and the value in advance, so that their cost is not measured.
     this.#keys = Array.from({ length: keys }, (_, i) => keyAt(i, KEY_BYTES));
     this.#value = Uint8Array.from({ length: valueBytes }, () => Math.floor(random() * 256));
-    this.#nextIndex = work === 'hot-get' ? () => 0 : keyIndexGenerator('uniform', keys, random);
+    this.#nextIndex = workload === 'hot-get' ? () => 0 : keyIndexGenerator('uniform', keys, random);
   }
 
   /** Writes every key once. */
@@ -38,7 +38,7 @@ export class EmbeddedLoad {
         await this.#store.put(key, this.#value);
       }
     };
-    await Promise.all(Array.from({ length: FILLERS }, filler));
+    await Promise.all(Array.from({ length: FILL_CONCURRENCY }, filler));
   }
 
   /**
@@ -48,29 +48,29 @@ export class EmbeddedLoad {
   async run(callers: number, seconds: number): Promise<void> {
     this.latencies.clear();
     const end = performance.now() + seconds * 1_000;
-    const caller = this.#work === 'put' ? () => this.#putUntil(end) : () => this.#getUntil(end);
+    const caller = this.#workload === 'put' ? () => this.#putUntil(end) : () => this.#getUntil(end);
     await Promise.all(Array.from({ length: callers }, caller));
   }
 
   async #putUntil(end: number): Promise<void> {
     const store = this.#store;
-    for (let began = performance.now(); began < end; ) {
+    for (let startedAt = performance.now(); startedAt < end; ) {
       await store.put(this.#nextKey(), this.#value);
       const now = performance.now();
-      this.latencies.record(now - began);
-      began = now;
+      this.latencies.record(now - startedAt);
+      startedAt = now;
     }
   }
 
   async #getUntil(end: number): Promise<void> {
     const store = this.#store;
     const { byteLength } = this.#value;
-    for (let began = performance.now(); began < end; ) {
+    for (let startedAt = performance.now(); startedAt < end; ) {
       const value = await store.get(this.#nextKey());
       const now = performance.now();
       if (value?.byteLength !== byteLength) throw new Error(`get returned ${value?.byteLength} bytes, expected ${byteLength}`);
-      this.latencies.record(now - began);
-      began = now;
+      this.latencies.record(now - startedAt);
+      startedAt = now;
     }
   }
 

@@ -11,23 +11,23 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  chosenOf,
+  selectNames,
   progressLine,
   runBench,
-  startedAs,
-  wholeNumber,
+  runIfMain,
+  integerParser,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
-import { measureInTurns } from '../lib/rounds.js';
-import { WORKS } from './load.js';
-import { IN_FLIGHT_DEFAULT, type Row, rowsOf, VALUES_DEFAULT, wholeNumbers } from './matrix.js';
+import { measureInterleaved } from '../lib/rounds.js';
+import { WORKLOADS } from './load.js';
+import { IN_FLIGHT_DEFAULT, type Scenario, buildScenarios, VALUE_SIZES_DEFAULT, integerListParser } from './matrix.js';
 import { installPackages, packageVersions } from './packages.js';
 import { SETTINGS, SYSTEMS, type SystemName } from './store.js';
-import { type EmbeddedRow, embeddedRow, renderRows } from './table.js';
-import type { EmbeddedFigures, Task } from './worker.js';
+import { type EmbeddedRow, buildEmbeddedRow, renderRows } from './table.js';
+import type { EmbeddedMetrics, Task } from './worker.js';
 
-const WORKER = fileURLToPath(new URL('worker.js', import.meta.url));
+const WORKER_SCRIPT = fileURLToPath(new URL('worker.js', import.meta.url));
 const WARMUP_SECONDS = 1;
 const KEYS_DEFAULT = 100_000;
 
@@ -39,28 +39,28 @@ interface EmbeddedOptions extends CommonOptions {
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'compare the in-process eraft Store with other embedded stores for Node.js, with all writes synced';
-  const command = benchCommand('embedded', about, WORKS, { rounds: 3, seconds: 3 })
-    .option('--values <bytes>', 'value sizes (comma-separated)', wholeNumbers(1024 * 1024), VALUES_DEFAULT)
-    .option('--in-flight <numbers>', 'numbers of concurrent callers (comma-separated)', wholeNumbers(100_000), IN_FLIGHT_DEFAULT)
-    .option('--systems <names>', `systems to measure (comma-separated): ${SYSTEMS.join(', ')}`, chosenSystems, SYSTEMS)
-    .option('--keys <number>', 'number of distinct keys, all written before the measurement', wholeNumber(1), KEYS_DEFAULT);
+  const description = 'compare the in-process eraft Store with other embedded stores for Node.js, with all writes synced';
+  const command = benchCommand('embedded', description, WORKLOADS, { rounds: 3, seconds: 3 })
+    .option('--values <bytes>', 'value sizes (comma-separated)', integerListParser(1024 * 1024), VALUE_SIZES_DEFAULT)
+    .option('--in-flight <numbers>', 'numbers of concurrent callers (comma-separated)', integerListParser(100_000), IN_FLIGHT_DEFAULT)
+    .option('--systems <names>', `systems to measure (comma-separated): ${SYSTEMS.join(', ')}`, parseSystems, SYSTEMS)
+    .option('--keys <number>', 'number of distinct keys, all written before the measurement', integerParser(1), KEYS_DEFAULT);
   return runBench<EmbeddedOptions>(command, argv, bench);
 }
 
 async function bench(options: EmbeddedOptions, context: BenchContext): Promise<number> {
-  const { place, note, report } = context;
-  const rows = rowsOf(chosenOf(WORKS, options.only), options.values, options.inFlight);
+  const { workspace, logProgress, report } = context;
+  const rows = buildScenarios(selectNames(WORKLOADS, options.only), options.values, options.inFlight);
   const { systems } = options;
-  const others = systems.some((name) => !name.startsWith('eraft'));
-  const packages = others ? await installPackages(place, note) : '';
-  const versions = { ...report.versions, ...(others ? packageVersions() : {}) };
+  const includesOtherStores = systems.some((name) => !name.startsWith('eraft'));
+  const packagesDir = includesOtherStores ? await installPackages(workspace, logProgress) : '';
+  const versions = { ...report.versions, ...(includesOtherStores ? packageVersions() : {}) };
   const measured: EmbeddedRow[] = [];
-  for (const row of rows) measured.push(await measureRow(row, systems, packages, options, context));
+  for (const scenario of rows) measured.push(await measureRow(scenario, systems, packagesDir, options, context));
   const settings = systems.map((name) => `  ${name}: ${SETTINGS[name]}\n`).join('');
-  const told = Object.entries(versions).map(([name, version]) => `${name} ${version}`);
+  const versionLabels = Object.entries(versions).map(([name, version]) => `${name} ${version}`);
   process.stdout.write(
-    `\n${told.join(', ')}\n${renderMachine(report.machine)}${settings}\n${renderRows(measured)}` +
+    `\n${versionLabels.join(', ')}\n${renderMachine(report.machine)}${settings}\n${renderRows(measured)}` +
       `\nmedians of ${options.rounds} rounds of ${options.seconds} s; ${options.keys} keys of 16 B, chosen at random (hot-get reads one key)\n`,
   );
   const { rounds, seconds, keys } = options;
@@ -69,38 +69,38 @@ async function bench(options: EmbeddedOptions, context: BenchContext): Promise<n
 }
 
 /** Parses the value of `--systems`. */
-function chosenSystems(given: string): readonly SystemName[] {
-  const names = given.split(',').map((name) => name.trim());
+function parseSystems(text: string): readonly SystemName[] {
+  const names = text.split(',').map((name) => name.trim());
   const unknown = names.filter((name) => !(SYSTEMS as readonly string[]).includes(name));
   if (unknown.length === 0) return SYSTEMS.filter((name) => names.includes(name));
   throw new InvalidArgumentError(`Expected a comma-separated list of: ${SYSTEMS.join(', ')}.`);
 }
 
 async function measureRow(
-  row: Row,
+  scenario: Scenario,
   systems: readonly SystemName[],
-  packages: string,
+  packagesDir: string,
   { rounds, seconds, keys }: EmbeddedOptions,
-  { place, note }: BenchContext,
+  { workspace, logProgress }: BenchContext,
 ): Promise<EmbeddedRow> {
-  const dir = join(place.folder, 'store');
-  const turns = systems.map((system) => ({
+  const dir = join(workspace.dir, 'store');
+  const measurables = systems.map((system) => ({
     name: system,
-    measure: async (): Promise<EmbeddedFigures> => {
-      const task: Task = { ...row, system, keys, seconds, warmupSeconds: WARMUP_SECONDS, dir, packages };
+    measure: async (): Promise<EmbeddedMetrics> => {
+      const task: Task = { ...scenario, system, keys, seconds, warmupSeconds: WARMUP_SECONDS, dir, packagesDir };
       try {
-        const { stdout } = await place.run(process.execPath, [WORKER, JSON.stringify(task)]);
-        return JSON.parse(stdout) as EmbeddedFigures;
+        const { stdout } = await workspace.run(process.execPath, [WORKER_SCRIPT, JSON.stringify(task)]);
+        return JSON.parse(stdout) as EmbeddedMetrics;
       } finally {
         rmSync(dir, { recursive: true, force: true, maxRetries: 5 });
       }
     },
   }));
-  const what = `${row.work}, ${row.valueBytes} B, ${row.inFlight} in flight`;
-  const measured = await measureInTurns(turns, rounds, (system, round, figures) =>
-    note(progressLine(what, system, round, rounds, figures.opsPerSecond)),
+  const label = `${scenario.workload}, ${scenario.valueBytes} B, ${scenario.inFlight} in flight`;
+  const measured = await measureInterleaved(measurables, rounds, (system, round, metrics) =>
+    logProgress(progressLine(label, system, round, rounds, metrics.opsPerSecond)),
   );
-  return embeddedRow(row, measured);
+  return buildEmbeddedRow(scenario, measured);
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

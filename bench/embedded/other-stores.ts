@@ -11,7 +11,7 @@
 // array batches instead of chained batches (less than half the throughput in LevelDB); a compressed log in RocksDB.
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { Gather } from './gather.js';
+import { Batcher } from './gather.js';
 import type { MeasuredStore } from './store.js';
 
 const MiB = 1024 * 1024;
@@ -51,14 +51,14 @@ interface Put {
 }
 
 /** @param packagesDir - The directory whose node_modules contains the store's package. */
-export type OpenOther = (packages: string, dir: string) => Promise<MeasuredStore>;
+export type StoreOpener = (packagesDir: string, dir: string) => Promise<MeasuredStore>;
 
-function load<M>(packages: string, name: string): M {
-  return createRequire(join(packages, 'package.json'))(name) as M;
+function requirePackage<M>(packagesDir: string, name: string): M {
+  return createRequire(join(packagesDir, 'package.json'))(name) as M;
 }
 
-export const openLmdb: OpenOther = async (packages, dir) => {
-  const { open } = load<{ open(options: object): Lmdb }>(packages, 'lmdb');
+export const openLmdb: StoreOpener = async (packagesDir, dir) => {
+  const { open } = requirePackage<{ open(options: object): Lmdb }>(packagesDir, 'lmdb');
   const db = open({ path: join(dir, 'data'), encoding: 'binary', compression: false, overlappingSync: false });
   return {
     put: (key, value) => db.put(key, value),
@@ -69,8 +69,8 @@ export const openLmdb: OpenOther = async (packages, dir) => {
   };
 };
 
-function syncedPuts(db: Level): Gather<Put, undefined> {
-  return new Gather<Put, undefined>(async (puts) => {
+function syncedPutBatcher(db: Level): Batcher<Put, undefined> {
+  return new Batcher<Put, undefined>(async (puts) => {
     const batch = db.batch();
     for (const { key, value } of puts) batch.put(key, value);
     await batch.write({ sync: true });
@@ -78,9 +78,9 @@ function syncedPuts(db: Level): Gather<Put, undefined> {
   });
 }
 
-export const openClassicLevel: OpenOther = async (packages, dir) => {
+export const openClassicLevel: StoreOpener = async (packagesDir, dir) => {
   type Constructor = new (location: string, options: object) => ClassicLevel;
-  const { ClassicLevel } = load<{ ClassicLevel: Constructor }>(packages, 'classic-level');
+  const { ClassicLevel } = requirePackage<{ ClassicLevel: Constructor }>(packagesDir, 'classic-level');
   const db = new ClassicLevel(join(dir, 'data'), {
     keyEncoding: 'utf8',
     valueEncoding: 'buffer',
@@ -89,18 +89,18 @@ export const openClassicLevel: OpenOther = async (packages, dir) => {
     writeBufferSize: MEMTABLE_BYTES,
   });
   await db.open();
-  const puts = syncedPuts(db);
+  const puts = syncedPutBatcher(db);
   return {
-    put: (key, value) => puts.ask({ key, value }),
+    put: (key, value) => puts.submit({ key, value }),
     get: (key) => db.getSync(key),
     close: () => db.close(),
     pids: [],
   };
 };
 
-export const openRocksdb: OpenOther = async (packages, dir) => {
+export const openRocksdb: StoreOpener = async (packagesDir, dir) => {
   type Constructor = new (location: string, options: object) => Level;
-  const { RocksLevel } = load<{ RocksLevel: Constructor }>(packages, '@nxtedition/rocksdb');
+  const { RocksLevel } = requirePackage<{ RocksLevel: Constructor }>(packagesDir, '@nxtedition/rocksdb');
   const db = new RocksLevel(join(dir, 'data'), {
     keyEncoding: 'utf8',
     valueEncoding: 'buffer',
@@ -113,11 +113,11 @@ export const openRocksdb: OpenOther = async (packages, dir) => {
     memtableMemoryBudget: 4 * MEMTABLE_BYTES,
   });
   await db.open();
-  const puts = syncedPuts(db);
-  const gets = new Gather((keys: readonly string[]) => db.getMany(keys));
+  const puts = syncedPutBatcher(db);
+  const gets = new Batcher((keys: readonly string[]) => db.getMany(keys));
   return {
-    put: (key, value) => puts.ask({ key, value }),
-    get: (key) => gets.ask(key),
+    put: (key, value) => puts.submit({ key, value }),
+    get: (key) => gets.submit(key),
     close: () => db.close(),
     pids: [],
   };

@@ -1,26 +1,26 @@
 // Builds the result rows of `bench:embedded`, and formats them as a table.
-import { figure, ratio, table, times } from '../lib/report.js';
-import type { Measured } from '../lib/rounds.js';
-import type { Row } from './matrix.js';
+import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import type { RoundResults } from '../lib/rounds.js';
+import type { Scenario } from './matrix.js';
 import { SYSTEMS, type SystemName } from './store.js';
-import type { EmbeddedFigures } from './worker.js';
+import type { EmbeddedMetrics } from './worker.js';
 
-export interface EmbeddedRow extends Row {
-  readonly systems: Partial<Readonly<Record<SystemName, EmbeddedFigures>>>;
+export interface EmbeddedRow extends Scenario {
+  readonly systems: Partial<Readonly<Record<SystemName, EmbeddedMetrics>>>;
   /** The throughput of single-node eraft divided by that of each other system. */
   readonly ratios: Partial<Readonly<Record<SystemName, number>>>;
   /** The fastest store other than eraft. It and `ratioToBest` are undefined if no other store was measured. */
   readonly best: SystemName | undefined;
   readonly ratioToBest: number | undefined;
   /** The individual measurements from which the medians are computed. */
-  readonly rounds: Readonly<Record<string, readonly EmbeddedFigures[]>>;
+  readonly rounds: Readonly<Record<string, readonly EmbeddedMetrics[]>>;
 }
 
-function isOther(name: SystemName): boolean {
+function isOtherStore(name: SystemName): boolean {
   return !name.startsWith('eraft');
 }
 
-export function embeddedRow(row: Row, measured: Readonly<Record<string, Measured<EmbeddedFigures>>>): EmbeddedRow {
+export function buildEmbeddedRow(scenario: Scenario, measured: Readonly<Record<string, RoundResults<EmbeddedMetrics>>>): EmbeddedRow {
   const names = SYSTEMS.filter((name) => measured[name] !== undefined);
   const perSecond = (name: SystemName): number => measured[name]?.median.opsPerSecond ?? Number.NaN;
   const ours = measured.eraft?.median.opsPerSecond;
@@ -28,9 +28,9 @@ export function embeddedRow(row: Row, measured: Readonly<Record<string, Measured
     .filter((name) => name !== 'eraft')
     .map((name) => [name, ratio(ours, perSecond(name))] as const)
     .filter(([, value]) => value !== undefined);
-  const [best] = names.filter(isOther).sort((a, b) => perSecond(b) - perSecond(a));
+  const [best] = names.filter(isOtherStore).sort((a, b) => perSecond(b) - perSecond(a));
   return {
-    ...row,
+    ...scenario,
     systems: Object.fromEntries(names.map((name) => [name, measured[name]?.median])),
     ratios: Object.fromEntries(ratios),
     best,
@@ -44,14 +44,14 @@ const HEADER = ['workload', 'value', 'in flight', 'system', 'ops/s', 'p50 µs', 
 export function renderRows(rows: readonly EmbeddedRow[]): string {
   const lines = rows.flatMap((row) =>
     SYSTEMS.flatMap((name) => {
-      const figures = row.systems[name];
-      if (figures === undefined) return [];
-      const { opsPerSecond, p50Micros, p99Micros, cpuMicrosPerOp, gcPercent } = figures;
-      const mark = name === row.best ? `${name} (best)` : name;
-      const measured = [opsPerSecond, p50Micros, p99Micros, cpuMicrosPerOp, gcPercent].map(figure);
-      const compared = name === 'eraft' ? '' : times(row.ratios[name]);
-      return [[row.work, `${row.valueBytes} B`, String(row.inFlight), mark, ...measured, compared]];
+      const metrics = row.systems[name];
+      if (metrics === undefined) return [];
+      const { opsPerSecond, p50Micros, p99Micros, cpuMicrosPerOp, gcPercent } = metrics;
+      const label = name === row.best ? `${name} (best)` : name;
+      const metricCells = [opsPerSecond, p50Micros, p99Micros, cpuMicrosPerOp, gcPercent].map(formatNumber);
+      const ratioCell = name === 'eraft' ? '' : formatRatio(row.ratios[name]);
+      return [[row.workload, `${row.valueBytes} B`, String(row.inFlight), label, ...metricCells, ratioCell]];
     }),
   );
-  return table(HEADER, lines);
+  return renderTable(HEADER, lines);
 }

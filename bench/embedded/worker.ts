@@ -2,15 +2,15 @@
 import { mkdirSync } from 'node:fs';
 import { PerformanceObserver } from 'node:perf_hooks';
 import { setTimeout as delay } from 'node:timers/promises';
-import { cpuMicrosOf, untilQuiet } from '../lib/processes.js';
-import { openEraft, openEraftOfThree } from './eraft-stores.js';
-import { EmbeddedLoad, type Work } from './load.js';
+import { cpuMicrosOf, waitUntilIdle } from '../lib/processes.js';
+import { openEraft, openEraftCluster } from './eraft-stores.js';
+import { EmbeddedLoad, type Workload } from './load.js';
 import { openClassicLevel, openLmdb, openRocksdb } from './other-stores.js';
 import type { MeasuredStore, SystemName } from './store.js';
 
 export interface Task {
   readonly system: SystemName;
-  readonly work: Work;
+  readonly workload: Workload;
   readonly valueBytes: number;
   readonly inFlight: number;
   readonly keys: number;
@@ -19,10 +19,10 @@ export interface Task {
   /** An empty directory for the store's data. */
   readonly dir: string;
   /** The directory in which the other stores' packages are installed. */
-  readonly packages: string;
+  readonly packagesDir: string;
 }
 
-export interface EmbeddedFigures {
+export interface EmbeddedMetrics {
   readonly opsPerSecond: number;
   readonly p50Micros: number;
   readonly p99Micros: number;
@@ -33,59 +33,59 @@ export interface EmbeddedFigures {
   readonly [name: string]: number;
 }
 
-function open({ system, packages, dir }: Task): Promise<MeasuredStore> {
+function openStore({ system, packagesDir, dir }: Task): Promise<MeasuredStore> {
   switch (system) {
     case 'eraft':
       return openEraft(dir);
     case 'eraft-polling':
       return openEraft(dir, { pollMicros: 1_000 });
     case 'eraft-3':
-      return openEraftOfThree(dir);
+      return openEraftCluster(dir);
     case 'lmdb':
-      return openLmdb(packages, dir);
+      return openLmdb(packagesDir, dir);
     case 'classic-level':
-      return openClassicLevel(packages, dir);
+      return openClassicLevel(packagesDir, dir);
     case 'rocksdb':
-      return openRocksdb(packages, dir);
+      return openRocksdb(packagesDir, dir);
   }
 }
 
-async function measure(store: MeasuredStore, load: EmbeddedLoad, task: Task): Promise<EmbeddedFigures> {
+async function measure(store: MeasuredStore, load: EmbeddedLoad, task: Task): Promise<EmbeddedMetrics> {
   let gcMs = 0;
   const observer = new PerformanceObserver((list) => {
     for (const { duration } of list.getEntries()) gcMs += duration;
   });
   observer.observe({ entryTypes: ['gc'] });
   const cpuBefore = process.cpuUsage();
-  const peersBefore = cpuMicrosOf(store.pids);
+  const peerCpuBefore = cpuMicrosOf(store.pids);
   const started = performance.now();
   await load.run(task.inFlight, task.seconds);
-  const ms = performance.now() - started;
+  const elapsedMs = performance.now() - started;
   const cpu = process.cpuUsage(cpuBefore);
-  const cpuMicros = cpu.user + cpu.system + cpuMicrosOf(store.pids) - peersBefore;
+  const cpuMicros = cpu.user + cpu.system + cpuMicrosOf(store.pids) - peerCpuBefore;
   await delay(0); // Let the observer receive the pending GC entries.
   observer.disconnect();
   const { latencies } = load;
   return {
-    opsPerSecond: (latencies.total * 1_000) / ms,
+    opsPerSecond: (latencies.total * 1_000) / elapsedMs,
     p50Micros: latencies.percentileMs(0.5) * 1_000,
     p99Micros: latencies.percentileMs(0.99) * 1_000,
     cpuMicrosPerOp: cpuMicros / latencies.total,
-    gcPercent: (gcMs * 100) / ms,
+    gcPercent: (gcMs * 100) / elapsedMs,
   };
 }
 
 async function main(task: Task): Promise<void> {
   mkdirSync(task.dir, { recursive: true });
-  const store = await open(task);
-  const load = new EmbeddedLoad(store, task.work, task.keys, task.valueBytes);
+  const store = await openStore(task);
+  const load = new EmbeddedLoad(store, task.workload, task.keys, task.valueBytes);
   await load.fill();
   // Wait for the flushes and compactions that the fill caused, so that they are not measured.
-  await untilQuiet([process.pid, ...store.pids], { windowMs: 300, patienceMs: 5_000 });
+  await waitUntilIdle([process.pid, ...store.pids], { windowMs: 300, patienceMs: 5_000 });
   await load.run(task.inFlight, task.warmupSeconds);
-  const figures = await measure(store, load, task);
+  const metrics = await measure(store, load, task);
   await store.close();
-  process.stdout.write(`${JSON.stringify(figures)}\n`);
+  process.stdout.write(`${JSON.stringify(metrics)}\n`);
 }
 
 await main(JSON.parse(process.argv[2] ?? '') as Task);

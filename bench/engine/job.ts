@@ -9,11 +9,11 @@ export interface Job {
   readonly inFlight: number;
   /** The size of a proposal. Its first eight bytes are random. */
   readonly bytes: number;
-  readonly warmSeconds: number;
+  readonly warmupSeconds: number;
   readonly seconds: number;
   /** Only one in this many proposals is timed, because reading the clock costs a significant fraction of a proposal. */
-  readonly timedEach: number;
+  readonly sampleEvery: number;
 }
 
 /** `startMs` and `endMs` bound the measured interval, as `Date.now()` timestamps. */
-export type Done = Readonly<Record<'count' | 'p50Ms' | 'p99Ms' | 'startMs' | 'endMs', number>>;
+export type JobResult = Readonly<Record<'count' | 'p50Ms' | 'p99Ms' | 'startMs' | 'endMs', number>>;

@@ -10,47 +10,47 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  chosenOf,
+  selectNames,
   progressLine,
   runBench,
-  startedAs,
+  runIfMain,
 } from '../lib/command.js';
-import { findProgram, fingerprintOf, madeOnce } from '../lib/competitors.js';
+import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
 import { CpuMeter } from '../lib/processes.js';
-import { figure, ratio, table, times, writeJson } from '../lib/report.js';
-import { measureInTurns } from '../lib/rounds.js';
-import type { Workplace } from '../lib/workplace.js';
-import type { Done, Job } from './job.js';
+import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib/report.js';
+import { measureInterleaved } from '../lib/rounds.js';
+import type { Workspace } from '../lib/workplace.js';
+import type { JobResult, Job } from './job.js';
 
 const GO_SOURCES = fileURLToPath(new URL('../../../bench/engine/go/', import.meta.url));
-const REPLICA = fileURLToPath(new URL('./replica.js', import.meta.url));
-const LOADS = { many: { inFlight: 4_096, timedEach: 17 }, one: { inFlight: 1, timedEach: 1 } } as const;
-const ROWS = ['many', 'one'] as const;
+const NODE_SCRIPT = fileURLToPath(new URL('./replica.js', import.meta.url));
+const LOADS = { many: { inFlight: 4_096, sampleEvery: 17 }, one: { inFlight: 1, sampleEvery: 1 } } as const;
+const CASES = ['many', 'one'] as const;
 const BYTES = 16;
 const COLUMNS = ['opsPerSecond', 'p50Ms', 'p99Ms', 'cpuMicrosPerOp'] as const;
 
-type Figures = Record<(typeof COLUMNS)[number], number>;
+type EngineMetrics = Record<(typeof COLUMNS)[number], number>;
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'compare eraft with dragonboat (pebble) on proposals to a no-op state machine on three nodes';
-  return runBench(benchCommand('engine', about, ROWS, { rounds: 3, seconds: 10 }), argv, bench);
+  const description = 'compare eraft with dragonboat (pebble) on proposals to a no-op state machine on three nodes';
+  return runBench(benchCommand('engine', description, CASES, { rounds: 3, seconds: 10 }), argv, bench);
 }
 
 async function bench({ rounds, seconds, only, json }: CommonOptions, context: BenchContext): Promise<number> {
-  const { place, note, report } = context;
-  const programs = { eraft: [process.execPath, REPLICA], dragonboat: [await buildDragonboat(context)] };
+  const { workspace, logProgress, report } = context;
+  const programs = { eraft: [process.execPath, NODE_SCRIPT], dragonboat: [await buildDragonboat(context)] };
   const dragonboat = /dragonboat\/v4 (\S+)/.exec(readFileSync(join(GO_SOURCES, 'go.mod'), 'utf8'))?.[1];
   const rows = [];
-  for (const row of chosenOf(ROWS, only)) {
-    const load = { ...LOADS[row], bytes: BYTES, warmSeconds: 5, seconds };
-    const turns = Object.entries(programs).map(([name, program]) => ({
+  for (const row of selectNames(CASES, only)) {
+    const load = { ...LOADS[row], bytes: BYTES, warmupSeconds: 5, seconds };
+    const measurables = Object.entries(programs).map(([name, program]) => ({
       name,
-      measure: () => measure(place, program, load),
+      measure: () => measure(workspace, program, load),
     }));
-    const systems = await measureInTurns(turns, rounds, (system, round, { opsPerSecond }) =>
-      note(progressLine(`${load.inFlight} in flight`, system, round, rounds, opsPerSecond)),
+    const systems = await measureInterleaved(measurables, rounds, (system, round, { opsPerSecond }) =>
+      logProgress(progressLine(`${load.inFlight} in flight`, system, round, rounds, opsPerSecond)),
     );
     const ratios = COLUMNS.map(
       (name) => [name, ratio(systems.eraft?.median[name], systems.dragonboat?.median[name])] as const,
@@ -61,13 +61,13 @@ async function bench({ rounds, seconds, only, json }: CommonOptions, context: Be
     ...Object.entries(systems).map(([name, { median }]) => [
       `${inFlight}`,
       name,
-      ...COLUMNS.map((c) => figure(median[c])),
+      ...COLUMNS.map((column) => formatNumber(median[column])),
     ]),
-    ['', 'eraft / dragonboat', ...COLUMNS.map((column) => times(ratios[column]))],
+    ['', 'eraft / dragonboat', ...COLUMNS.map((column) => formatRatio(ratios[column]))],
   ]);
   process.stdout.write(
     `\neraft ${report.versions.eraft} vs dragonboat ${dragonboat} (pebble)\n${renderMachine(report.machine)}\n` +
-      table(['in flight', 'system', 'proposals/s', 'p50 ms', 'p99 ms', 'CPU µs/op'], lines) +
+      renderTable(['in flight', 'system', 'proposals/s', 'p50 ms', 'p99 ms', 'CPU µs/op'], lines) +
       `\nmedians of ${rounds} rounds of ${seconds} s; proposals of ${BYTES} B; CPU time is summed over all three processes\n`,
   );
   writeJson(json, { ...report, versions: { ...report.versions, dragonboat }, rounds, seconds, rows });
@@ -75,36 +75,36 @@ async function bench({ rounds, seconds, only, json }: CommonOptions, context: Be
 }
 
 async function measure(
-  place: Workplace,
+  workspace: Workspace,
   [program = '', ...args]: readonly string[],
   load: Omit<Job, 'id' | 'dir' | 'peers'>,
-): Promise<Figures> {
-  const folder = mkdtempSync(join(place.folder, 'cluster-'));
+): Promise<EngineMetrics> {
+  const clusterDir = mkdtempSync(join(workspace.dir, 'cluster-'));
   const peers = Object.fromEntries((await choosePorts(0, 3)).map((port, i) => [i + 1, `127.0.0.1:${port}`]));
   const start = (id: number) =>
-    place.start(program, [...args, JSON.stringify({ ...load, id, peers, dir: join(folder, `${id}`) })]);
+    workspace.start(program, [...args, JSON.stringify({ ...load, id, peers, dir: join(clusterDir, `${id}`) })]);
   const leader = start(1);
-  const all = [leader, start(2), start(3)];
-  const cpu = CpuMeter.of(all.map(({ pid }) => pid));
-  const said = (): string => /^\{.*\}$/m.exec(leader.stdout)?.[0] ?? '';
-  await leader.ready(() => said() !== '', (load.seconds + 120) * 1_000).finally(() => cpu.stop());
-  await Promise.all(all.map((child) => child.stop()));
-  rmSync(folder, { recursive: true });
-  const { count, p50Ms, p99Ms, startMs, endMs } = JSON.parse(said()) as Done;
-  return { opsPerSecond: count / load.seconds, p50Ms, p99Ms, cpuMicrosPerOp: cpu.between(startMs, endMs) / count };
+  const nodes = [leader, start(2), start(3)];
+  const cpu = CpuMeter.of(nodes.map(({ pid }) => pid));
+  const resultLine = (): string => /^\{.*\}$/m.exec(leader.stdout)?.[0] ?? '';
+  await leader.waitUntil(() => resultLine() !== '', (load.seconds + 120) * 1_000).finally(() => cpu.stop());
+  await Promise.all(nodes.map((child) => child.stop()));
+  rmSync(clusterDir, { recursive: true });
+  const { count, p50Ms, p99Ms, startMs, endMs } = JSON.parse(resultLine()) as JobResult;
+  return { opsPerSecond: count / load.seconds, p50Ms, p99Ms, cpuMicrosPerOp: cpu.microsBetween(startMs, endMs) / count };
 }
 
-async function buildDragonboat({ place, note }: BenchContext): Promise<string> {
+async function buildDragonboat({ workspace, logProgress }: BenchContext): Promise<string> {
   const go = findProgram('go', ['/usr/local/go/bin']);
   if (go === undefined) throw new BenchError('building dragonboat requires Go 1.24 or newer: https://go.dev/dl');
   const fingerprint = fingerprintOf(['go.mod', 'go.sum', 'main.go'].map((file) => join(GO_SOURCES, file)));
-  const folder = await madeOnce('dragonboat', fingerprint, async (into) => {
-    note('building dragonboat (cached for later runs)');
-    await place.run(go, ['build', '-mod=readonly', '-buildvcs=false', '-o', join(into, 'replica')], {
+  const buildDir = await cachedBuild('dragonboat', fingerprint, async (outputDir) => {
+    logProgress('building dragonboat (cached for later runs)');
+    await workspace.run(go, ['build', '-mod=readonly', '-buildvcs=false', '-o', join(outputDir, 'replica')], {
       cwd: GO_SOURCES,
     });
   });
-  return join(folder, 'replica');
+  return join(buildDir, 'replica');
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

@@ -1,8 +1,8 @@
 // One eraft node with a no-op state machine and default settings: fsync, sessions and snapshots are on. Its argument is
 // a `Job` as JSON.
 import { ReplicatedStateMachine, type StateMachine } from '../../ts/index.js';
-import { Latencies } from '../embedded/latencies.js';
-import type { Done, Job } from './job.js';
+import { LatencyHistogram } from '../embedded/latencies.js';
+import type { JobResult, Job } from './job.js';
 
 const stateMachine: StateMachine = {
   apply: (commands) => commands.map(() => 0),
@@ -11,32 +11,32 @@ const stateMachine: StateMachine = {
   restore: async () => undefined,
 };
 
-async function measure(replica: ReplicatedStateMachine, { inFlight, bytes, warmSeconds, seconds, timedEach }: Job): Promise<Done> {
-  const [startMs, start] = [Date.now() + warmSeconds * 1_000, performance.now() + warmSeconds * 1_000];
-  const latencies = new Latencies();
+async function measure(node: ReplicatedStateMachine, { inFlight, bytes, warmupSeconds, seconds, sampleEvery }: Job): Promise<JobResult> {
+  const [startMs, start] = [Date.now() + warmupSeconds * 1_000, performance.now() + warmupSeconds * 1_000];
+  const latencies = new LatencyHistogram();
   const command = Buffer.alloc(bytes);
   let sent = 0;
-  let isOver = false;
-  const call = async (): Promise<void> => {
-    while (!isOver) {
+  let finished = false;
+  const runCaller = async (): Promise<void> => {
+    while (!finished) {
       command.writeDoubleLE(Math.random());
-      const since = sent++ % timedEach === 0 ? performance.now() : 0;
-      await replica.propose(command);
-      if (since === 0) continue;
+      const sentAt = sent++ % sampleEvery === 0 ? performance.now() : 0;
+      await node.propose(command);
+      if (sentAt === 0) continue;
       const now = performance.now();
-      if (now > start + seconds * 1_000) isOver = true;
-      else if (now > start) latencies.record(now - since);
+      if (now > start + seconds * 1_000) finished = true;
+      else if (now > start) latencies.record(now - sentAt);
     }
   };
-  await Promise.all(Array.from({ length: inFlight }, call));
+  await Promise.all(Array.from({ length: inFlight }, runCaller));
   const [p50Ms, p99Ms] = [latencies.percentileMs(0.5), latencies.percentileMs(0.99)];
-  return { count: latencies.total * timedEach, p50Ms, p99Ms, startMs, endMs: startMs + seconds * 1_000 };
+  return { count: latencies.total * sampleEvery, p50Ms, p99Ms, startMs, endMs: startMs + seconds * 1_000 };
 }
 
 const job = JSON.parse(process.argv[2] ?? '') as Job;
-const replica = await ReplicatedStateMachine.open({ dir: job.dir, id: job.id, peers: job.peers, stateMachine, timeoutMs: 60_000 });
+const node = await ReplicatedStateMachine.open({ dir: job.dir, id: job.id, peers: job.peers, stateMachine, timeoutMs: 60_000 });
 if (job.id === 1) {
-  await replica.ready();
-  await replica.cluster.lead(1);
-  process.stdout.write(`${JSON.stringify(await measure(replica, job))}\n`);
+  await node.ready();
+  await node.cluster.lead(1);
+  process.stdout.write(`${JSON.stringify(await measure(node, job))}\n`);
 }

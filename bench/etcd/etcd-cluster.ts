@@ -4,23 +4,23 @@ import { mkdirSync } from 'node:fs';
 import { join } from 'node:path';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import { BenchError } from '../lib/errors.js';
-import type { Child } from '../lib/processes.js';
-import type { Workplace } from '../lib/workplace.js';
+import type { ManagedProcess } from '../lib/processes.js';
+import type { Workspace } from '../lib/workplace.js';
 
 const MEMBERS = 3;
 /** A member that was killed under load sometimes takes half a minute to restart. */
-const START_MS = 120_000;
+const START_TIMEOUT_MS = 120_000;
 const QUOTA_BYTES = 8 * 1024 ** 3;
 
 export class EtcdCluster {
   readonly endpoints: readonly string[];
-  readonly #start: (member: number) => Child;
-  readonly #children: Child[];
+  readonly #spawnMember: (member: number) => ManagedProcess;
+  readonly #children: ManagedProcess[];
 
-  private constructor(endpoints: readonly string[], start: (member: number) => Child) {
+  private constructor(endpoints: readonly string[], spawnMember: (member: number) => ManagedProcess) {
     this.endpoints = endpoints;
-    this.#start = start;
-    this.#children = endpoints.map((_, i) => start(i + 1));
+    this.#spawnMember = spawnMember;
+    this.#children = endpoints.map((_, i) => spawnMember(i + 1));
   }
 
   /**
@@ -29,20 +29,20 @@ export class EtcdCluster {
    * @param extraOptions - Extra etcd flags, without the leading `--`.
    */
   static async start(
-    place: Workplace,
+    workspace: Workspace,
     server: string,
-    more: Readonly<Record<string, string | number>> = {},
+    extraOptions: Readonly<Record<string, string | number>> = {},
   ): Promise<EtcdCluster> {
     const ports = await choosePorts(0, 2 * MEMBERS);
     const endpoints = ports.slice(0, MEMBERS).map((port) => `127.0.0.1:${port}`);
     const peers = ports.slice(MEMBERS).map((port) => `http://127.0.0.1:${port}`);
-    const members = peers.map((url, i) => `member-${i + 1}=${url}`).join(',');
+    const initialCluster = peers.map((url, i) => `member-${i + 1}=${url}`).join(',');
     const cluster = new EtcdCluster(endpoints, (member) => {
       const [endpoint, peer] = [endpoints[member - 1], peers[member - 1]];
       const options = {
         name: `member-${member}`,
-        'data-dir': join(place.folder, 'etcd', `member-${member}`),
-        'initial-cluster': members,
+        'data-dir': join(workspace.dir, 'etcd', `member-${member}`),
+        'initial-cluster': initialCluster,
         'initial-cluster-state': 'new',
         'listen-client-urls': `http://${endpoint}`,
         'advertise-client-urls': `http://${endpoint}`,
@@ -50,13 +50,13 @@ export class EtcdCluster {
         'initial-advertise-peer-urls': peer,
         'quota-backend-bytes': QUOTA_BYTES,
         'log-level': 'error',
-        ...more,
+        ...extraOptions,
       };
       mkdirSync(options['data-dir'], { recursive: true, mode: 0o700 });
       const args = Object.entries(options).map(([name, value]) => `--${name}=${value}`);
-      return place.start(server, args, { env: withoutEtcdOptions() });
+      return workspace.start(server, args, { env: cleanEtcdEnvironment() });
     });
-    await Promise.all(endpoints.map((_, i) => cluster.#serving(i + 1)));
+    await Promise.all(endpoints.map((_, i) => cluster.#waitUntilServing(i + 1)));
     return cluster;
   }
 
@@ -65,7 +65,7 @@ export class EtcdCluster {
   }
 
   /** Returns the client address of the current leader. */
-  async leader(): Promise<string> {
+  async leaderEndpoint(): Promise<string> {
     return this.endpoints[(await this.leaderId()) - 1] ?? '';
   }
 
@@ -75,14 +75,14 @@ export class EtcdCluster {
    * @throws ProcessError if no leader is elected within 30 seconds.
    */
   async leaderId(): Promise<number> {
-    let found = 0;
+    let id = 0;
     const running = this.#children.find((child) => child.running);
-    await running?.ready(async () => {
-      const statuses = await Promise.all(this.endpoints.map((endpoint) => this.#status(endpoint)));
-      found = 1 + statuses.findIndex((status) => status !== undefined && status.leader === status.header.member_id);
-      return found !== 0;
+    await running?.waitUntil(async () => {
+      const statuses = await Promise.all(this.endpoints.map((endpoint) => this.#fetchStatus(endpoint)));
+      id = 1 + statuses.findIndex((status) => status !== undefined && status.leader === status.header.member_id);
+      return id !== 0;
     });
-    return found;
+    return id;
   }
 
   /** Sends SIGTERM and waits for the process to exit. */
@@ -94,7 +94,7 @@ export class EtcdCluster {
   async killMember(member: number): Promise<void> {
     const child = this.#children[member - 1];
     child?.kill();
-    await child?.ended;
+    await child?.exited;
   }
 
   /**
@@ -102,28 +102,28 @@ export class EtcdCluster {
    * rejoined.
    */
   async startMember(member: number): Promise<void> {
-    this.#children[member - 1] = this.#start(member);
-    await this.#serving(member);
-    const goal = Number((await this.#status(await this.leader()))?.raftAppliedIndex ?? 0);
-    const isThere = async () =>
-      Number((await this.#status(this.endpoints[member - 1] ?? ''))?.raftAppliedIndex) >= goal;
-    await this.#children[member - 1]?.ready(isThere, START_MS);
+    this.#children[member - 1] = this.#spawnMember(member);
+    await this.#waitUntilServing(member);
+    const targetIndex = Number((await this.#fetchStatus(await this.leaderEndpoint()))?.raftAppliedIndex ?? 0);
+    const isCaughtUp = async () =>
+      Number((await this.#fetchStatus(this.endpoints[member - 1] ?? ''))?.raftAppliedIndex) >= targetIndex;
+    await this.#children[member - 1]?.waitUntil(isCaughtUp, START_TIMEOUT_MS);
   }
 
   async put(key: string, value: Uint8Array): Promise<void> {
     const body = { key: Buffer.from(key).toString('base64'), value: Buffer.from(value).toString('base64') };
-    if ((await post(await this.leader(), 'kv/put', body)) === undefined) throw new BenchError('a put to etcd failed');
+    if ((await post(await this.leaderEndpoint(), 'kv/put', body)) === undefined) throw new BenchError('a put to etcd failed');
   }
 
   /** Waits until the member reports a leader. */
-  async #serving(member: number): Promise<void> {
-    await this.#children[member - 1]?.ready(async () => {
-      const status = await this.#status(this.endpoints[member - 1] ?? '');
+  async #waitUntilServing(member: number): Promise<void> {
+    await this.#children[member - 1]?.waitUntil(async () => {
+      const status = await this.#fetchStatus(this.endpoints[member - 1] ?? '');
       return status?.leader !== undefined && status.leader !== '0';
-    }, START_MS);
+    }, START_TIMEOUT_MS);
   }
 
-  #status(endpoint: string): Promise<Status | undefined> {
+  #fetchStatus(endpoint: string): Promise<Status | undefined> {
     return post(endpoint, 'maintenance/status', {}) as Promise<Status | undefined>;
   }
 }
@@ -137,11 +137,11 @@ interface Status {
 /** Calls etcd's JSON gateway. Returns undefined if the request fails. */
 async function post(endpoint: string, path: string, body: object): Promise<unknown> {
   const request = { method: 'POST', body: JSON.stringify(body), signal: AbortSignal.timeout(5_000) };
-  const answer = await fetch(`http://${endpoint}/v3/${path}`, request).catch(() => undefined);
-  return answer?.ok === true ? answer.json() : undefined;
+  const response = await fetch(`http://${endpoint}/v3/${path}`, request).catch(() => undefined);
+  return response?.ok === true ? response.json() : undefined;
 }
 
-function withoutEtcdOptions(): NodeJS.ProcessEnv {
+function cleanEtcdEnvironment(): NodeJS.ProcessEnv {
   const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('ETCD_'));
   // The old etcd version that Debian packages refuses to run on arm64 without this variable.
   return { ...Object.fromEntries(kept), ...(process.arch === 'arm64' ? { ETCD_UNSUPPORTED_ARCH: 'arm64' } : {}) };

@@ -1,11 +1,11 @@
 // Generates load on etcd with its own `benchmark` tool. The tool takes an operation count instead of a duration, so the
 // count is estimated from the previous run.
-import type { LoadFigures } from '../lib/eraft-load.js';
+import type { LoadMetrics } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
-import type { Workplace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workplace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { isPut, KEY_BYTES, type Row, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
 
 /** The summary that the tool prints after a run. */
 export interface ToolResult {
@@ -19,16 +19,16 @@ export interface ToolResult {
 export function parseToolOutput(text: string): ToolResult {
   const errors = /Error distribution:\s*([\s\S]*)$/.exec(text)?.[1]?.trim();
   if (errors !== undefined && errors !== '') throw new BenchError(`etcd returned errors: ${errors}`);
-  const numberBehind = (pattern: RegExp): number => {
+  const extractNumber = (pattern: RegExp): number => {
     const value = Number(pattern.exec(text)?.[1]);
     if (!(value > 0)) throw new BenchError(`the output of etcd's benchmark tool does not match ${pattern.source}:\n${text}`);
     return value;
   };
   return {
-    opsPerSecond: numberBehind(/Requests\/sec:\s*(\S+)/),
-    seconds: numberBehind(/Total:\s*(\S+) secs/),
-    p50Ms: numberBehind(/ 50% in (\S+) secs/) * 1_000,
-    p99Ms: numberBehind(/ 99% in (\S+) secs/) * 1_000,
+    opsPerSecond: extractNumber(/Requests\/sec:\s*(\S+)/),
+    seconds: extractNumber(/Total:\s*(\S+) secs/),
+    p50Ms: extractNumber(/ 50% in (\S+) secs/) * 1_000,
+    p99Ms: extractNumber(/ 99% in (\S+) secs/) * 1_000,
   };
 }
 
@@ -39,17 +39,17 @@ export function parseToolOutput(text: string): ToolResult {
 const READ_KEY = 'the-key!';
 const FILL_CLIENTS = 1_000;
 const FILL_CONNECTIONS = 100;
-const CALIBRATED_SECONDS = 0.5;
+const CALIBRATION_SECONDS_MIN = 0.5;
 
 export class EtcdTool {
-  readonly #place: Workplace;
+  readonly #workspace: Workspace;
   readonly #cluster: EtcdCluster;
   readonly #tool: string;
   /** The operations per second of each scenario's last run, used to size its next run. */
-  readonly #rates = new Map<string, number>();
+  readonly #lastRates = new Map<string, number>();
 
-  constructor(place: Workplace, cluster: EtcdCluster, tool: string) {
-    this.#place = place;
+  constructor(workspace: Workspace, cluster: EtcdCluster, tool: string) {
+    this.#workspace = workspace;
     this.#cluster = cluster;
     this.#tool = tool;
   }
@@ -57,49 +57,49 @@ export class EtcdTool {
   /** Writes every key once. */
   async fill(keys: number): Promise<void> {
     await this.#cluster.put(READ_KEY, new Uint8Array(VALUE_BYTES).fill(118));
-    const how = [`--total=${keys}`, `--key-space-size=${keys}`, '--sequential-keys'];
-    await this.#run(FILL_CLIENTS, FILL_CONNECTIONS, ['put', ...PUT_SIZES, ...how]);
+    const keyArgs = [`--total=${keys}`, `--key-space-size=${keys}`, '--sequential-keys'];
+    await this.#run(FILL_CLIENTS, FILL_CONNECTIONS, ['put', ...PUT_SIZE_ARGS, ...keyArgs]);
   }
 
   /** Warms up, then measures for approximately `seconds`. */
-  async load(row: Row, seconds: number): Promise<LoadFigures> {
-    const name = `${row.work} ${row.inFlight}`;
-    const known = this.#rates.get(name) ?? (await this.#calibrate(row));
-    const warm = await this.#runRow(row, known * WARMUP_SECONDS);
-    const { figures } = await this.#runRow(row, warm.figures.opsPerSecond * seconds);
-    this.#rates.set(name, figures.opsPerSecond);
-    return figures;
+  async load(scenario: Scenario, seconds: number): Promise<LoadMetrics> {
+    const name = `${scenario.workload} ${scenario.inFlight}`;
+    const estimatedRate = this.#lastRates.get(name) ?? (await this.#calibrate(scenario));
+    const warmup = await this.#runScenario(scenario, estimatedRate * WARMUP_SECONDS);
+    const { metrics } = await this.#runScenario(scenario, warmup.metrics.opsPerSecond * seconds);
+    this.#lastRates.set(name, metrics.opsPerSecond);
+    return metrics;
   }
 
   /** Estimates the operations per second with increasingly long runs, until one is long enough to be reliable. */
-  async #calibrate(row: Row): Promise<number> {
-    for (let operations = 100 + 20 * row.inFlight; ; operations *= 4) {
-      const { seconds, figures } = await this.#runRow(row, operations);
-      if (seconds >= CALIBRATED_SECONDS) return figures.opsPerSecond;
+  async #calibrate(scenario: Scenario): Promise<number> {
+    for (let operations = 100 + 20 * scenario.inFlight; ; operations *= 4) {
+      const { seconds, metrics } = await this.#runScenario(scenario, operations);
+      if (seconds >= CALIBRATION_SECONDS_MIN) return metrics.opsPerSecond;
     }
   }
 
-  async #runRow(row: Row, operations: number): Promise<{ readonly seconds: number; readonly figures: LoadFigures }> {
-    const total = Math.max(row.inFlight, Math.round(operations));
-    const servers = CpuMeter.of(this.#cluster.pids);
-    const args = [...toolArguments(row), `--total=${total}`];
-    const ran = await this.#run(row.inFlight, row.connections, args).finally(() => servers.stop());
-    const { opsPerSecond, seconds, p50Ms, p99Ms } = parseToolOutput(ran.stdout);
-    const cpuMicros = servers.between(ran.startedMs, ran.endedMs) + ran.cpuMicros;
-    return { seconds, figures: { opsPerSecond, p50Ms, p99Ms, cpuMicrosPerOp: cpuMicros / total } };
+  async #runScenario(scenario: Scenario, operations: number): Promise<{ readonly seconds: number; readonly metrics: LoadMetrics }> {
+    const total = Math.max(scenario.inFlight, Math.round(operations));
+    const serverCpu = CpuMeter.of(this.#cluster.pids);
+    const args = [...toolArguments(scenario), `--total=${total}`];
+    const result = await this.#run(scenario.inFlight, scenario.connections, args).finally(() => serverCpu.stop());
+    const { opsPerSecond, seconds, p50Ms, p99Ms } = parseToolOutput(result.stdout);
+    const cpuMicros = serverCpu.microsBetween(result.startedMs, result.endedMs) + result.cpuMicros;
+    return { seconds, metrics: { opsPerSecond, p50Ms, p99Ms, cpuMicrosPerOp: cpuMicros / total } };
   }
 
   async #run(clients: number, connections: number, args: readonly string[]) {
-    const endpoint = await this.#cluster.leader();
-    const common = [`--endpoints=${endpoint}`, `--clients=${clients}`, `--conns=${connections}`, '--precise'];
-    return this.#place.run(this.#tool, [...common, ...args]);
+    const endpoint = await this.#cluster.leaderEndpoint();
+    const commonArgs = [`--endpoints=${endpoint}`, `--clients=${clients}`, `--conns=${connections}`, '--precise'];
+    return this.#workspace.run(this.#tool, [...commonArgs, ...args]);
   }
 }
 
-const PUT_SIZES = [`--key-size=${KEY_BYTES}`, `--val-size=${VALUE_BYTES}`];
+const PUT_SIZE_ARGS = [`--key-size=${KEY_BYTES}`, `--val-size=${VALUE_BYTES}`];
 
-export function toolArguments(row: Row): string[] {
-  const rate = row.rate === undefined ? [] : [`--rate=${row.rate}`];
-  if (isPut(row)) return ['put', ...PUT_SIZES, `--key-space-size=${row.keys}`, ...rate];
-  return ['range', READ_KEY, `--consistency=${row.work === 'get-stale' ? 's' : 'l'}`];
+export function toolArguments(scenario: Scenario): string[] {
+  const rate = scenario.rate === undefined ? [] : [`--rate=${scenario.rate}`];
+  if (isPut(scenario)) return ['put', ...PUT_SIZE_ARGS, `--key-space-size=${scenario.keys}`, ...rate];
+  return ['range', READ_KEY, `--consistency=${scenario.workload === 'get-stale' ? 's' : 'l'}`];
 }

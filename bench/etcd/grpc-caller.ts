@@ -10,19 +10,19 @@ import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, startInterval } from '../../ts/cli/bench/report.js';
 import type { KeyValue } from '../../ts/client/key-value.js';
-import { startedAs } from '../lib/command.js';
+import { runIfMain } from '../lib/command.js';
 
 const FRAME_HEADER_BYTES = 5;
-const OK = '0';
+const GRPC_STATUS_OK = '0';
 
 /**
  * Encodes a gRPC message: a compression flag (0), the length, and a protobuf body that has `byteFields` followed by the
  * boolean `trueFields`.
  */
-export function grpcMessage(bytes: readonly (readonly [field: number, value: Uint8Array])[], flags: readonly number[]) {
+export function encodeGrpcMessage(byteFields: readonly (readonly [field: number, value: Uint8Array])[], trueFields: readonly number[]) {
   const parts: Uint8Array[] = [];
-  for (const [field, value] of bytes) parts.push(Uint8Array.from([(field << 3) | 2, ...varint(value.length)]), value);
-  for (const field of flags) parts.push(Uint8Array.from([field << 3, 1]));
+  for (const [field, value] of byteFields) parts.push(Uint8Array.from([(field << 3) | 2, ...varint(value.length)]), value);
+  for (const field of trueFields) parts.push(Uint8Array.from([field << 3, 1]));
   const body = Buffer.concat(parts);
   const header = Buffer.alloc(FRAME_HEADER_BYTES);
   header.writeUInt32BE(body.length, 1);
@@ -46,7 +46,7 @@ class EtcdConnection {
   }
 
   put(key: string, value: Uint8Array): Promise<void> {
-    const message = grpcMessage(
+    const message = encodeGrpcMessage(
       [
         [PUT.key, Buffer.from(key)],
         [PUT.value, value],
@@ -57,8 +57,8 @@ class EtcdConnection {
   }
 
   get(key: string, options: { readonly consistency: string }): Promise<void> {
-    const flags = options.consistency === 'stale' ? [RANGE.serializable] : [];
-    return this.#call('/etcdserverpb.KV/Range', grpcMessage([[RANGE.key, Buffer.from(key)]], flags));
+    const trueFields = options.consistency === 'stale' ? [RANGE.serializable] : [];
+    return this.#call('/etcdserverpb.KV/Range', encodeGrpcMessage([[RANGE.key, Buffer.from(key)]], trueFields));
   }
 
   close(): void {
@@ -78,7 +78,7 @@ class EtcdConnection {
         status = trailers['grpc-status'];
       });
       stream.on('error', reject);
-      stream.on('close', () => (status === OK ? resolve() : reject(new Error(`grpc-status ${status}`))));
+      stream.on('close', () => (status === GRPC_STATUS_OK ? resolve() : reject(new Error(`grpc-status ${status}`))));
       stream.resume();
       stream.end(message);
     });
@@ -104,7 +104,7 @@ async function run(plan: BenchPlan): Promise<void> {
   process.stdout.write(JSON.stringify(result));
 }
 
-await startedAs(import.meta.url, async ([plan = '']) => {
+await runIfMain(import.meta.url, async ([plan = '']) => {
   await run(JSON.parse(plan) as BenchPlan);
   return 0;
 });

@@ -1,30 +1,30 @@
 // Builds the result rows of `bench:etcd`, and formats them as a table.
-import type { LoadFigures } from '../lib/eraft-load.js';
-import { figure, ratio, table, times } from '../lib/report.js';
-import type { Measured } from '../lib/rounds.js';
-import type { FrontName, SystemName } from './systems.js';
-import type { Row } from './works.js';
+import type { LoadMetrics } from '../lib/eraft-load.js';
+import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import type { RoundResults } from '../lib/rounds.js';
+import type { HttpBackendName, SystemName } from './systems.js';
+import type { Scenario } from './works.js';
 
 export interface EtcdRow {
-  readonly work: Row['work'];
+  readonly workload: Scenario['workload'];
   readonly inFlight: number;
   readonly connections: number;
   readonly keys: number;
-  readonly eraft: LoadFigures;
-  readonly etcd: LoadFigures;
+  readonly eraft: LoadMetrics;
+  readonly etcd: LoadMetrics;
   /** Only with `--server ws`: the same load on nodes that use uWebSockets.js. */
-  readonly eraftOnUws?: LoadFigures;
+  readonly eraftOnUws?: LoadMetrics;
   /** eraft divided by etcd, for each metric. */
   readonly ratios: LoadRatios;
   /** Only with `--server ws`: eraft on ws divided by eraft on uWebSockets.js. */
   readonly ratiosToUws?: LoadRatios;
   /** The individual measurements from which the medians are computed. */
-  readonly rounds: Readonly<Record<string, readonly LoadFigures[]>>;
+  readonly rounds: Readonly<Record<string, readonly LoadMetrics[]>>;
 }
 
-type LoadRatios = { readonly [N in keyof LoadFigures]: number | undefined };
+type LoadRatios = { readonly [N in keyof LoadMetrics]: number | undefined };
 
-export function ratiosOf(ours: LoadFigures, theirs: LoadFigures): LoadRatios {
+export function ratiosOf(ours: LoadMetrics, theirs: LoadMetrics): LoadRatios {
   return {
     opsPerSecond: ratio(ours.opsPerSecond, theirs.opsPerSecond),
     p50Ms: ratio(ours.p50Ms, theirs.p50Ms),
@@ -33,50 +33,50 @@ export function ratiosOf(ours: LoadFigures, theirs: LoadFigures): LoadRatios {
   };
 }
 
-export function etcdRow(
-  { work, inFlight, connections, keys }: Row,
-  measured: Readonly<Record<string, Measured<LoadFigures>>>,
+export function buildEtcdRow(
+  { workload, inFlight, connections, keys }: Scenario,
+  measured: Readonly<Record<string, RoundResults<LoadMetrics>>>,
 ): EtcdRow {
-  const median = (name: SystemName): LoadFigures | undefined => measured[name]?.median;
+  const median = (name: SystemName): LoadMetrics | undefined => measured[name]?.median;
   const [eraft, etcd, eraftOnUws] = [median('eraft'), median('etcd'), median('eraftOnUws')];
   if (eraft === undefined || etcd === undefined) throw new RangeError('a row requires measurements of both eraft and etcd');
-  const rounds = Object.fromEntries(Object.entries(measured).map(([name, each]) => [name, each.rounds]));
+  const rounds = Object.fromEntries(Object.entries(measured).map(([name, results]) => [name, results.rounds]));
   const uws = eraftOnUws === undefined ? {} : { eraftOnUws, ratiosToUws: ratiosOf(eraft, eraftOnUws) };
-  return { work, inFlight, connections, keys, eraft, etcd, ...uws, ratios: ratiosOf(eraft, etcd), rounds };
+  return { workload, inFlight, connections, keys, eraft, etcd, ...uws, ratios: ratiosOf(eraft, etcd), rounds };
 }
 
 const HEADER = ['workload', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
 
-export function renderRows(rows: readonly EtcdRow[], front: FrontName): string {
+export function renderRows(rows: readonly EtcdRow[], backend: HttpBackendName): string {
   const lines = rows.flatMap((row) => {
-    const fallback = row.eraftOnUws !== undefined && row.ratiosToUws !== undefined;
+    const hasUwsComparison = row.eraftOnUws !== undefined && row.ratiosToUws !== undefined;
     return [
-      [row.work, String(row.inFlight), front === 'ws' ? 'eraft on ws' : 'eraft', ...cells(row.eraft, figure)],
-      ...(fallback ? [['', '', 'eraft on uws', ...cells(row.eraftOnUws, figure)]] : []),
-      ['', '', 'etcd', ...cells(row.etcd, figure)],
-      ...(fallback ? [['', '', 'ws / uws', ...cells(row.ratiosToUws, times)]] : []),
-      ['', '', 'eraft / etcd', ...cells(row.ratios, times)],
+      [row.workload, String(row.inFlight), backend === 'ws' ? 'eraft on ws' : 'eraft', ...cells(row.eraft, formatNumber)],
+      ...(hasUwsComparison ? [['', '', 'eraft on uws', ...cells(row.eraftOnUws, formatNumber)]] : []),
+      ['', '', 'etcd', ...cells(row.etcd, formatNumber)],
+      ...(hasUwsComparison ? [['', '', 'ws / uws', ...cells(row.ratiosToUws, formatRatio)]] : []),
+      ['', '', 'eraft / etcd', ...cells(row.ratios, formatRatio)],
     ];
   });
-  return table(HEADER, lines);
+  return renderTable(HEADER, lines);
 }
 
-function cells(figures: LoadRatios, show: (value: number | undefined) => string): string[] {
-  return [figures.opsPerSecond, figures.p50Ms, figures.p99Ms, figures.cpuMicrosPerOp].map(show);
+function cells(metrics: LoadRatios, format: (value: number | undefined) => string): string[] {
+  return [metrics.opsPerSecond, metrics.p50Ms, metrics.p99Ms, metrics.cpuMicrosPerOp].map(format);
 }
 
 /** The resource usage of a system without load. */
-export interface Idle {
+export interface IdleUsage {
   /** The resident set size of each process. */
   readonly rssBytes: readonly number[];
   /** The total CPU usage of all processes; 1 is one full core. */
-  readonly cpuShare: number;
+  readonly cpuCores: number;
 }
 
-export function renderIdle(idle: Readonly<Record<string, Idle>>): string {
-  const lines = Object.entries(idle).map(([name, { rssBytes, cpuShare }]) => {
+export function renderIdle(idle: Readonly<Record<string, IdleUsage>>): string {
+  const lines = Object.entries(idle).map(([name, { rssBytes, cpuCores }]) => {
     const megabytes = rssBytes.map((bytes) => Math.round(bytes / 1e6)).join(', ');
-    return `  ${name}: ${megabytes} MB, ${(cpuShare * 100).toFixed(1)} % of a core in total`;
+    return `  ${name}: ${megabytes} MB, ${(cpuCores * 100).toFixed(1)} % of a core in total`;
   });
   return `idle processes, before any load:\n${lines.join('\n')}\n`;
 }

@@ -1,8 +1,8 @@
 // The scenarios to measure: each workload at several concurrency levels.
 import { UsageError } from '../lib/errors.js';
 
-export const WORKS = ['put', 'put-steady', 'get-linearizable', 'get-linearizable-1m', 'get-stale'] as const;
-export type Work = (typeof WORKS)[number];
+export const WORKLOADS = ['put', 'put-steady', 'get-linearizable', 'get-linearizable-1m', 'get-stale'] as const;
+export type Workload = (typeof WORKLOADS)[number];
 
 export const KEY_BYTES = 8;
 export const VALUE_BYTES = 256;
@@ -10,8 +10,8 @@ export const VALUE_BYTES = 256;
 const STEADY_RATE = 500;
 export const WARMUP_SECONDS = 2;
 
-export interface Row {
-  readonly work: Work;
+export interface Scenario {
+  readonly workload: Workload;
   /** The number of callers. Each has one operation in flight. */
   readonly inFlight: number;
   /** The number of connections that the callers share. */
@@ -24,9 +24,9 @@ export interface Row {
   readonly rate?: number;
 }
 
-export const isPut = ({ work }: Row): boolean => work === 'put' || work === 'put-steady';
+export const isPut = ({ workload }: Scenario): boolean => workload === 'put' || workload === 'put-steady';
 
-const IN_FLIGHT: Readonly<Record<Work, readonly number[]>> = {
+const IN_FLIGHT: Readonly<Record<Workload, readonly number[]>> = {
   put: [1, 50, 64, 1000],
   'put-steady': [8],
   'get-linearizable': [1, 64, 1000],
@@ -34,7 +34,7 @@ const IN_FLIGHT: Readonly<Record<Work, readonly number[]>> = {
   'get-linearizable-1m': [1000], // Runs last, because it leaves the store larger.
 };
 
-export const IN_FLIGHT_KNOWN: readonly number[] = [...new Set(Object.values(IN_FLIGHT).flat())].sort((a, b) => a - b);
+export const IN_FLIGHT_CHOICES: readonly number[] = [...new Set(Object.values(IN_FLIGHT).flat())].sort((a, b) => a - b);
 
 /** Each caller has its own connection, up to a limit of 100 connections. */
 const connectionsFor = (inFlight: number): number => Math.min(inFlight, 100);
@@ -43,21 +43,21 @@ const connectionsFor = (inFlight: number): number => Math.min(inFlight, 100);
  * @param inFlight - Selects the scenarios with these concurrency levels.
  * @throws UsageError if no scenario matches.
  */
-export function rowsOf(works: readonly Work[], inFlight: readonly number[] = IN_FLIGHT_KNOWN): Row[] {
-  const order = Object.keys(IN_FLIGHT) as Work[];
-  const rows = order
-    .filter((work) => works.includes(work))
-    .flatMap((work) =>
-      IN_FLIGHT[work]
+export function buildScenarios(workloads: readonly Workload[], inFlight: readonly number[] = IN_FLIGHT_CHOICES): Scenario[] {
+  const order = Object.keys(IN_FLIGHT) as Workload[];
+  const scenarios = order
+    .filter((workload) => workloads.includes(workload))
+    .flatMap((workload) =>
+      IN_FLIGHT[workload]
         .filter((count) => inFlight.includes(count))
         .map((count) => ({
-          work,
+          workload,
           inFlight: count,
           connections: connectionsFor(count),
-          keys: work === 'get-linearizable-1m' ? 1_000_000 : 100_000,
-          ...(work === 'put-steady' && { rate: STEADY_RATE }),
+          keys: workload === 'get-linearizable-1m' ? 1_000_000 : 100_000,
+          ...(workload === 'put-steady' && { rate: STEADY_RATE }),
         })),
     );
-  if (rows.length > 0) return rows;
-  throw new UsageError(`no scenario runs ${works.join(', ')} with ${inFlight.join(', ')} in flight`);
+  if (scenarios.length > 0) return scenarios;
+  throw new UsageError(`no scenario runs ${workloads.join(', ')} with ${inFlight.join(', ')} in flight`);
 }

@@ -4,23 +4,23 @@
 // previous line as JSON.
 import { createInterface } from 'node:readline';
 import { Client } from '../../ts/client/client.js';
-import { startedAs } from '../lib/command.js';
+import { runIfMain } from '../lib/command.js';
 import { SteadyLoad } from '../soak/steady-load.js';
-import { Watch } from './watch.js';
-import { WRITES } from './writes.js';
+import { WriteGapTracker } from './watch.js';
+import { WRITER_CONFIG } from './writes.js';
 
 async function main([endpoints = '', rate = '']: readonly string[]): Promise<number> {
-  const { clients: connections, timeoutMs, ...sizes } = WRITES;
+  const { clients: connections, timeoutMs, ...sizes } = WRITER_CONFIG;
   const connect = (): Promise<Client> => Client.connect(endpoints, { timeoutMs });
   const clients = await Promise.all(Array.from({ length: connections }, connect));
-  const watch = new Watch();
+  const tracker = new WriteGapTracker();
   const plan = {
     ...sizes,
     workload: 'put',
     endpoints: [endpoints],
     timeoutMs,
     connections,
-    inFlight: WRITES.outstanding / connections,
+    inFlight: WRITER_CONFIG.outstanding / connections,
     rate: Number(rate),
     seconds: 0,
     warmupSeconds: 0,
@@ -30,12 +30,12 @@ async function main([endpoints = '', rate = '']: readonly string[]): Promise<num
     fill: false,
     seed: 1,
   } as const;
-  const load = new SteadyLoad(plan, clients, watch);
+  const load = new SteadyLoad(plan, clients, tracker);
   for await (const _ of createInterface({ input: process.stdin }))
-    process.stdout.write(`${JSON.stringify(watch.take())}\n`);
+    process.stdout.write(`${JSON.stringify(tracker.takeStats())}\n`);
   await load.stop();
   await Promise.all(clients.map((client) => client.close()));
   return 0;
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

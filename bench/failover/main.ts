@@ -4,20 +4,20 @@ import type { Command } from 'commander';
 import { findEtcd } from '../etcd/etcd-programs.js';
 import {
   type BenchContext,
-  type PlaceOptions,
-  placedCommand,
+  type BaseOptions,
+  baseCommand,
   runBench,
-  startedAs,
-  wholeNumber,
+  runIfMain,
+  integerParser,
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
-import { figure, ratio, table, times, writeJson } from '../lib/report.js';
+import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
 import { type FailoverSystem, startEraft, startEtcd } from './systems.js';
-import { repeat, TRIALS, type Trial } from './trials.js';
-import type { Gap } from './writes.js';
+import { runTrials, TRIALS, type Trial } from './trials.js';
+import type { WriteGap } from './writes.js';
 
-interface FailoverOptions extends PlaceOptions {
+interface FailoverOptions extends BaseOptions {
   readonly rounds: number;
   readonly kills: number;
   readonly rate: number;
@@ -26,18 +26,18 @@ interface FailoverOptions extends PlaceOptions {
 }
 
 /** The results of one system in one kind of trial. */
-export interface FailoverFigures {
+export interface FailoverMetrics {
   readonly medianMs: number;
   readonly worstMs: number;
   readonly errors: number;
   /** One element per repetition. */
-  readonly gaps: readonly Gap[];
+  readonly gaps: readonly WriteGap[];
 }
 
 export interface FailoverRow {
   readonly trial: Trial;
-  readonly eraft: FailoverFigures;
-  readonly etcd?: FailoverFigures;
+  readonly eraft: FailoverMetrics;
+  readonly etcd?: FailoverMetrics;
 }
 
 const TITLES: Readonly<Record<Trial, string>> = {
@@ -47,15 +47,15 @@ const TITLES: Readonly<Record<Trial, string>> = {
 };
 
 function failoverCommand(): Command {
-  const about = 'measure how long writes are unavailable when the leader is stopped or killed, and during a rolling restart';
-  return placedCommand('failover', about, TRIALS)
-    .option('--rate <number>', 'puts per second (open loop)', wholeNumber(1, 1_000_000), 2_000)
-    .option('--rounds <number>', 'number of graceful leader stops, and of rolling restarts, per system', wholeNumber(1, 999), 5)
-    .option('--kills <number>', 'number of leader kills per system', wholeNumber(1, 9_999), 10)
+  const description = 'measure how long writes are unavailable when the leader is stopped or killed, and during a rolling restart';
+  return baseCommand('failover', description, TRIALS)
+    .option('--rate <number>', 'puts per second (open loop)', integerParser(1, 1_000_000), 2_000)
+    .option('--rounds <number>', 'number of graceful leader stops, and of rolling restarts, per system', integerParser(1, 999), 5)
+    .option('--kills <number>', 'number of leader kills per system', integerParser(1, 9_999), 10)
     .option('--alone', 'measure only eraft, without etcd');
 }
 
-export function figuresOf(gaps: readonly Gap[]): FailoverFigures {
+export function summarizeGaps(gaps: readonly WriteGap[]): FailoverMetrics {
   const ms = gaps.map((gap) => gap.ms);
   const errors = gaps.reduce((sum, gap) => sum + gap.errors, 0);
   return { medianMs: median(ms), worstMs: Math.max(...ms), errors, gaps };
@@ -67,45 +67,45 @@ async function measure(
   trial: Trial,
   count: number,
   { rate }: FailoverOptions,
-  note: BenchContext['note'],
+  logProgress: BenchContext['logProgress'],
 ): Promise<FailoverRow> {
-  const gaps: Record<FailoverSystem['name'], Gap[]> = { eraft: [], etcd: [] };
-  for (let done = 0; done < count; done += TURN) {
+  const gaps: Record<FailoverSystem['name'], WriteGap[]> = { eraft: [], etcd: [] };
+  for (let done = 0; done < count; done += TRIALS_PER_BATCH) {
     for (const system of systems) {
-      const found = await repeat(system, trial, Math.min(TURN, count - done), rate);
-      gaps[system.name].push(...found);
-      note(`${TITLES[trial]}, ${system.name}: ${found.map(({ ms }) => figure(ms)).join(', ')} ms`);
+      const batchGaps = await runTrials(system, trial, Math.min(TRIALS_PER_BATCH, count - done), rate);
+      gaps[system.name].push(...batchGaps);
+      logProgress(`${TITLES[trial]}, ${system.name}: ${batchGaps.map(({ ms }) => formatNumber(ms)).join(', ')} ms`);
     }
   }
-  const eraft = figuresOf(gaps.eraft);
-  return gaps.etcd.length === 0 ? { trial, eraft } : { trial, eraft, etcd: figuresOf(gaps.etcd) };
+  const eraft = summarizeGaps(gaps.eraft);
+  return gaps.etcd.length === 0 ? { trial, eraft } : { trial, eraft, etcd: summarizeGaps(gaps.etcd) };
 }
 
-const TURN = 5;
+const TRIALS_PER_BATCH = 5;
 
 export function render(rows: readonly FailoverRow[]): string {
-  const cells = (name: string, { medianMs, worstMs, errors, gaps }: FailoverFigures): string[] => {
-    return [name, String(gaps.length), figure(medianMs), figure(worstMs), String(errors)];
+  const cells = (name: string, { medianMs, worstMs, errors, gaps }: FailoverMetrics): string[] => {
+    return [name, String(gaps.length), formatNumber(medianMs), formatNumber(worstMs), String(errors)];
   };
   const lines = rows.flatMap(({ trial, eraft, etcd }) => {
-    const ours = [TITLES[trial], ...cells('eraft', eraft)];
-    if (etcd === undefined) return [ours];
-    const ratios = [ratio(eraft.medianMs, etcd.medianMs), ratio(eraft.worstMs, etcd.worstMs)].map(times);
-    return [ours, ['', ...cells('etcd', etcd)], ['', 'eraft / etcd', '', ...ratios, '']];
+    const eraftLine = [TITLES[trial], ...cells('eraft', eraft)];
+    if (etcd === undefined) return [eraftLine];
+    const ratios = [ratio(eraft.medianMs, etcd.medianMs), ratio(eraft.worstMs, etcd.worstMs)].map(formatRatio);
+    return [eraftLine, ['', ...cells('etcd', etcd)], ['', 'eraft / etcd', '', ...ratios, '']];
   });
-  return table(['longest time without a completed write', 'system', 'trials', 'median ms', 'worst ms', 'errors'], lines);
+  return renderTable(['longest time without a completed write', 'system', 'trials', 'median ms', 'worst ms', 'errors'], lines);
 }
 
-async function bench(options: FailoverOptions, { place, note, report }: BenchContext): Promise<number> {
-  const programs = options.alone === true ? undefined : await findEtcd('auto', place, note);
+async function bench(options: FailoverOptions, { workspace, logProgress, report }: BenchContext): Promise<number> {
+  const programs = options.alone === true ? undefined : await findEtcd('auto', workspace, logProgress);
   const { server, writer, version = 'not measured' } = programs ?? {};
   if (programs !== undefined && writer === undefined)
-    note('cannot build the etcd writer without Go; measuring only eraft');
-  const systems = [await startEraft(place)];
-  if (server !== undefined && writer !== undefined) systems.push(await startEtcd(place, server, writer));
+    logProgress('cannot build the etcd writer without Go; measuring only eraft');
+  const systems = [await startEraft(workspace)];
+  if (server !== undefined && writer !== undefined) systems.push(await startEtcd(workspace, server, writer));
   const rows: FailoverRow[] = [];
   for (const trial of options.only ?? TRIALS) {
-    rows.push(await measure(systems, trial, trial === 'kill' ? options.kills : options.rounds, options, note));
+    rows.push(await measure(systems, trial, trial === 'kill' ? options.kills : options.rounds, options, logProgress));
   }
   const versions: Readonly<Record<string, string>> = { ...report.versions, etcd: version };
   process.stdout.write(
@@ -120,4 +120,4 @@ export function main(argv: readonly string[]): Promise<number> {
   return runBench<FailoverOptions>(failoverCommand(), argv, bench);
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

@@ -2,20 +2,20 @@
 import { fileURLToPath } from 'node:url';
 import { EtcdCluster } from '../etcd/etcd-cluster.js';
 import { cleanEnvironment, EraftCluster } from '../lib/eraft-cluster.js';
-import type { Child } from '../lib/processes.js';
-import type { Workplace } from '../lib/workplace.js';
-import { WRITES } from './writes.js';
+import type { ManagedProcess } from '../lib/processes.js';
+import type { Workspace } from '../lib/workplace.js';
+import { WRITER_CONFIG } from './writes.js';
 
-const ERAFT_WRITES = fileURLToPath(new URL('./eraft-writes.js', import.meta.url));
+const ERAFT_WRITER_SCRIPT = fileURLToPath(new URL('./eraft-writes.js', import.meta.url));
 
 /** Both systems use these timings, which are also their defaults. */
 const HEARTBEAT_MS = 100;
-const ELECTION_MS = 1_000;
+const ELECTION_TIMEOUT_MS = 1_000;
 
 export interface FailoverSystem {
   readonly name: 'eraft' | 'etcd';
   /** Returns the leader's member number, starting at 1. */
-  leader(): Promise<number>;
+  leaderId(): Promise<number>;
   /** Sends SIGTERM and waits for the process to exit. */
   stop(member: number): Promise<void>;
   /** Sends SIGKILL and waits for the process to exit. */
@@ -23,44 +23,44 @@ export interface FailoverSystem {
   /** Restarts a member and waits until it has caught up. */
   start(member: number): Promise<void>;
   /** Starts a process that writes `rate` puts per second. */
-  write(rate: number): Child;
+  startWriter(rate: number): ManagedProcess;
 }
 
-export async function startEraft(place: Workplace): Promise<FailoverSystem> {
-  const flags = ['--heartbeat-interval-ms', String(HEARTBEAT_MS), '--election-timeout-ms', String(ELECTION_MS)];
-  const cluster = await EraftCluster.start(place, { replicas: 3, flags });
+export async function startEraft(workspace: Workspace): Promise<FailoverSystem> {
+  const flags = ['--heartbeat-interval-ms', String(HEARTBEAT_MS), '--election-timeout-ms', String(ELECTION_TIMEOUT_MS)];
+  const cluster = await EraftCluster.start(workspace, { nodes: 3, flags });
   return {
     name: 'eraft',
-    leader: () => cluster.leaderId(),
-    stop: (replica) => cluster.stopReplica(replica),
-    kill: (replica) => cluster.killReplica(replica),
-    start: async (replica) => {
-      await cluster.startReplica(replica);
-      await cluster.caughtUp(replica);
+    leaderId: () => cluster.leaderId(),
+    stop: (nodeId) => cluster.stopNode(nodeId),
+    kill: (nodeId) => cluster.killNode(nodeId),
+    start: async (nodeId) => {
+      await cluster.startNode(nodeId);
+      await cluster.waitForCatchUp(nodeId);
     },
-    write: (rate) => {
-      const args = [ERAFT_WRITES, cluster.endpoints.join(','), String(rate)];
-      return place.start(process.execPath, args, { env: cleanEnvironment() });
+    startWriter: (rate) => {
+      const args = [ERAFT_WRITER_SCRIPT, cluster.endpoints.join(','), String(rate)];
+      return workspace.start(process.execPath, args, { env: cleanEnvironment() });
     },
   };
 }
 
-export async function startEtcd(place: Workplace, server: string, writer: string): Promise<FailoverSystem> {
-  const times = { 'heartbeat-interval': HEARTBEAT_MS, 'election-timeout': ELECTION_MS };
-  const cluster = await EtcdCluster.start(place, server, times);
+export async function startEtcd(workspace: Workspace, server: string, writer: string): Promise<FailoverSystem> {
+  const timingOptions = { 'heartbeat-interval': HEARTBEAT_MS, 'election-timeout': ELECTION_TIMEOUT_MS };
+  const cluster = await EtcdCluster.start(workspace, server, timingOptions);
   return {
     name: 'etcd',
-    leader: () => cluster.leaderId(),
+    leaderId: () => cluster.leaderId(),
     stop: (member) => cluster.stopMember(member),
     kill: (member) => cluster.killMember(member),
     start: (member) => cluster.startMember(member),
-    write: (rate) => {
-      const { clients, keys, valueBytes, timeoutMs, outstanding } = WRITES;
+    startWriter: (rate) => {
+      const { clients, keys, valueBytes, timeoutMs, outstanding } = WRITER_CONFIG;
       const options = { endpoints: cluster.endpoints.join(','), rate, clients, keys, outstanding };
-      const more = { 'value-bytes': valueBytes, timeout: `${timeoutMs}ms` };
-      return place.start(
+      const extraOptions = { 'value-bytes': valueBytes, timeout: `${timeoutMs}ms` };
+      return workspace.start(
         writer,
-        Object.entries({ ...options, ...more }).map(([name, value]) => `--${name}=${value}`),
+        Object.entries({ ...options, ...extraOptions }).map(([name, value]) => `--${name}=${value}`),
       );
     },
   };

@@ -1,17 +1,17 @@
 import { EraftError } from '../../ts/base/errors.js';
-import type { Seen } from './writes.js';
+import type { WriterStats } from './writes.js';
 
 /** Tracks write availability as a client sees it: the longest time between completed writes, and the errors. */
-export class Watch {
+export class WriteGapTracker {
   #completed = 0;
   #errors: Record<string, number> = {};
   #longestMs = 0;
-  #last = performance.now();
+  #lastCompletedAt = performance.now();
 
   recordSuccess(): void {
     this.#completed += 1;
-    this.#look();
-    this.#last = performance.now();
+    this.#updateLongestGap();
+    this.#lastCompletedAt = performance.now();
   }
 
   recordError(error: unknown): void {
@@ -20,16 +20,16 @@ export class Watch {
   }
 
   /** Returns the statistics since the previous call, and resets them. */
-  take(): Seen {
-    this.#look();
-    const seen = { completed: this.#completed, errors: this.#errors, longestMs: this.#longestMs };
+  takeStats(): WriterStats {
+    this.#updateLongestGap();
+    const stats = { completed: this.#completed, errors: this.#errors, longestMs: this.#longestMs };
     this.#completed = 0;
     this.#errors = {};
     this.#longestMs = 0;
-    return seen;
+    return stats;
   }
 
-  #look(): void {
-    this.#longestMs = Math.max(this.#longestMs, performance.now() - this.#last);
+  #updateLongestGap(): void {
+    this.#longestMs = Math.max(this.#longestMs, performance.now() - this.#lastCompletedAt);
   }
 }

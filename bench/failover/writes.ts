@@ -1,9 +1,9 @@
 // The settings and the protocol of the writer, a child process that puts keys at a steady rate.
 import { setTimeout as delay } from 'node:timers/promises';
-import type { Child } from '../lib/processes.js';
+import type { ManagedProcess } from '../lib/processes.js';
 
 /** The same for all systems. */
-export const WRITES = {
+export const WRITER_CONFIG = {
   clients: 8,
   keys: 10_000,
   keyBytes: 8,
@@ -13,7 +13,7 @@ export const WRITES = {
 } as const;
 
 /** Statistics since the previous request. The writer prints them for each line that it reads. */
-export interface Seen {
+export interface WriterStats {
   readonly completed: number;
   /** Error counts by error code. */
   readonly errors: Readonly<Record<string, number>>;
@@ -23,7 +23,7 @@ export interface Seen {
   readonly longestMs: number;
 }
 
-export interface Gap {
+export interface WriteGap {
   readonly ms: number;
   readonly errors: number;
 }
@@ -31,25 +31,25 @@ export interface Gap {
 /**
  * The cluster counts as recovered after a window of this length in which every write gap is shorter than the window.
  */
-const CALM_MS = 1_000;
+const RECOVERY_WINDOW_MS = 1_000;
 
 /**
  * Runs `event` and waits for the cluster to recover. Returns the longest time without a completed write, and the number
  * of errors.
  */
-export async function gapDuring(writer: Child, event: () => Promise<unknown>): Promise<Gap> {
-  await ask(writer);
+export async function measureWriteGap(writer: ManagedProcess, event: () => Promise<unknown>): Promise<WriteGap> {
+  await takeWriterStats(writer);
   await event();
   const gap = { ms: 0, errors: 0 };
   for (;;) {
-    await delay(CALM_MS);
-    const { longestMs, errors } = await ask(writer);
+    await delay(RECOVERY_WINDOW_MS);
+    const { longestMs, errors } = await takeWriterStats(writer);
     gap.ms = Math.max(gap.ms, longestMs);
     for (const count of Object.values(errors)) gap.errors += count;
-    if (longestMs < CALM_MS) return gap;
+    if (longestMs < RECOVERY_WINDOW_MS) return gap;
   }
 }
 
-async function ask(writer: Child): Promise<Seen> {
-  return JSON.parse(await writer.ask('')) as Seen;
+async function takeWriterStats(writer: ManagedProcess): Promise<WriterStats> {
+  return JSON.parse(await writer.request('')) as WriterStats;
 }

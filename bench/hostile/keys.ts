@@ -1,7 +1,7 @@
 // Constants that the processes of bench:hostile share.
 
 /** The kinds of abusive behaviour; worst.ts implements them. */
-export const KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
+export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
 
 export const LARGE_KEY = 'large';
 export const TARGET_KEY = 'target';

@@ -2,41 +2,41 @@
 import { connect } from 'node:net';
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client } from '../../ts/client/client.js';
-import { startedAs } from '../lib/command.js';
-import { KINDS, LARGE_KEY, RANGE_PREFIX, TARGET_KEY } from './keys.js';
+import { runIfMain } from '../lib/command.js';
+import { ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, TARGET_KEY } from './keys.js';
 
 /** One iteration of an attack. Errors are expected, because the server may reject the requests. */
-type Worst = (client: Client, endpoint: string) => Promise<unknown>;
+type Attack = (client: Client, endpoint: string) => Promise<unknown>;
 
-const READS_AT_ONCE = 64;
-const APPENDS_AT_ONCE = 1_000;
-const SCANS_HELD = 8;
-const UNREAD_MS = 10_000;
+const CONCURRENT_READS = 64;
+const CONCURRENT_APPENDS = 1_000;
+const ABANDONED_SCANS = 8;
+const STALL_MS = 10_000;
 /** The pause between iterations, so that a client whose requests are rejected does not spin. */
-const REFUSED_PAUSE_MS = 10;
+const ATTACK_PAUSE_MS = 10;
 
-const WORST: Readonly<Record<(typeof KINDS)[number], Worst>> = {
-  reads: (client) => settled(READS_AT_ONCE, () => client.get(LARGE_KEY)),
-  ranges: (client) => settled(4, () => client.deleteRange({ prefix: RANGE_PREFIX, limit: 10_000 })),
+const ATTACKS: Readonly<Record<(typeof ATTACK_KINDS)[number], Attack>> = {
+  reads: (client) => runConcurrently(CONCURRENT_READS, () => client.get(LARGE_KEY)),
+  ranges: (client) => runConcurrently(4, () => client.deleteRange({ prefix: RANGE_PREFIX, limit: 10_000 })),
   scans: async (client) => {
-    for (let n = 0; n < SCANS_HELD; n += 1) {
+    for (let n = 0; n < ABANDONED_SCANS; n += 1) {
       await client.scan({ snapshot: true, pageBytes: 1 })[Symbol.asyncIterator]().next();
     }
   },
-  downloads: (_, endpoint) => unreadDownload(endpoint),
-  appends: (client) => settled(APPENDS_AT_ONCE, () => client.append(TARGET_KEY, 'x')),
+  downloads: (_, endpoint) => stallDownload(endpoint),
+  appends: (client) => runConcurrently(CONCURRENT_APPENDS, () => client.append(TARGET_KEY, 'x')),
 };
 
-function settled(count: number, call: () => Promise<unknown>): Promise<unknown> {
+function runConcurrently(count: number, call: () => Promise<unknown>): Promise<unknown> {
   return Promise.allSettled(Array.from({ length: count }, call));
 }
 
 /** Requests a full scan over HTTP and never reads the response. */
-function unreadDownload(endpoint: string): Promise<void> {
+function stallDownload(endpoint: string): Promise<void> {
   const [host = '', port] = endpoint.split(':');
   return new Promise((resolve) => {
     const socket = connect(Number(port), host);
-    const timer = setTimeout(() => socket.destroy(), UNREAD_MS);
+    const timer = setTimeout(() => socket.destroy(), STALL_MS);
     socket.on('error', () => undefined);
     socket.once('close', () => {
       clearTimeout(timer);
@@ -47,21 +47,21 @@ function unreadDownload(endpoint: string): Promise<void> {
   });
 }
 
-async function misbehave(endpoints: readonly string[], worst: Worst, index: number): Promise<never> {
+async function runAttacker(endpoints: readonly string[], attack: Attack, index: number): Promise<never> {
   const client = await Client.connect(endpoints, { timeoutMs: 5_000 });
   for (;;) {
-    await worst(client, endpoints[index % endpoints.length] ?? '').catch(() => undefined);
-    await delay(REFUSED_PAUSE_MS);
+    await attack(client, endpoints[index % endpoints.length] ?? '').catch(() => undefined);
+    await delay(ATTACK_PAUSE_MS);
   }
 }
 
 /** @param argv - The number of clients, the comma-separated attack kinds, and then the endpoints. */
 async function main([clients = '1', only = '', ...endpoints]: readonly string[]): Promise<number> {
   process.stdin.resume().once('end', () => process.exit(0));
-  const kinds = KINDS.filter((kind) => only.split(',').includes(kind)).map((kind) => WORST[kind]);
-  const one = (_: unknown, i: number): Promise<never> => misbehave(endpoints, kinds[i % kinds.length] as Worst, i);
-  await Promise.all(Array.from({ length: Number(clients) }, one));
+  const attacks = ATTACK_KINDS.filter((kind) => only.split(',').includes(kind)).map((kind) => ATTACKS[kind]);
+  const startAttacker = (_: unknown, i: number): Promise<never> => runAttacker(endpoints, attacks[i % attacks.length] as Attack, i);
+  await Promise.all(Array.from({ length: Number(clients) }, startAttacker));
   return 0;
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

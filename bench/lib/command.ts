@@ -6,33 +6,33 @@ import { Command, CommanderError, InvalidArgumentError } from 'commander';
 import { VERSION } from '../../ts/base/version.js';
 import { BenchError, UsageError } from './errors.js';
 import { describeMachine } from './machine.js';
-import { ProcessFailed } from './processes.js';
-import { figure, type Report } from './report.js';
-import { Workplace } from './workplace.js';
+import { ProcessError } from './processes.js';
+import { formatNumber, type Report } from './report.js';
+import { Workspace } from './workplace.js';
 
 /** Options that every benchmark accepts: the JSON output file, and the parent directory for temporary data. */
-export interface PlaceOptions {
+export interface BaseOptions {
   readonly json?: string;
   readonly dir?: string;
 }
 
-export interface CommonOptions extends PlaceOptions {
+export interface CommonOptions extends BaseOptions {
   readonly rounds: number;
   readonly seconds: number;
   readonly only?: readonly string[];
 }
 
 /** Returns a commander option parser that accepts an integer from `min` to `max`. */
-export function wholeNumber(least: number, most = 1_000_000_000): (given: string) => number {
-  return (given) => {
-    const value = /^\d+$/.test(given) ? Number(given) : Number.NaN;
-    if (value >= least && value <= most) return value;
-    throw new InvalidArgumentError(`Expected an integer from ${least} to ${most}.`);
+export function integerParser(min: number, max = 1_000_000_000): (text: string) => number {
+  return (text) => {
+    const value = /^\d+$/.test(text) ? Number(text) : Number.NaN;
+    if (value >= min && value <= max) return value;
+    throw new InvalidArgumentError(`Expected an integer from ${min} to ${max}.`);
   };
 }
 
-function list(given: string): string[] {
-  return given
+function splitList(text: string): string[] {
+  return text
     .split(',')
     .map((part) => part.trim())
     .filter((part) => part !== '');
@@ -45,13 +45,13 @@ function list(given: string): string[] {
  */
 export function benchCommand(
   name: string,
-  about: string,
-  rows: readonly string[],
+  description: string,
+  caseNames: readonly string[],
   defaults: { readonly rounds: number; readonly seconds: number },
 ): Command {
-  return placedCommand(name, about, rows)
-    .option('--rounds <number>', 'measurements per system; the median is reported', wholeNumber(1, 99), defaults.rounds)
-    .option('--seconds <number>', 'duration of each measurement', wholeNumber(1, 3_600), defaults.seconds);
+  return baseCommand(name, description, caseNames)
+    .option('--rounds <number>', 'measurements per system; the median is reported', integerParser(1, 99), defaults.rounds)
+    .option('--seconds <number>', 'duration of each measurement', integerParser(1, 3_600), defaults.seconds);
 }
 
 /**
@@ -59,10 +59,10 @@ export function benchCommand(
  *
  * @param caseNames - The values that `--only` accepts.
  */
-export function placedCommand(name: string, about: string, rows: readonly string[]): Command {
+export function baseCommand(name: string, description: string, caseNames: readonly string[]): Command {
   return new Command(`npm run bench:${name} --`)
-    .description(about)
-    .option('--only <names>', `run only these cases (comma-separated): ${rows.join(', ')}`, (given) => chosenOf(rows, list(given)))
+    .description(description)
+    .option('--only <names>', `run only these cases (comma-separated): ${caseNames.join(', ')}`, (text) => selectNames(caseNames, splitList(text)))
     .option('--json <file>', 'also write the results to this file as JSON')
     .option('--dir <folder>', 'parent directory for temporary data (default: the user cache directory)')
     .helpOption('-h, --help', 'print this help')
@@ -74,7 +74,7 @@ export function placedCommand(name: string, about: string, rows: readonly string
  *
  * @throws UsageError if `only` is empty or contains an unknown name.
  */
-export function chosenOf<T extends string>(names: readonly T[], only: readonly string[] | undefined): readonly T[] {
+export function selectNames<T extends string>(names: readonly T[], only: readonly string[] | undefined): readonly T[] {
   if (only === undefined) return names;
   const unknown = only.filter((name) => !(names as readonly string[]).includes(name));
   if (unknown.length > 0) throw new UsageError(`--only: unknown name ${unknown.join(', ')}; expected one of ${names.join(', ')}`);
@@ -84,11 +84,11 @@ export function chosenOf<T extends string>(names: readonly T[], only: readonly s
 
 /** The environment that `runBench` passes to a benchmark. */
 export interface BenchContext {
-  readonly place: Workplace;
+  readonly workspace: Workspace;
   /** The fields that every report has. */
   readonly report: Omit<Report<never>, 'rows'>;
   /** Writes a progress line to standard error. */
-  note(text: string): void;
+  logProgress(text: string): void;
 }
 
 /**
@@ -97,39 +97,39 @@ export interface BenchContext {
  * @param run - The benchmark. It may return an exit code; undefined counts as 0.
  * @returns The exit code: 0 for success, 1 for a failure, 2 for a usage error.
  */
-export async function runBench<O extends PlaceOptions>(
+export async function runBench<O extends BaseOptions>(
   command: Command,
   argv: readonly string[],
-  work: (options: O, context: BenchContext) => Promise<number | undefined>,
+  run: (options: O, context: BenchContext) => Promise<number | undefined>,
 ): Promise<number> {
-  let place: Workplace | undefined;
+  let workspace: Workspace | undefined;
   try {
     command.exitOverride().parse([...argv], { from: 'user' });
     const options = command.opts<O>();
-    chosenJsonFile(options.json);
+    validateJsonPath(options.json);
     if (process.platform !== 'linux') throw new BenchError('the benchmarks require Linux because they read /proc');
-    place = new Workplace(nameOf(command), options.dir === undefined ? undefined : resolve(options.dir));
+    workspace = new Workspace(benchNameOf(command), options.dir === undefined ? undefined : resolve(options.dir));
     const report = {
       versions: { eraft: VERSION, node: process.version.slice(1) },
-      machine: describeMachine(place.folder),
+      machine: describeMachine(workspace.dir),
       date: new Date().toISOString(),
       command: [command.name(), ...argv].join(' '),
     };
-    const note = (text: string): void => void process.stderr.write(`${text}\n`);
-    return (await work(options, { place, report, note })) ?? 0;
+    const logProgress = (text: string): void => void process.stderr.write(`${text}\n`);
+    return (await run(options, { workspace, report, logProgress })) ?? 0;
   } catch (error) {
     return exitCodeOf(error);
   } finally {
-    await place?.close();
+    await workspace?.close();
   }
 }
 
-function nameOf(command: Command): string {
+function benchNameOf(command: Command): string {
   return /bench:([\w-]+)/.exec(command.name())?.[1] ?? 'bench';
 }
 
 /** Checks that the output directory is writable, so that a long run does not fail at its very end. */
-function chosenJsonFile(file: string | undefined): void {
+function validateJsonPath(file: string | undefined): void {
   if (file === undefined) return;
   try {
     accessSync(dirname(resolve(file)), constants.W_OK);
@@ -144,21 +144,21 @@ function exitCodeOf(error: unknown): number {
     process.stderr.write(`error: ${error.message}\n`);
     return 2;
   }
-  const known = error instanceof BenchError || error instanceof ProcessFailed;
+  const isExpected = error instanceof BenchError || error instanceof ProcessError;
   process.stderr.write(
-    `error: ${known || !(error instanceof Error) ? String((error as Error).message) : error.stack}\n`,
+    `error: ${isExpected || !(error instanceof Error) ? String((error as Error).message) : error.stack}\n`,
   );
   return 1;
 }
 
 /** Formats the progress line for one finished measurement. */
-export function progressLine(what: string, system: string, round: number, rounds: number, perSecond: number): string {
-  return `${what}, round ${round} of ${rounds}: ${system} ${figure(perSecond)}/s`;
+export function progressLine(label: string, system: string, round: number, rounds: number, perSecond: number): string {
+  return `${label}, round ${round} of ${rounds}: ${system} ${formatNumber(perSecond)}/s`;
 }
 
 /** Runs `main` if the module at `url` is the entry point of the process, and not if a test imports it. */
-export async function startedAs(url: string, main: (argv: readonly string[]) => Promise<number>): Promise<void> {
-  const started = process.argv[1];
-  if (started === undefined || realpathSync(started) !== fileURLToPath(url)) return;
+export async function runIfMain(url: string, main: (argv: readonly string[]) => Promise<number>): Promise<void> {
+  const entryPoint = process.argv[1];
+  if (entryPoint === undefined || realpathSync(entryPoint) !== fileURLToPath(url)) return;
   process.exitCode = await main(process.argv.slice(2));
 }

@@ -5,16 +5,16 @@ import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync 
 import { homedir } from 'node:os';
 import { dirname, join } from 'node:path';
 
-const STAMP = '.complete';
+const COMPLETE_MARKER = '.complete';
 
-export function cacheFolder(): string {
+export function cacheDir(): string {
   const { ERAFT_CACHE, XDG_CACHE_HOME } = process.env;
   return join(ERAFT_CACHE || join(XDG_CACHE_HOME || join(homedir(), '.cache'), 'eraft'), 'bench');
 }
 
 /** Returns a hash of the files' contents, `extraInputs`, the platform and the CPU architecture. */
-export function fingerprintOf(files: readonly string[], more: readonly string[] = []): string {
-  const hash = createHash('sha256').update(JSON.stringify([process.platform, process.arch, ...more]));
+export function fingerprintOf(files: readonly string[], extraInputs: readonly string[] = []): string {
+  const hash = createHash('sha256').update(JSON.stringify([process.platform, process.arch, ...extraInputs]));
   for (const file of files) hash.update(readFileSync(file)).update('\0');
   return hash.digest('hex').slice(0, 16);
 }
@@ -29,30 +29,30 @@ export function fingerprintOf(files: readonly string[], more: readonly string[] 
  * @param fingerprint - A hash of all build inputs. Each fingerprint has its own directory.
  * @param build - Fills the empty directory that it receives.
  */
-export async function madeOnce(
+export async function cachedBuild(
   name: string,
   fingerprint: string,
-  make: (folder: string) => Promise<void>,
+  build: (dir: string) => Promise<void>,
 ): Promise<string> {
-  const folder = join(cacheFolder(), `${name}-${fingerprint}`);
-  if (existsSync(join(folder, STAMP))) return folder;
-  const aside = `${folder}.${randomBytes(4).toString('hex')}`;
-  mkdirSync(dirname(folder), { recursive: true });
-  mkdirSync(aside);
+  const dir = join(cacheDir(), `${name}-${fingerprint}`);
+  if (existsSync(join(dir, COMPLETE_MARKER))) return dir;
+  const stagingDir = `${dir}.${randomBytes(4).toString('hex')}`;
+  mkdirSync(dirname(dir), { recursive: true });
+  mkdirSync(stagingDir);
   try {
-    await make(aside);
-    writeFileSync(join(aside, STAMP), '');
-    renameSync(aside, folder);
+    await build(stagingDir);
+    writeFileSync(join(stagingDir, COMPLETE_MARKER), '');
+    renameSync(stagingDir, dir);
   } catch (error) {
-    if (!existsSync(join(folder, STAMP))) throw error;
+    if (!existsSync(join(dir, COMPLETE_MARKER))) throw error;
   } finally {
-    rmSync(aside, { recursive: true, force: true });
+    rmSync(stagingDir, { recursive: true, force: true });
   }
-  return folder;
+  return dir;
 }
 
 /** Searches PATH and then `extraDirs` for a program. Returns its path, or undefined if it is not found. */
-export function findProgram(name: string, more: readonly string[] = []): string | undefined {
-  const folders = [...(process.env.PATH ?? '').split(':'), ...more];
-  return folders.map((folder) => join(folder, name)).find((path) => existsSync(path));
+export function findProgram(name: string, extraDirs: readonly string[] = []): string | undefined {
+  const dirs = [...(process.env.PATH ?? '').split(':'), ...extraDirs];
+  return dirs.map((dir) => join(dir, name)).find((path) => existsSync(path));
 }

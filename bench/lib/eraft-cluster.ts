@@ -4,16 +4,16 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import { SERVING_MARKER } from '../../ts/cli/cluster/replica.js';
-import type { Child } from './processes.js';
-import type { Workplace } from './workplace.js';
+import type { ManagedProcess } from './processes.js';
+import type { Workspace } from './workplace.js';
 
 const MAIN = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 
 /** The program and leading arguments that run the `eraft` CLI. */
-export const ERAFT = [process.execPath, [MAIN]] as const;
+export const ERAFT_COMMAND = [process.execPath, [MAIN]] as const;
 
 export interface EraftClusterOptions {
-  readonly replicas: number;
+  readonly nodes: number;
   /** The cluster's subdirectory in the workspace. Default: `eraft`. */
   readonly name?: string;
   /** Extra flags for `eraft serve`. */
@@ -25,7 +25,7 @@ const SERVING_TIMEOUT_MS = 120_000;
 const CATCH_UP_TIMEOUT_MS = 3_600_000;
 
 /** The fields of a node's entry in `/v1/status` that the benchmarks use. */
-export interface ReplicaFacts {
+export interface NodeSummary {
   readonly id: number;
   readonly reachable: boolean;
   readonly term: number;
@@ -34,9 +34,9 @@ export interface ReplicaFacts {
   readonly logBytes: number;
 }
 
-interface Status {
+interface StatusResponse {
   readonly leader: number | null;
-  readonly replicas: readonly ReplicaFacts[];
+  readonly nodes: readonly NodeSummary[];
 }
 
 /** Returns the environment without `ERAFT_*` variables, which would reconfigure the nodes and the load generator. */
@@ -47,40 +47,40 @@ export function cleanEnvironment(): NodeJS.ProcessEnv {
 export class EraftCluster {
   /** The client address (`host:port`) of each node, in order of node id. */
   readonly endpoints: readonly string[];
-  readonly #start: (nodeId: number, joins: boolean) => Child;
-  readonly #children: Child[];
+  readonly #spawnNode: (nodeId: number, joining: boolean) => ManagedProcess;
+  readonly #children: ManagedProcess[];
 
   /**
    * @param spawnNode - Starts the process of a node; ids start at 1. With `joining`, it erases the data directory and
    *   joins the cluster as a new node.
    */
-  private constructor(endpoints: readonly string[], start: (nodeId: number, joins: boolean) => Child) {
+  private constructor(endpoints: readonly string[], spawnNode: (nodeId: number, joining: boolean) => ManagedProcess) {
     this.endpoints = endpoints;
-    this.#start = start;
-    this.#children = endpoints.map((_, i) => start(i + 1, false));
+    this.#spawnNode = spawnNode;
+    this.#children = endpoints.map((_, i) => spawnNode(i + 1, false));
   }
 
   /** Starts the nodes and waits for a leader. */
-  static async start(place: Workplace, options: EraftClusterOptions): Promise<EraftCluster> {
-    const { replicas, name = 'eraft', flags = [] } = options;
-    const ports = await choosePorts(0, 2 * replicas);
-    const endpoints = ports.slice(0, replicas).map((port) => `127.0.0.1:${port}`);
-    const peers = ports.slice(replicas).map((port) => `127.0.0.1:${port}`);
-    const all = peers.map((address, i) => `${i + 1}=${address}`).join(',');
-    const cluster = new EraftCluster(endpoints, (replica, joins) => {
-      const dataDir = join(place.folder, name, `node-${replica}`);
-      if (joins) rmSync(dataDir, { recursive: true, force: true });
+  static async start(workspace: Workspace, options: EraftClusterOptions): Promise<EraftCluster> {
+    const { nodes, name = 'eraft', flags = [] } = options;
+    const ports = await choosePorts(0, 2 * nodes);
+    const endpoints = ports.slice(0, nodes).map((port) => `127.0.0.1:${port}`);
+    const peers = ports.slice(nodes).map((port) => `127.0.0.1:${port}`);
+    const peerList = peers.map((address, i) => `${i + 1}=${address}`).join(',');
+    const cluster = new EraftCluster(endpoints, (nodeId, joining) => {
+      const dataDir = join(workspace.dir, name, `node-${nodeId}`);
+      if (joining) rmSync(dataDir, { recursive: true, force: true });
       mkdirSync(dataDir, { recursive: true });
-      const [program, before] = ERAFT;
-      const own = ['--data-dir', dataDir, '--listen', endpoints[replica - 1] ?? ''];
-      const first = ['--id', String(replica), ...(replicas === 1 ? [] : ['--peers', all])];
-      const later = ['--join', endpoints.join(','), '--peer-listen', peers[replica - 1] ?? ''];
-      const origin = joins ? later : first;
-      const args = [...before, 'serve', '--until-input-ends', ...own, ...origin, '--log-level', 'warn', ...flags];
-      return place.start(program, args, { env: cleanEnvironment() });
+      const [program, baseArgs] = ERAFT_COMMAND;
+      const nodeArgs = ['--data-dir', dataDir, '--listen', endpoints[nodeId - 1] ?? ''];
+      const bootstrapArgs = ['--id', String(nodeId), ...(nodes === 1 ? [] : ['--peers', peerList])];
+      const joinArgs = ['--join', endpoints.join(','), '--peer-listen', peers[nodeId - 1] ?? ''];
+      const membershipArgs = joining ? joinArgs : bootstrapArgs;
+      const args = [...baseArgs, 'serve', '--until-input-ends', ...nodeArgs, ...membershipArgs, '--log-level', 'warn', ...flags];
+      return workspace.start(program, args, { env: cleanEnvironment() });
     });
-    await Promise.all(cluster.#children.map((child) => serving(child)));
-    await cluster.leader();
+    await Promise.all(cluster.#children.map((child) => waitUntilServing(child)));
+    await cluster.leaderEndpoint();
     return cluster;
   }
 
@@ -94,64 +94,64 @@ export class EraftCluster {
    *
    * @throws ProcessError if no leader is elected within 30 seconds.
    */
-  async leader(): Promise<string> {
+  async leaderEndpoint(): Promise<string> {
     return this.endpoints[(await this.leaderId()) - 1] ?? '';
   }
 
   /** @throws ProcessError if no leader is elected within 30 seconds. */
   async leaderId(): Promise<number> {
-    let found: number | null = null;
+    let id: number | null = null;
     const running = this.#children.find((child) => child.running);
-    await running?.ready(async () => {
-      found = (await this.#status())?.leader ?? null;
-      return found !== null;
+    await running?.waitUntil(async () => {
+      id = (await this.#fetchStatus())?.leader ?? null;
+      return id !== null;
     });
-    return found ?? 0;
+    return id ?? 0;
   }
 
   /** Returns the status of every node, or an empty array if the status request fails. */
-  async facts(): Promise<readonly ReplicaFacts[]> {
-    return (await this.#status())?.replicas ?? [];
+  async nodeSummaries(): Promise<readonly NodeSummary[]> {
+    return (await this.#fetchStatus())?.nodes ?? [];
   }
 
   /** Sends SIGKILL and waits for the process to exit. */
-  async killReplica(replica: number): Promise<void> {
-    const child = this.#child(replica);
+  async killNode(nodeId: number): Promise<void> {
+    const child = this.#child(nodeId);
     child.kill();
-    await child.ended;
+    await child.exited;
   }
 
   /** Sends SIGTERM and waits for the process to exit. */
-  async stopReplica(replica: number): Promise<void> {
-    await this.#child(replica).stop();
+  async stopNode(nodeId: number): Promise<void> {
+    await this.#child(nodeId).stop();
   }
 
   /** Restarts a stopped node and waits until it serves. */
-  startReplica(replica: number): Promise<void> {
-    return this.#replaceProcess(replica, false);
+  startNode(nodeId: number): Promise<void> {
+    return this.#replaceProcess(nodeId, false);
   }
 
   /**
    * Simulates the replacement of a stopped node whose disk is lost: starts a new node on its addresses with an empty
    * data directory, and waits until it serves as a learner.
    */
-  joinInPlaceOf(replica: number): Promise<void> {
-    return this.#replaceProcess(replica, true);
+  startReplacement(nodeId: number): Promise<void> {
+    return this.#replaceProcess(nodeId, true);
   }
 
-  async #replaceProcess(replica: number, joins: boolean): Promise<void> {
-    const child = this.#start(replica, joins);
-    this.#children[replica - 1] = child;
-    await serving(child);
+  async #replaceProcess(nodeId: number, joining: boolean): Promise<void> {
+    const child = this.#spawnNode(nodeId, joining);
+    this.#children[nodeId - 1] = child;
+    await waitUntilServing(child);
   }
 
   /** Waits until the node has applied all entries that were committed at the time of the call. */
-  async caughtUp(replica: number): Promise<void> {
-    let goal = 0;
-    await this.#child(replica).ready(async () => {
-      const facts = await this.facts();
-      if (goal === 0) goal = Math.max(0, ...facts.map(({ commitIndex }) => commitIndex ?? 0));
-      return goal > 0 && (facts.find(({ id }) => id === replica)?.appliedIndex ?? 0) >= goal;
+  async waitForCatchUp(nodeId: number): Promise<void> {
+    let targetIndex = 0;
+    await this.#child(nodeId).waitUntil(async () => {
+      const summaries = await this.nodeSummaries();
+      if (targetIndex === 0) targetIndex = Math.max(0, ...summaries.map(({ commitIndex }) => commitIndex ?? 0));
+      return targetIndex > 0 && (summaries.find(({ id }) => id === nodeId)?.appliedIndex ?? 0) >= targetIndex;
     }, CATCH_UP_TIMEOUT_MS);
   }
 
@@ -159,21 +159,21 @@ export class EraftCluster {
     await Promise.all(this.#children.map((child) => child.stop()));
   }
 
-  #child(replica: number): Child {
-    const child = this.#children[replica - 1];
-    if (child === undefined) throw new RangeError(`unknown node ${replica}`);
+  #child(nodeId: number): ManagedProcess {
+    const child = this.#children[nodeId - 1];
+    if (child === undefined) throw new RangeError(`unknown node ${nodeId}`);
     return child;
   }
 
   /** Fetches the cluster status from the first running node. Returns undefined if the request fails. */
-  async #status(): Promise<Status | undefined> {
+  async #fetchStatus(): Promise<StatusResponse | undefined> {
     const endpoint = this.endpoints[this.#children.findIndex((child) => child.running)];
     const url = `http://${endpoint}/v1/status`;
-    const answer = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
-    return answer?.ok === true ? ((await answer.json()) as Status) : undefined;
+    const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
+    return response?.ok === true ? ((await response.json()) as StatusResponse) : undefined;
   }
 }
 
-function serving(child: Child): Promise<void> {
-  return child.ready(() => child.stdout.includes(SERVING_MARKER), SERVING_TIMEOUT_MS);
+function waitUntilServing(child: ManagedProcess): Promise<void> {
+  return child.waitUntil(() => child.stdout.includes(SERVING_MARKER), SERVING_TIMEOUT_MS);
 }

@@ -1,12 +1,12 @@
 // Generates load on eraft by running `eraft bench` in a child process.
 import type { BenchResult } from '../../ts/cli/bench/report.js';
-import { cleanEnvironment, ERAFT, type EraftCluster } from './eraft-cluster.js';
+import { cleanEnvironment, ERAFT_COMMAND, type EraftCluster } from './eraft-cluster.js';
 import { BenchError } from './errors.js';
 import { CpuMeter } from './processes.js';
-import type { Workplace } from './workplace.js';
+import type { Workspace } from './workplace.js';
 
 /** The metrics that the cluster benchmarks report for each system. */
-export interface LoadFigures {
+export interface LoadMetrics {
   readonly opsPerSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
@@ -14,7 +14,7 @@ export interface LoadFigures {
   readonly cpuMicrosPerOp: number | undefined;
 }
 
-export interface EraftLoad {
+export interface EraftLoadOptions {
   readonly workload: 'put' | 'get';
   readonly connections: number;
   /** Operations in flight per connection. */
@@ -34,28 +34,28 @@ export interface EraftLoad {
 
 /** Writes every key once. */
 export async function fillEraft(
-  place: Workplace,
+  workspace: Workspace,
   cluster: EraftCluster,
   keys: number,
-  sizes: Pick<EraftLoad, 'keyBytes' | 'valueBytes'>,
+  sizes: Pick<EraftLoadOptions, 'keyBytes' | 'valueBytes'>,
 ): Promise<void> {
   const load = { ...sizes, workload: 'get', keys, connections: 10, inFlight: 1, seconds: 1, warmupSeconds: 0 } as const;
-  await runTool(place, cluster, load, []);
+  await runEraftBench(workspace, cluster, load, []);
 }
 
-export async function loadEraft(place: Workplace, cluster: EraftCluster, load: EraftLoad): Promise<LoadFigures> {
-  const servers = CpuMeter.of(cluster.pids);
-  const result = await runTool(place, cluster, load, ['--no-fill']).finally(() => servers.stop());
-  return figuresOf('eraft', result, servers);
+export async function runEraftLoad(workspace: Workspace, cluster: EraftCluster, load: EraftLoadOptions): Promise<LoadMetrics> {
+  const serverCpu = CpuMeter.of(cluster.pids);
+  const result = await runEraftBench(workspace, cluster, load, ['--no-fill']).finally(() => serverCpu.stop());
+  return toLoadMetrics('eraft', result, serverCpu);
 }
 
 /** @throws BenchError if any operation failed, or if none completed. */
-export function figuresOf(system: string, result: BenchResult, servers: CpuMeter): LoadFigures {
+export function toLoadMetrics(system: string, result: BenchResult, serverCpu: CpuMeter): LoadMetrics {
   const errors = Object.entries(result.errors).map(([code, count]) => `${count} × ${code}`);
   if (errors.length > 0) throw new BenchError(`${system} returned errors: ${errors.join(', ')}`);
   const percentiles = (result.kinds.put ?? result.kinds.get)?.latency?.percentilesUs;
   if (percentiles === undefined) throw new BenchError(`${system} completed no operations`);
-  const serverMicros = servers.between(Date.parse(result.startedAt), Date.parse(result.endedAt));
+  const serverMicros = serverCpu.microsBetween(Date.parse(result.startedAt), Date.parse(result.endedAt));
   return {
     opsPerSecond: result.operations / result.seconds,
     p50Ms: (percentiles.p50 ?? Number.NaN) / 1_000,
@@ -64,15 +64,15 @@ export function figuresOf(system: string, result: BenchResult, servers: CpuMeter
   };
 }
 
-async function runTool(
-  place: Workplace,
+async function runEraftBench(
+  workspace: Workspace,
   cluster: EraftCluster,
-  load: EraftLoad,
-  more: readonly string[],
+  load: EraftLoadOptions,
+  extraArgs: readonly string[],
 ): Promise<BenchResult> {
-  const [program, before] = ERAFT;
+  const [program, baseArgs] = ERAFT_COMMAND;
   const options = {
-    endpoints: await cluster.leader(),
+    endpoints: await cluster.leaderEndpoint(),
     timeout: 30_000,
     connections: load.connections,
     'in-flight': load.inFlight,
@@ -85,7 +85,7 @@ async function runTool(
     rate: load.rate ?? 0,
   };
   const flags = Object.entries(options).flatMap(([name, value]) => [`--${name}`, String(value)]);
-  const args = [...before, 'bench', load.workload, '--json', ...flags, ...more];
-  const { stdout } = await place.run(program, args, { env: cleanEnvironment() });
+  const args = [...baseArgs, 'bench', load.workload, '--json', ...flags, ...extraArgs];
+  const { stdout } = await workspace.run(program, args, { env: cleanEnvironment() });
   return JSON.parse(stdout) as BenchResult;
 }

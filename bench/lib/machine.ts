@@ -16,23 +16,23 @@ export interface Machine {
   readonly fdatasyncMs: { readonly overwriting: number; readonly appending: number };
 }
 
-export function describeMachine(folder: string): Machine {
+export function describeMachine(dir: string): Machine {
   return {
     cpu: cpus()[0]?.model.trim() || 'unknown',
     cores: cpus().length,
     memoryBytes: totalmem(),
     kernel: `${type()} ${release()}`,
     arch: arch(),
-    fileSystem: fileSystemOf(folder),
+    fileSystem: fileSystemOf(dir),
     node: process.version,
-    fdatasyncMs: probeSync(folder),
+    fdatasyncMs: measureFdatasync(dir),
   };
 }
 
 /** Returns the type of the file system that contains `dir` (ext4, xfs, tmpfs, ...), or 'unknown'. */
-export function fileSystemOf(folder: string): string {
+export function fileSystemOf(dir: string): string {
   try {
-    return fileSystemIn(readFileSync('/proc/self/mountinfo', 'utf8'), realpathSync(folder));
+    return fileSystemFromMountInfo(readFileSync('/proc/self/mountinfo', 'utf8'), realpathSync(dir));
   } catch {
     return 'unknown';
   }
@@ -42,15 +42,15 @@ export function fileSystemOf(folder: string): string {
  * @param mountInfo - The contents of /proc/self/mountinfo. The mount point is the fifth field of a line, and the file
  *   system type follows the `-` separator.
  */
-export function fileSystemIn(mountInfo: string, folder: string): string {
-  let best = { point: '', type: 'unknown' };
+export function fileSystemFromMountInfo(mountInfo: string, dir: string): string {
+  let best = { mountPoint: '', type: 'unknown' };
   for (const line of mountInfo.split('\n')) {
-    const [before = '', after = ''] = line.split(' - ');
-    const point = before.split(' ')[4];
-    if (point === undefined) continue;
-    const within = point === '/' || folder === point || folder.startsWith(`${point}/`);
+    const [mountFields = '', fileSystemFields = ''] = line.split(' - ');
+    const mountPoint = mountFields.split(' ')[4];
+    if (mountPoint === undefined) continue;
+    const containsDir = mountPoint === '/' || dir === mountPoint || dir.startsWith(`${mountPoint}/`);
     // A later mount on the same mount point hides the earlier one.
-    if (within && point.length >= best.point.length) best = { point, type: after.split(' ')[0] ?? 'unknown' };
+    if (containsDir && mountPoint.length >= best.mountPoint.length) best = { mountPoint, type: fileSystemFields.split(' ')[0] ?? 'unknown' };
   }
   return best.type;
 }
@@ -58,23 +58,23 @@ export function fileSystemIn(mountInfo: string, folder: string): string {
 const PROBE_BLOCK_BYTES = 4096;
 const PROBE_WRITES = 200;
 
-function probeSync(folder: string): { overwriting: number; appending: number } {
-  const path = join(folder, 'sync-probe');
+function measureFdatasync(dir: string): { overwriting: number; appending: number } {
+  const path = join(dir, 'sync-probe');
   const block = Buffer.alloc(PROBE_BLOCK_BYTES, 1);
   const file = openSync(path, 'w');
   try {
-    const pass = (): number => {
-      const times: number[] = [];
+    const runPass = (): number => {
+      const durationsMs: number[] = [];
       for (let i = 0; i < PROBE_WRITES; i++) {
         const started = performance.now();
         writeSync(file, block, 0, block.length, i * block.length);
         fdatasyncSync(file);
-        times.push(performance.now() - started);
+        durationsMs.push(performance.now() - started);
       }
-      return Math.round(median(times) * 1_000) / 1_000;
+      return Math.round(median(durationsMs) * 1_000) / 1_000;
     };
-    const appending = pass();
-    return { overwriting: pass(), appending };
+    const appending = runPass();
+    return { overwriting: runPass(), appending };
   } finally {
     closeSync(file);
     rmSync(path);

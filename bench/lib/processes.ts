@@ -9,7 +9,7 @@ const OUTPUT_CHARS_MAX = 1024 * 1024;
 const SETPRIV = '/usr/bin/setpriv';
 const POLL_MS = 50;
 /** An idle node uses less than this fraction of a core. */
-const IDLE_SHARE = 0.03;
+const IDLE_CPU_FRACTION = 0.03;
 
 export interface ProcessOptions {
   readonly cwd?: string;
@@ -17,9 +17,9 @@ export interface ProcessOptions {
 }
 
 /** The failure of a child process. The message includes the last 20 lines of its output. */
-export class ProcessFailed extends Error {
-  constructor(what: string, output: string) {
-    super(output.trim() === '' ? what : `${what}:\n${output.trimEnd().split('\n').slice(-20).join('\n')}`);
+export class ProcessError extends Error {
+  constructor(message: string, output: string) {
+    super(output.trim() === '' ? message : `${message}:\n${output.trimEnd().split('\n').slice(-20).join('\n')}`);
     this.name = 'ProcessFailed';
   }
 }
@@ -28,19 +28,19 @@ export class ProcessFailed extends Error {
  * A child process that does not outlive the benchmark: if `setpriv` is installed, the kernel kills it when the parent
  * dies. It runs in its own process group, so Ctrl-C reaches only the parent.
  */
-export class Child {
+export class ManagedProcess {
   readonly name: string;
   readonly #process: ChildProcess;
-  readonly ended: Promise<number | null>;
+  readonly exited: Promise<number | null>;
   stdout = '';
   stderr = '';
-  #endedAs: string | undefined;
+  #exitReason: string | undefined;
 
   constructor(command: string, args: readonly string[], options: ProcessOptions = {}) {
     this.name = `${command} ${args.slice(0, 2).join(' ')}`;
-    const dying = existsSync(SETPRIV) ? [SETPRIV, '--pdeathsig', 'KILL', command] : [command];
-    const [program = command, ...before] = dying;
-    this.#process = spawn(program, [...before, ...args], {
+    const commandLine = existsSync(SETPRIV) ? [SETPRIV, '--pdeathsig', 'KILL', command] : [command];
+    const [program = command, ...prefixArgs] = commandLine;
+    this.#process = spawn(program, [...prefixArgs, ...args], {
       cwd: options.cwd,
       env: options.env ?? process.env,
       stdio: ['pipe', 'pipe', 'pipe'],
@@ -53,30 +53,30 @@ export class Child {
     this.#process.stderr?.setEncoding('utf8').on('data', (text: string) => {
       this.stderr = (this.stderr + text).slice(-OUTPUT_CHARS_MAX);
     });
-    this.ended = new Promise((resolve) => {
+    this.exited = new Promise((resolve) => {
       this.#process.once('error', (error) => {
-        this.#endedAs = error.message;
+        this.#exitReason = error.message;
         resolve(null);
       });
       this.#process.once('close', (code, signal) => {
-        this.#endedAs = signal ?? `exit ${code}`;
+        this.#exitReason = signal ?? `exit ${code}`;
         resolve(code);
       });
     });
   }
 
   get pid(): number {
-    if (this.#process.pid === undefined) throw this.failure('did not start');
+    if (this.#process.pid === undefined) throw this.createError('did not start');
     return this.#process.pid;
   }
 
   get running(): boolean {
-    return this.#endedAs === undefined;
+    return this.#exitReason === undefined;
   }
 
-  failure(what: string): ProcessFailed {
-    const how = this.#endedAs === undefined ? '' : ` (${this.#endedAs})`;
-    return new ProcessFailed(`${this.name} ${what}${how}`, `${this.stdout}\n${this.stderr}`);
+  createError(message: string): ProcessError {
+    const exitSuffix = this.#exitReason === undefined ? '' : ` (${this.#exitReason})`;
+    return new ProcessError(`${this.name} ${message}${exitSuffix}`, `${this.stdout}\n${this.stderr}`);
   }
 
   /**
@@ -84,11 +84,11 @@ export class Child {
    *
    * @throws ProcessError if the process exits or the timeout expires first.
    */
-  async ready(isReady: () => boolean | Promise<boolean>, timeoutMs = 30_000): Promise<void> {
+  async waitUntil(condition: () => boolean | Promise<boolean>, timeoutMs = 30_000): Promise<void> {
     const deadline = Date.now() + timeoutMs;
-    while (!(await isReady())) {
-      if (!this.running) throw this.failure('exited before it was ready');
-      if (Date.now() > deadline) throw this.failure(`was not ready within ${timeoutMs} ms`);
+    while (!(await condition())) {
+      if (!this.running) throw this.createError('exited before it was ready');
+      if (Date.now() > deadline) throw this.createError(`was not ready within ${timeoutMs} ms`);
       await delay(POLL_MS);
     }
   }
@@ -98,11 +98,11 @@ export class Child {
    *
    * @throws ProcessError if the process exits or does not respond.
    */
-  async ask(question: string): Promise<string> {
-    const before = this.stdout.length;
-    this.#process.stdin?.write(`${question}\n`);
-    await this.ready(() => this.stdout.includes('\n', before));
-    return this.stdout.slice(before);
+  async request(line: string): Promise<string> {
+    const offset = this.stdout.length;
+    this.#process.stdin?.write(`${line}\n`);
+    await this.waitUntil(() => this.stdout.includes('\n', offset));
+    return this.stdout.slice(offset);
   }
 
   /** Sends SIGTERM, then SIGKILL after `graceMs`, and waits for the process to exit. */
@@ -110,7 +110,7 @@ export class Child {
     if (!this.running) return;
     this.#process.kill('SIGTERM');
     const timer = setTimeout(() => this.kill(), graceMs);
-    await this.ended;
+    await this.exited;
     clearTimeout(timer);
   }
 
@@ -129,7 +129,7 @@ function statFields(pid: number | 'self'): string[] {
     const text = readFileSync(`/proc/${pid}/stat`, 'utf8');
     return text.slice(text.lastIndexOf(')') + 2).split(' ');
   } catch {
-    throw new ProcessFailed(`process ${pid} exited during the measurement`, '');
+    throw new ProcessError(`process ${pid} exited during the measurement`, '');
   }
 }
 
@@ -149,7 +149,7 @@ export function cpuMicrosOf(pids: readonly number[]): number {
 }
 
 /** Returns the total user and system CPU time of all child processes that have exited. */
-export function cpuMicrosOfEnded(): number {
+export function cpuMicrosOfExitedChildren(): number {
   const fields = statFields('self');
   return (Number(fields[CUTIME]) + Number(fields[CSTIME])) * MICROS_PER_TICK;
 }
@@ -162,13 +162,13 @@ export function rssBytesOf(pid: number): number {
 
 /** Samples the CPU time of processes, so that the usage in any interval can be computed later. */
 export class CpuMeter {
-  readonly #read: () => number;
+  readonly #readCpuMicros: () => number;
   readonly #samples: { readonly atMs: number; readonly micros: number }[] = [];
   readonly #timer: NodeJS.Timeout;
-  #failure: unknown;
+  #error: unknown;
 
-  constructor(read: () => number) {
-    this.#read = read;
+  constructor(readCpuMicros: () => number) {
+    this.#readCpuMicros = readCpuMicros;
     this.#sample();
     this.#timer = setInterval(() => this.#sample(), POLL_MS);
   }
@@ -187,23 +187,23 @@ export class CpuMeter {
    *
    * @throws if a process exited while it was being sampled.
    */
-  between(startMs: number, endMs: number): number {
-    if (this.#failure !== undefined) throw this.#failure;
-    return this.#at(endMs) - this.#at(startMs);
+  microsBetween(startMs: number, endMs: number): number {
+    if (this.#error !== undefined) throw this.#error;
+    return this.#microsAt(endMs) - this.#microsAt(startMs);
   }
 
   #sample(): void {
     try {
-      this.#samples.push({ atMs: Date.now(), micros: this.#read() });
+      this.#samples.push({ atMs: Date.now(), micros: this.#readCpuMicros() });
     } catch (error) {
-      this.#failure ??= error;
+      this.#error ??= error;
     }
   }
 
-  #at(timeMs: number): number {
-    const after = this.#samples.findIndex(({ atMs }) => atMs >= timeMs);
-    const next = this.#samples[after];
-    const previous = this.#samples[after - 1] ?? next;
+  #microsAt(timeMs: number): number {
+    const nextIndex = this.#samples.findIndex(({ atMs }) => atMs >= timeMs);
+    const next = this.#samples[nextIndex];
+    const previous = this.#samples[nextIndex - 1] ?? next;
     if (next === undefined || previous === undefined) return this.#samples.at(-1)?.micros ?? 0;
     const spanMs = next.atMs - previous.atMs;
     return spanMs === 0
@@ -216,14 +216,14 @@ export class CpuMeter {
  * Waits until the processes are nearly idle, so that background work from one measurement does not distort the next.
  * Returns without an error if the timeout expires.
  */
-export async function untilQuiet(
+export async function waitUntilIdle(
   pids: readonly number[],
-  { windowMs = 500, share = Math.max(0.1, IDLE_SHARE * pids.length), patienceMs = 15_000 } = {},
+  { windowMs = 500, share: maxCpuFraction = Math.max(0.1, IDLE_CPU_FRACTION * pids.length), patienceMs: timeoutMs = 15_000 } = {},
 ): Promise<void> {
-  const deadline = Date.now() + patienceMs;
+  const deadline = Date.now() + timeoutMs;
   for (;;) {
     const before = cpuMicrosOf(pids);
     await delay(windowMs);
-    if (cpuMicrosOf(pids) - before <= windowMs * 1_000 * share || Date.now() > deadline) return;
+    if (cpuMicrosOf(pids) - before <= windowMs * 1_000 * maxCpuFraction || Date.now() > deadline) return;
   }
 }

@@ -21,26 +21,26 @@ export function writeJson(file: string | undefined, report: object): void {
  * Formats a text table. Numeric columns are right-aligned and the others left-aligned. An empty row becomes an empty
  * line.
  */
-export function table(header: readonly string[], rows: readonly (readonly string[])[]): string {
+export function renderTable(header: readonly string[], rows: readonly (readonly string[])[]): string {
   const widths = header.map((title, i) => Math.max(title.length, ...rows.map((row) => row[i]?.length ?? 0)));
   const numeric = header.map((_, i) => rows.every((row) => /^([-\d].*)?$/.test(row[i] ?? '')));
-  const line = (row: readonly string[]): string =>
+  const renderLine = (row: readonly string[]): string =>
     row
       .map((cell, i) => (numeric[i] === true ? cell.padStart(widths[i] ?? 0) : cell.padEnd(widths[i] ?? 0)))
       .join('  ')
       .trimEnd();
-  return `${[header, widths.map((width) => '-'.repeat(width)), ...rows].map(line).join('\n')}\n`;
+  return `${[header, widths.map((width) => '-'.repeat(width)), ...rows].map(renderLine).join('\n')}\n`;
 }
 
-const whole = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
+const integerFormat = new Intl.NumberFormat('en-US', { maximumFractionDigits: 0 });
 
 /**
  * Formats a number with about three significant digits and thousands separators. Returns `-` for a missing or
  * non-finite value.
  */
-export function figure(value: number | undefined): string {
+export function formatNumber(value: number | undefined): string {
   if (value === undefined || !Number.isFinite(value)) return '-';
-  if (Math.abs(value) >= 100 || value === 0) return whole.format(value);
+  if (Math.abs(value) >= 100 || value === 0) return integerFormat.format(value);
   return value.toFixed(Math.abs(value) >= 10 ? 1 : Math.abs(value) >= 1 ? 2 : 3);
 }
 
@@ -50,6 +50,6 @@ export function ratio(ours: number | undefined, theirs: number | undefined): num
   return Math.round((ours / theirs) * 1_000) / 1_000;
 }
 
-export function times(value: number | undefined): string {
-  return value === undefined ? '-' : `${figure(value)}×`;
+export function formatRatio(value: number | undefined): string {
+  return value === undefined ? '-' : `${formatNumber(value)}×`;
 }

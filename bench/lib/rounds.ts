@@ -1,9 +1,9 @@
 // Measures several systems in interleaved rounds, so that changes in the machine's speed affect all of them equally.
 
 /** Numeric results by name. A value is undefined if the system does not report that metric. */
-export type Figures<F> = { readonly [N in keyof F]: number | undefined };
+export type Metrics<F> = { readonly [N in keyof F]: number | undefined };
 
-export interface System<F> {
+export interface Measurable<F> {
   readonly name: string;
   /** Takes one measurement, including its warm-up. */
   measure(): Promise<F>;
@@ -19,16 +19,16 @@ export function median(values: readonly number[]): number {
 }
 
 /** Computes the median of each metric independently. */
-export function medianOfEach<F extends Figures<F>>(measured: readonly F[]): F {
+export function medianPerMetric<F extends Metrics<F>>(measured: readonly F[]): F {
   const names = Object.keys(measured[0] ?? {}) as (keyof F)[];
   const entries = names.map((name) => {
-    const values = measured.map((each) => each[name]).filter((value) => value !== undefined);
+    const values = measured.map((metrics) => metrics[name]).filter((value) => value !== undefined);
     return [name, values.length === 0 ? undefined : median(values)] as const;
   });
   return Object.fromEntries(entries) as F;
 }
 
-export interface Measured<F> {
+export interface RoundResults<F> {
   readonly median: F;
   readonly rounds: readonly F[];
 }
@@ -39,21 +39,21 @@ export interface Measured<F> {
  * @param onMeasured - Called after each measurement, to report progress.
  * @returns The results by system name.
  */
-export async function measureInTurns<F extends Figures<F>>(
-  systems: readonly System<F>[],
+export async function measureInterleaved<F extends Metrics<F>>(
+  systems: readonly Measurable<F>[],
   rounds: number,
-  onMeasured: (system: string, round: number, figures: F) => void = () => undefined,
-): Promise<Record<string, Measured<F>>> {
+  onMeasured: (system: string, round: number, metrics: F) => void = () => undefined,
+): Promise<Record<string, RoundResults<F>>> {
   const measured = new Map<string, F[]>(systems.map(({ name }) => [name, []]));
   for (let round = 0; round < rounds; round++) {
-    for (let turn = 0; turn < systems.length; turn++) {
-      const system = systems[(round + turn) % systems.length];
+    for (let offset = 0; offset < systems.length; offset++) {
+      const system = systems[(round + offset) % systems.length];
       if (system === undefined) continue;
-      const figures = await system.measure();
-      measured.get(system.name)?.push(figures);
-      onMeasured(system.name, round + 1, figures);
+      const metrics = await system.measure();
+      measured.get(system.name)?.push(metrics);
+      onMeasured(system.name, round + 1, metrics);
     }
   }
-  const results = [...measured].map(([name, list]) => [name, { median: medianOfEach(list), rounds: list }] as const);
+  const results = [...measured].map(([name, list]) => [name, { median: medianPerMetric(list), rounds: list }] as const);
   return Object.fromEntries(results);
 }

@@ -2,14 +2,14 @@
 // the run ends.
 import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { cacheFolder } from './competitors.js';
+import { cacheDir } from './competitors.js';
 import { UsageError } from './errors.js';
 import { fileSystemOf } from './machine.js';
-import { Child, cpuMicrosOfEnded, type ProcessOptions } from './processes.js';
+import { ManagedProcess, cpuMicrosOfExitedChildren, type ProcessOptions } from './processes.js';
 
-const SIGNALS = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const;
+const SIGNAL_EXIT_CODES = { SIGINT: 130, SIGTERM: 143, SIGHUP: 129 } as const;
 
-export interface Ran {
+export interface ProcessResult {
   readonly stdout: string;
   readonly stderr: string;
   /** User and system CPU time of the process. Accurate only if no other child exits while it runs. */
@@ -18,19 +18,19 @@ export interface Ran {
   readonly endedMs: number;
 }
 
-export class Workplace {
+export class Workspace {
   /** The temporary directory, initially empty. */
-  readonly folder: string;
-  readonly #children = new Set<Child>();
-  readonly #onExit = (): void => this.#leave();
-  readonly #onSignal = (signal: keyof typeof SIGNALS): void => process.exit(SIGNALS[signal]);
+  readonly dir: string;
+  readonly #children = new Set<ManagedProcess>();
+  readonly #onExit = (): void => this.#cleanUp();
+  readonly #onSignal = (signal: keyof typeof SIGNAL_EXIT_CODES): void => process.exit(SIGNAL_EXIT_CODES[signal]);
 
   /**
    * @param parentDir - Where to create the temporary directory. The default is in the user's cache directory, because
    *   /tmp may be a tmpfs.
    */
-  constructor(name: string, given?: string) {
-    const parent = given ?? join(cacheFolder(), 'data');
+  constructor(name: string, parentDir?: string) {
+    const parent = parentDir ?? join(cacheDir(), 'data');
     mkdirSync(parent, { recursive: true });
     const fileSystem = fileSystemOf(parent);
     if (fileSystem === 'tmpfs' || fileSystem === 'ramfs') {
@@ -38,17 +38,17 @@ export class Workplace {
         `${parent} is on an in-memory file system (${fileSystem}), where fsync does nothing; use --dir to choose a directory on a disk`,
       );
     }
-    if (given === undefined) removeOrphans(parent);
-    this.folder = mkdtempSync(join(parent, `${name}-${process.pid}-`));
+    if (parentDir === undefined) removeOrphans(parent);
+    this.dir = mkdtempSync(join(parent, `${name}-${process.pid}-`));
     process.once('exit', this.#onExit);
-    for (const signal of Object.keys(SIGNALS) as (keyof typeof SIGNALS)[]) process.once(signal, this.#onSignal);
+    for (const signal of Object.keys(SIGNAL_EXIT_CODES) as (keyof typeof SIGNAL_EXIT_CODES)[]) process.once(signal, this.#onSignal);
   }
 
   /** Starts a process that runs until it is stopped or the benchmark ends. */
-  start(command: string, args: readonly string[], options?: ProcessOptions): Child {
-    const child = new Child(command, args, options);
+  start(command: string, args: readonly string[], options?: ProcessOptions): ManagedProcess {
+    const child = new ManagedProcess(command, args, options);
     this.#children.add(child);
-    void child.ended.then(() => this.#children.delete(child));
+    void child.exited.then(() => this.#children.delete(child));
     return child;
   }
 
@@ -57,26 +57,26 @@ export class Workplace {
    *
    * @throws ProcessError if its exit code is not 0.
    */
-  async run(command: string, args: readonly string[], options?: ProcessOptions): Promise<Ran> {
-    const before = cpuMicrosOfEnded();
+  async run(command: string, args: readonly string[], options?: ProcessOptions): Promise<ProcessResult> {
+    const cpuBefore = cpuMicrosOfExitedChildren();
     const startedMs = Date.now();
     const child = this.start(command, args, options);
-    const code = await child.ended;
-    if (code !== 0) throw child.failure('failed');
+    const code = await child.exited;
+    if (code !== 0) throw child.createError('failed');
     const { stdout, stderr } = child;
-    return { stdout, stderr, cpuMicros: cpuMicrosOfEnded() - before, startedMs, endedMs: Date.now() };
+    return { stdout, stderr, cpuMicros: cpuMicrosOfExitedChildren() - cpuBefore, startedMs, endedMs: Date.now() };
   }
 
   async close(): Promise<void> {
     await Promise.all([...this.#children].map((child) => child.stop()));
-    this.#leave();
+    this.#cleanUp();
     process.removeListener('exit', this.#onExit);
-    for (const signal of Object.keys(SIGNALS)) process.removeListener(signal, this.#onSignal);
+    for (const signal of Object.keys(SIGNAL_EXIT_CODES)) process.removeListener(signal, this.#onSignal);
   }
 
-  #leave(): void {
+  #cleanUp(): void {
     for (const child of this.#children) child.kill();
-    rmSync(this.folder, { recursive: true, force: true, maxRetries: 5 });
+    rmSync(this.dir, { recursive: true, force: true, maxRetries: 5 });
   }
 }
 

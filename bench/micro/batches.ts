@@ -16,8 +16,8 @@ const KEYS = 100_000;
  * Returns `count` keys of 8 bytes from a fixed sequence that is scattered over the key space, starting at position
  * `offset`.
  */
-export function someKeys(count: number, from = 0): string[] {
-  return Array.from({ length: count }, (_, i) => String(((from + i) * 7_919) % KEYS).padStart(8, '0'));
+export function sampleKeys(count: number, offset = 0): string[] {
+  return Array.from({ length: count }, (_, i) => String(((offset + i) * 7_919) % KEYS).padStart(8, '0'));
 }
 
 /** Encodes puts into a write frame. `scratch` is reused between calls, as in the client. */
@@ -47,15 +47,15 @@ export function batchOf(frame: Buffer): Uint8Array {
   return frame.subarray(FRAME_HEADER_BYTES);
 }
 
-const COMMANDS_MAX = 4_096;
+const BATCH_COMMANDS_MAX = 4_096;
 
 /** Encodes `count` puts as CommandBatches that respect the batch size limit. `offset` is passed to `sampleKeys`. */
-export function putBatches(count: number, from = 0): Uint8Array[] {
+export function putBatches(count: number, offset = 0): Uint8Array[] {
   const scratch = new CommandBuffer();
   const batches: Uint8Array[] = [];
-  const keys = someKeys(count, from);
-  for (let at = 0; at < count; at += COMMANDS_MAX) {
-    batches.push(batchOf(encodePuts(scratch, keys.slice(at, at + COMMANDS_MAX), VALUE)));
+  const keys = sampleKeys(count, offset);
+  for (let start = 0; start < count; start += BATCH_COMMANDS_MAX) {
+    batches.push(batchOf(encodePuts(scratch, keys.slice(start, start + BATCH_COMMANDS_MAX), VALUE)));
   }
   return batches;
 }

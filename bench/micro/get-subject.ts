@@ -1,26 +1,26 @@
 // Microbenchmarks of reads from an embedded standalone store, with one hot key and one caller.
 import { Store } from '../../ts/embed/store.js';
 import { VALUE } from './batches.js';
-import type { Subject } from './work.js';
+import type { Suite } from './work.js';
 
 const KEY = 'hot';
 
-export const get: Subject = {
+export const getSuite: Suite = {
   name: 'get',
-  async open(folder) {
-    const store = await Store.open({ dir: folder });
+  async open(dir) {
+    const store = await Store.open({ dir });
     await store.ready();
     await store.put(KEY, VALUE);
     return {
-      works: [
-        { name: 'store.get(), awaited', unit: 'get', perCall: 1, awaited: () => store.get(KEY) },
+      cases: [
+        { name: 'store.get(), awaited', unit: 'get', unitsPerCall: 1, asyncCall: () => store.get(KEY) },
         {
           name: 'store.get(), stale, awaited',
           unit: 'get',
-          perCall: 1,
-          awaited: () => store.get(KEY, { consistency: 'stale' }),
+          unitsPerCall: 1,
+          asyncCall: () => store.get(KEY, { consistency: 'stale' }),
         },
-        { name: 'store.getCached()', unit: 'get', perCall: 1, call: () => store.getCached(KEY) },
+        { name: 'store.getCached()', unit: 'get', unitsPerCall: 1, call: () => store.getCached(KEY) },
       ],
       close: () => store.close(),
     };

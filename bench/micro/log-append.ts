@@ -5,17 +5,17 @@ import { join } from 'node:path';
 import { fileURLToPath, pathToFileURL } from 'node:url';
 import { BenchError } from '../lib/errors.js';
 import { ratio } from '../lib/report.js';
-import { medianOfEach } from '../lib/rounds.js';
-import type { Workplace } from '../lib/workplace.js';
+import { medianPerMetric } from '../lib/rounds.js';
+import type { Workspace } from '../lib/workplace.js';
 
 export const LOG_MODES = ['cached', 'direct'] as const;
 export type LogMode = (typeof LOG_MODES)[number];
 export const LOG_RECORD_BYTES = [4_096, 16_384, 65_536, 262_144, 1_048_576] as const;
 
-const EXAMPLE = 'log_append';
+const EXAMPLE_NAME = 'log_append';
 const ROOT = fileURLToPath(new URL('../../../', import.meta.url));
 
-export interface AppendFigures {
+export interface AppendMetrics {
   readonly perSecond: number;
   readonly p50Micros: number;
   readonly p99Micros: number;
@@ -25,15 +25,15 @@ export interface AppendFigures {
 export type AppendSystem = 'bare' | 'bare-fdatasync' | 'log' | 'log-lone';
 
 export interface LogRow {
-  readonly subject: 'log';
+  readonly suite: 'log';
   readonly mode: LogMode;
   readonly recordBytes: number;
-  readonly bare: AppendFigures;
+  readonly bare: AppendMetrics;
   /** Only in direct mode: O_DIRECT with a separate fdatasync instead of O_DSYNC. */
-  readonly bareFdatasync?: AppendFigures;
-  readonly log: AppendFigures;
+  readonly bareFdatasync?: AppendMetrics;
+  readonly log: AppendMetrics;
   /** The WAL when each record is submitted only after the previous one is durable. `log` is pipelined. */
-  readonly logLone: AppendFigures;
+  readonly logSequential: AppendMetrics;
   /** The throughput of `log` divided by that of `bare`. */
   readonly ratio: number | undefined;
 }
@@ -43,17 +43,17 @@ export interface LogRow {
  *
  * @throws BenchError if a line is not a valid measurement.
  */
-export function parseAppends(output: string): Map<string, AppendFigures[]> {
-  const bySystem = new Map<string, AppendFigures[]>();
-  for (const line of output.split('\n').filter((each) => each !== '')) {
+export function parseAppends(output: string): Map<string, AppendMetrics[]> {
+  const bySystem = new Map<string, AppendMetrics[]>();
+  for (const line of output.split('\n').filter((text) => text !== '')) {
     const { system, operations, seconds, p50Micros, p99Micros } = parseLine(line);
-    const figures = { perSecond: operations / seconds, p50Micros, p99Micros };
-    bySystem.set(system, [...(bySystem.get(system) ?? []), figures]);
+    const metrics = { perSecond: operations / seconds, p50Micros, p99Micros };
+    bySystem.set(system, [...(bySystem.get(system) ?? []), metrics]);
   }
   return bySystem;
 }
 
-interface AppendLine extends Omit<AppendFigures, 'perSecond'> {
+interface AppendLine extends Omit<AppendMetrics, 'perSecond'> {
   readonly system: string;
   readonly operations: number;
   readonly seconds: number;
@@ -66,37 +66,37 @@ function parseLine(line: string): AppendLine {
   } catch {
     // Reported by the error below.
   }
-  throw new BenchError(`${EXAMPLE} printed ${JSON.stringify(line)}`);
+  throw new BenchError(`${EXAMPLE_NAME} printed ${JSON.stringify(line)}`);
 }
 
-export function logRow(mode: LogMode, recordBytes: number, output: string): LogRow {
+export function buildLogRow(mode: LogMode, recordBytes: number, output: string): LogRow {
   const bySystem = parseAppends(output);
-  const of = (system: AppendSystem): AppendFigures => {
+  const medianOf = (system: AppendSystem): AppendMetrics => {
     const rounds = bySystem.get(system);
-    if (rounds === undefined) throw new BenchError(`${EXAMPLE} did not measure ${system}`);
-    return medianOfEach(rounds);
+    if (rounds === undefined) throw new BenchError(`${EXAMPLE_NAME} did not measure ${system}`);
+    return medianPerMetric(rounds);
   };
-  const bare = of('bare');
-  const log = of('log');
-  const more = mode === 'direct' ? { bareFdatasync: of('bare-fdatasync') } : {};
-  const compared = ratio(log.perSecond, bare.perSecond);
-  return { subject: 'log', mode, recordBytes, bare, ...more, log, logLone: of('log-lone'), ratio: compared };
+  const bare = medianOf('bare');
+  const log = medianOf('log');
+  const directOnly = mode === 'direct' ? { bareFdatasync: medianOf('bare-fdatasync') } : {};
+  const throughputRatio = ratio(log.perSecond, bare.perSecond);
+  return { suite: 'log', mode, recordBytes, bare, ...directOnly, log, logSequential: medianOf('log-lone'), ratio: throughputRatio };
 }
 
 /** Compiles the Rust program that takes the measurements, and returns its path. */
 export async function buildLogAppend(): Promise<string> {
   const { run } = await import(pathToFileURL(join(ROOT, 'scripts/lib/commands.mjs')).href);
   try {
-    await run('cargo', ['build', '--release', '--locked', '-p', 'eraft-core', '--example', EXAMPLE]);
+    await run('cargo', ['build', '--release', '--locked', '-p', 'eraft-core', '--example', EXAMPLE_NAME]);
   } catch (error) {
     const { message, output = '' } = error as Error & { output?: string };
-    throw new BenchError(`cannot compile ${EXAMPLE}: ${message}\n${output}`);
+    throw new BenchError(`cannot compile ${EXAMPLE_NAME}: ${message}\n${output}`);
   }
-  return join(ROOT, 'target/release/examples', EXAMPLE);
+  return join(ROOT, 'target/release/examples', EXAMPLE_NAME);
 }
 
 export async function measureLogAppend(
-  place: Workplace,
+  workspace: Workspace,
   program: string,
   plan: {
     readonly mode: LogMode;
@@ -106,13 +106,13 @@ export async function measureLogAppend(
   },
 ): Promise<LogRow> {
   const { mode, recordBytes, seconds, rounds } = plan;
-  const folder = join(place.folder, `log-${mode}-${recordBytes}`);
-  mkdirSync(folder);
+  const dir = join(workspace.dir, `log-${mode}-${recordBytes}`);
+  mkdirSync(dir);
   try {
-    const args = [folder, mode, String(recordBytes), String(seconds), String(rounds)];
-    const { stdout } = await place.run(program, args);
-    return logRow(mode, recordBytes, stdout);
+    const args = [dir, mode, String(recordBytes), String(seconds), String(rounds)];
+    const { stdout } = await workspace.run(program, args);
+    return buildLogRow(mode, recordBytes, stdout);
   } finally {
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(dir, { recursive: true, force: true });
   }
 }

@@ -1,29 +1,29 @@
 // Measures one case: the rate with benchmark.js, and the latency distribution with our own sampling.
 import Benchmark from 'benchmark';
 import { distributionOf, sampleAwaited, sampleCalls } from './samples.js';
-import type { Work, WorkFigures } from './work.js';
+import type { BenchCase, CaseMetrics } from './work.js';
 
 /** @param seconds - The total duration, split evenly between benchmark.js and sampling. */
-export async function measureWork(work: Work, seconds: number): Promise<WorkFigures> {
-  const half = seconds / 2;
-  if ('sample' in work) return figuresOf(work, await work.sample(seconds), undefined);
-  const counted = await countCalls(work, half);
-  const values = 'call' in work ? sampleCalls(work.call, half) : await sampleAwaited(work.awaited, half);
-  return figuresOf(work, values, counted);
+export async function measureCase(benchCase: BenchCase, seconds: number): Promise<CaseMetrics> {
+  const halfSeconds = seconds / 2;
+  if ('sample' in benchCase) return toCaseMetrics(benchCase, await benchCase.sample(seconds), undefined);
+  const rate = await measureRate(benchCase, halfSeconds);
+  const values = 'call' in benchCase ? sampleCalls(benchCase.call, halfSeconds) : await sampleAwaited(benchCase.asyncCall, halfSeconds);
+  return toCaseMetrics(benchCase, values, rate);
 }
 
-function figuresOf(
-  { perCall }: Work,
+function toCaseMetrics(
+  { unitsPerCall }: BenchCase,
   values: readonly number[],
-  counted: { readonly hertz: number; readonly marginPercent: number } | undefined,
-): WorkFigures {
+  rate: { readonly hertz: number; readonly marginPercent: number } | undefined,
+): CaseMetrics {
   const { mean, p50, p99 } = distributionOf(values);
   return {
-    perSecond: counted === undefined ? undefined : counted.hertz * perCall,
-    marginPercent: counted?.marginPercent,
-    meanNanos: mean / perCall,
-    p50Nanos: p50 / perCall,
-    p99Nanos: p99 / perCall,
+    perSecond: rate === undefined ? undefined : rate.hertz * unitsPerCall,
+    marginPercent: rate?.marginPercent,
+    meanNanos: mean / unitsPerCall,
+    p50Nanos: p50 / unitsPerCall,
+    p99Nanos: p99 / unitsPerCall,
   };
 }
 
@@ -31,14 +31,14 @@ interface Deferred {
   resolve(): void;
 }
 
-function countCalls(
-  work: Exclude<Work, { readonly sample: unknown }>,
+function measureRate(
+  benchCase: Exclude<BenchCase, { readonly sample: unknown }>,
   seconds: number,
 ): Promise<{ readonly hertz: number; readonly marginPercent: number }> {
-  const deferred = 'awaited' in work;
-  const body = deferred ? (d: Deferred) => void work.awaited().then(() => d.resolve()) : work.call;
+  const deferred = 'asyncCall' in benchCase;
+  const body = deferred ? (completion: Deferred) => void benchCase.asyncCall().then(() => completion.resolve()) : benchCase.call;
   return new Promise((resolve, reject) => {
-    const benchmark = new Benchmark(work.name, body, {
+    const benchmark = new Benchmark(benchCase.name, body, {
       async: true,
       defer: deferred,
       maxTime: seconds,

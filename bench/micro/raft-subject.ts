@@ -2,13 +2,13 @@
 
 import { type Append, type AppendReply, type Message, RaftNode, type Ready } from '../../ts/raft/index.js';
 import { BenchError } from '../lib/errors.js';
-import { pureSubject } from './work.js';
+import { statelessSuite } from './work.js';
 
 const ENTRY_BYTES = 344; // The size of an entry with one put of 256 bytes.
 const VOTERS = [1, 2, 3] as const;
 const COMPACT_EVERY = 4_096;
 
-function newNode(id: number): RaftNode {
+function newRaftNode(id: number): RaftNode {
   const config = {
     id,
     electionTicks: 20,
@@ -41,62 +41,62 @@ function newNode(id: number): RaftNode {
  * @param onReads - Called with the number of confirmed ReadIndex requests.
  * @returns The outgoing messages.
  */
-function workOff(node: RaftNode, onReads: (count: number) => void = () => undefined): Message[] {
+function drainReady(raft: RaftNode, onReads: (count: number) => void = () => undefined): Message[] {
   const sent: Message[] = [];
-  while (node.hasReady()) {
-    const ready: Ready = node.ready();
-    if (ready.persist !== null) node.onDurable(ready.persist);
+  while (raft.hasReady()) {
+    const ready: Ready = raft.ready();
+    if (ready.persist !== null) raft.onDurable(ready.persist);
     sent.push(...ready.sendNow, ...ready.sendWhenDurable);
-    node.onApplied(ready.applyUpTo);
+    raft.onApplied(ready.applyUpTo);
     if (ready.reads.length > 0) onReads(ready.reads.length);
   }
   return sent;
 }
 
-function acknowledge(m: Append): AppendReply {
+function appendReplyFor(message: Append): AppendReply {
   return {
     type: 'appendReply',
     health: 'well',
-    from: m.to,
-    to: m.from,
-    term: m.term,
-    session: m.session,
+    from: message.to,
+    to: message.from,
+    term: message.term,
+    session: message.session,
     granted: true,
-    index: m.last,
+    index: message.last,
     hintIndex: 0,
     hintTerm: 0,
-    round: m.round,
+    round: message.round,
   };
 }
 
 /** Acknowledges the leader's appends until it sends no more messages. */
-function acknowledgeAll(node: RaftNode): void {
-  for (let sent = workOff(node); sent.length > 0; sent = workOff(node)) {
-    for (const m of sent) if (m.type === 'append') node.step(acknowledge(m));
+function acknowledgeAll(raft: RaftNode): void {
+  for (let sent = drainReady(raft); sent.length > 0; sent = drainReady(raft)) {
+    for (const message of sent) if (message.type === 'append') raft.step(appendReplyFor(message));
   }
 }
 
 function newLeader(): RaftNode {
-  const node = newNode(1);
-  node.campaign();
-  for (const m of workOff(node)) {
-    if (m.type === 'vote') node.step({ type: 'voteReply', from: m.to, to: 1, term: m.term, granted: true });
+  const raft = newRaftNode(1);
+  raft.campaign();
+  for (const message of drainReady(raft)) {
+    if (message.type === 'vote') raft.step({ type: 'voteReply', from: message.to, to: 1, term: message.term, granted: true });
   }
-  acknowledgeAll(node);
-  if (node.role !== 'leader') throw new BenchError('the Raft node did not become the leader');
-  return node;
+  acknowledgeAll(raft);
+  if (raft.role !== 'leader') throw new BenchError('the Raft node did not become the leader');
+  return raft;
 }
 
 /**
  * Returns a step in which the leader proposes one entry, persists it, replicates it to two followers, commits it and
  * applies it.
  */
-function leaderStep(node: RaftNode): () => number {
+function leaderStep(raft: RaftNode): () => number {
   return () => {
-    node.propose(ENTRY_BYTES);
-    acknowledgeAll(node);
-    if (node.commit % COMPACT_EVERY === 0) node.onCompacted(node.commit);
-    return node.commit;
+    raft.propose(ENTRY_BYTES);
+    acknowledgeAll(raft);
+    if (raft.commit % COMPACT_EVERY === 0) raft.onCompacted(raft.commit);
+    return raft.commit;
   };
 }
 
@@ -104,44 +104,44 @@ function leaderStep(node: RaftNode): () => number {
  * Returns a step in which the follower appends, persists and acknowledges one entry. The same append commits the
  * previous entry.
  */
-function followerStep(node: RaftNode): () => number {
+function followerStep(raft: RaftNode): () => number {
   let index = 0;
   return () => {
     const entry = { index: index + 1, term: 1, bytes: ENTRY_BYTES };
     const logTerm = index === 0 ? 0 : 1;
-    const place = { index, logTerm, entries: [entry], last: index + 1 };
+    const position = { index, logTerm, entries: [entry], last: index + 1 };
     const leader = { from: 1, to: 2, term: 1, session: 1, commit: index, compactionLimit: 0, round: 0 };
-    node.step({ type: 'append', ...leader, ...place });
-    const sent = workOff(node).length;
+    raft.step({ type: 'append', ...leader, ...position });
+    const sent = drainReady(raft).length;
     index += 1;
-    if (index % COMPACT_EVERY === 0) node.onCompacted(index - 1);
+    if (index % COMPACT_EVERY === 0) raft.onCompacted(index - 1);
     return sent;
   };
 }
 
 /** Returns a step that runs one ReadIndex round, from the request to the heartbeat replies that confirm it. */
-function readStep(node: RaftNode): () => number {
+function readStep(raft: RaftNode): () => number {
   let context = 0;
-  let answered = 0;
+  let confirmed = 0;
   return () => {
-    if (context !== answered) throw new BenchError('the previous ReadIndex round was not confirmed');
+    if (context !== confirmed) throw new BenchError('the previous ReadIndex round was not confirmed');
     context += 1;
-    node.readIndex(context);
-    const asked = workOff(node);
-    for (const m of asked) {
-      if (m.type !== 'heartbeat') continue;
-      const { to: from, from: to, term, session, round } = m;
-      node.step({ type: 'heartbeatReply', from, to, term, session, index: node.lastIndex, round, health: 'well' });
+    raft.readIndex(context);
+    const outgoing = drainReady(raft);
+    for (const message of outgoing) {
+      if (message.type !== 'heartbeat') continue;
+      const { to: from, from: to, term, session, round } = message;
+      raft.step({ type: 'heartbeatReply', from, to, term, session, index: raft.lastIndex, round, health: 'well' });
     }
-    workOff(node, (count) => {
-      answered += count;
+    drainReady(raft, (count) => {
+      confirmed += count;
     });
-    return answered;
+    return confirmed;
   };
 }
 
-export const raft = pureSubject('raft', () => [
-  { name: 'leader: replicate and commit an entry', unit: 'entry', perCall: 1, call: leaderStep(newLeader()) },
-  { name: 'follower: append and acknowledge an entry', unit: 'entry', perCall: 1, call: followerStep(newNode(2)) },
-  { name: 'leader: confirm a ReadIndex round', unit: 'round', perCall: 1, call: readStep(newLeader()) },
+export const raftSuite = statelessSuite('raft', () => [
+  { name: 'leader: replicate and commit an entry', unit: 'entry', unitsPerCall: 1, call: leaderStep(newLeader()) },
+  { name: 'follower: append and acknowledge an entry', unit: 'entry', unitsPerCall: 1, call: followerStep(newRaftNode(2)) },
+  { name: 'leader: confirm a ReadIndex round', unit: 'round', unitsPerCall: 1, call: readStep(newLeader()) },
 ]);

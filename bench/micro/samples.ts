@@ -8,7 +8,7 @@ const RUN_NANOS = 10_000;
 const CALIBRATION_NANOS = 5_000_000;
 const SAMPLES_MAX = 1_000_000;
 
-const nanos = (): number => Number(process.hrtime.bigint());
+const nowNanos = (): number => Number(process.hrtime.bigint());
 
 export interface Distribution {
   readonly mean: number;
@@ -21,10 +21,10 @@ export interface Distribution {
  *
  * @throws RangeError if `sorted` is empty.
  */
-export function percentile(sorted: ArrayLike<number>, share: number): number {
-  const found = sorted[Math.max(0, Math.ceil(share * sorted.length) - 1)];
-  if (found === undefined) throw new RangeError('cannot compute a percentile of an empty list');
-  return found;
+export function percentile(sorted: ArrayLike<number>, quantile: number): number {
+  const value = sorted[Math.max(0, Math.ceil(quantile * sorted.length) - 1)];
+  if (value === undefined) throw new RangeError('cannot compute a percentile of an empty list');
+  return value;
 }
 
 export function distributionOf(values: readonly number[]): Distribution {
@@ -35,36 +35,36 @@ export function distributionOf(values: readonly number[]): Distribution {
 
 /** Calls `call` repeatedly for `seconds`, and returns the mean nanoseconds per call of each run. */
 export function sampleCalls(call: () => unknown, seconds: number): number[] {
-  const run = runLength(call);
+  const callsPerRun = calibrateRunLength(call);
   const values: number[] = [];
-  const end = nanos() + seconds * 1e9;
-  for (let before = nanos(); before < end && values.length < SAMPLES_MAX; ) {
-    for (let i = 0; i < run; i++) call();
-    const after = nanos();
-    values.push((after - before) / run);
+  const end = nowNanos() + seconds * 1e9;
+  for (let before = nowNanos(); before < end && values.length < SAMPLES_MAX; ) {
+    for (let i = 0; i < callsPerRun; i++) call();
+    const after = nowNanos();
+    values.push((after - before) / callsPerRun);
     before = after;
   }
   return values;
 }
 
 /** Returns the number of calls that take about `RUN_NANOS`. */
-function runLength(call: () => unknown): number {
-  const started = nanos();
+function calibrateRunLength(call: () => unknown): number {
+  const started = nowNanos();
   let calls = 0;
   do {
     call();
     calls += 1;
-  } while (nanos() - started < CALIBRATION_NANOS);
-  return Math.max(1, Math.round((RUN_NANOS * calls) / (nanos() - started)));
+  } while (nowNanos() - started < CALIBRATION_NANOS);
+  return Math.max(1, Math.round((RUN_NANOS * calls) / (nowNanos() - started)));
 }
 
 /** Awaits `call` repeatedly for `seconds`, and returns the nanoseconds of each call. */
 export async function sampleAwaited(call: () => Promise<unknown>, seconds: number): Promise<number[]> {
   const values: number[] = [];
-  const end = nanos() + seconds * 1e9;
-  for (let before = nanos(); before < end && values.length < SAMPLES_MAX; ) {
+  const end = nowNanos() + seconds * 1e9;
+  for (let before = nowNanos(); before < end && values.length < SAMPLES_MAX; ) {
     await call();
-    const after = nanos();
+    const after = nowNanos();
     values.push(after - before);
     before = after;
   }

@@ -6,21 +6,21 @@ import {
   type BenchContext,
   benchCommand,
   type CommonOptions,
-  chosenOf,
+  selectNames,
   progressLine,
   runBench,
-  startedAs,
-  wholeNumber,
+  runIfMain,
+  integerParser,
 } from '../lib/command.js';
-import type { LoadFigures } from '../lib/eraft-load.js';
+import type { LoadMetrics } from '../lib/eraft-load.js';
 import { renderMachine } from '../lib/machine.js';
-import { untilQuiet } from '../lib/processes.js';
+import { waitUntilIdle } from '../lib/processes.js';
 import { writeJson } from '../lib/report.js';
-import { measureInTurns } from '../lib/rounds.js';
+import { measureInterleaved } from '../lib/rounds.js';
 import { findRedis } from './redis-programs.js';
-import { startRedis, startRedisDoor } from './redis-system.js';
-import { CONNECTIONS, PIPELINES, type RedisBenchSystem, type Row, startEraft, VALUE_BYTES, WORKS } from './systems.js';
-import { type RedisRow, redisRow, renderRows } from './table.js';
+import { startRedis, startEraftResp } from './redis-system.js';
+import { CONNECTIONS, PIPELINES, type RedisBenchSystem, type Scenario, startEraft, VALUE_BYTES, WORKLOADS } from './systems.js';
+import { type RedisRow, buildRedisRow, renderRows } from './table.js';
 
 const KEYS_DEFAULT = 100_000;
 
@@ -29,32 +29,32 @@ interface RedisOptions extends CommonOptions {
 }
 
 export async function main(argv: readonly string[]): Promise<number> {
-  const about = 'compare eraft (one node and three nodes) with Redis using appendfsync always';
-  const command = benchCommand('redis', about, WORKS, { rounds: 3, seconds: 5 }).option(
+  const description = 'compare eraft (one node and three nodes) with Redis using appendfsync always';
+  const command = benchCommand('redis', description, WORKLOADS, { rounds: 3, seconds: 5 }).option(
     '--keys <number>',
     'number of distinct keys, all written before the measurement',
-    wholeNumber(1),
+    integerParser(1),
     KEYS_DEFAULT,
   );
   return runBench<RedisOptions>(command, argv, bench);
 }
 
 async function bench(options: RedisOptions, context: BenchContext): Promise<number> {
-  const { place, note, report } = context;
-  const works = chosenOf(WORKS, options.only);
-  const rows = works.flatMap((work) => PIPELINES.map((pipeline) => ({ work, pipeline, keys: options.keys })));
-  const programs = await findRedis(place, note);
+  const { workspace, logProgress, report } = context;
+  const workloads = selectNames(WORKLOADS, options.only);
+  const rows = workloads.flatMap((workload) => PIPELINES.map((pipeline) => ({ workload, pipeline, keys: options.keys })));
+  const programs = await findRedis(workspace, logProgress);
   const versions: Readonly<Record<string, string>> = { ...report.versions, redis: programs.version };
   const systems = [
     await startEraft(context, 'eraft', 1),
     await startEraft(context, 'eraft-3', 3),
-    await startRedisDoor(context, programs, 'eraft-resp', 1),
-    await startRedisDoor(context, programs, 'eraft-3-resp', 3),
+    await startEraftResp(context, programs, 'eraft-resp', 1),
+    await startEraftResp(context, programs, 'eraft-3-resp', 3),
     await startRedis(context, programs),
   ];
   for (const system of systems) await system.fill(options.keys);
   const measured: RedisRow[] = [];
-  for (const row of rows) measured.push(await measureRow(row, systems, options, context));
+  for (const scenario of rows) measured.push(await measureRow(scenario, systems, options, context));
   const { rounds, seconds, keys } = options;
   process.stdout.write(
     `\neraft ${versions.eraft} (one node; eraft-3: three nodes) vs redis ${versions.redis} (one server, appendfsync always, no AOF rewrite)\n` +
@@ -66,24 +66,24 @@ async function bench(options: RedisOptions, context: BenchContext): Promise<numb
 }
 
 async function measureRow(
-  row: Row,
+  scenario: Scenario,
   systems: readonly RedisBenchSystem[],
   { rounds, seconds }: RedisOptions,
-  { note }: BenchContext,
+  { logProgress }: BenchContext,
 ): Promise<RedisRow> {
   const pids = systems.flatMap((system) => system.pids);
-  const turns = systems.map((system) => ({
+  const measurables = systems.map((system) => ({
     name: system.name,
-    measure: async (): Promise<LoadFigures> => {
-      await untilQuiet(pids);
-      return system.load(row, seconds);
+    measure: async (): Promise<LoadMetrics> => {
+      await waitUntilIdle(pids);
+      return system.load(scenario, seconds);
     },
   }));
-  const what = `${row.work}, ${CONNECTIONS} × ${row.pipeline} in flight`;
-  const measured = await measureInTurns(turns, rounds, (system, round, figures) =>
-    note(progressLine(what, system, round, rounds, figures.opsPerSecond)),
+  const label = `${scenario.workload}, ${CONNECTIONS} × ${scenario.pipeline} in flight`;
+  const measured = await measureInterleaved(measurables, rounds, (system, round, metrics) =>
+    logProgress(progressLine(label, system, round, rounds, metrics.opsPerSecond)),
   );
-  return redisRow(row, CONNECTIONS, measured);
+  return buildRedisRow(scenario, CONNECTIONS, measured);
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

@@ -5,30 +5,30 @@ import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import type { ClusterStatus } from '../../ts/proto/status.js';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
-import type { LoadFigures } from '../lib/eraft-load.js';
+import type { LoadMetrics } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
-import type { Workplace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workplace.js';
 import type { RedisPrograms } from './redis-programs.js';
 import { parseRedisBenchmark } from './redis-tool.js';
 import {
   CONNECTIONS,
   type RedisBenchSystem,
-  type Row,
+  type Scenario,
   type SystemName,
   VALUE_BYTES,
   WARMUP_SECONDS,
 } from './systems.js';
 
 /** Writes keys in the format of redis-benchmark: `key:` followed by twelve digits. */
-const FILL = `for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', string.format('key:%012d', i), ARGV[3]) end`;
+const FILL_SCRIPT = `for i = ARGV[1], ARGV[2] - 1 do redis.call('SET', string.format('key:%012d', i), ARGV[3]) end`;
 /** Stays within eraft's limit on the work of one script. */
-const FILL_KEYS = 10_000;
+const KEYS_PER_FILL_SCRIPT = 10_000;
 /** The size of a short first run, which estimates the operations per second. */
 const PROBE_OPERATIONS = 20_000;
 
-interface Running {
-  readonly place: Workplace;
+interface RespServer {
+  readonly workspace: Workspace;
   readonly programs: RedisPrograms;
   readonly port: string;
   readonly pids: readonly number[];
@@ -39,8 +39,8 @@ interface Running {
  * iteration, before it replies to any of them. AOF rewriting, which by default starts whenever the file has doubled, is
  * disabled. This is the best case for Redis.
  */
-export async function startRedis({ place, note }: BenchContext, programs: RedisPrograms): Promise<RedisBenchSystem> {
-  const dir = join(place.folder, 'redis');
+export async function startRedis({ workspace, logProgress }: BenchContext, programs: RedisPrograms): Promise<RedisBenchSystem> {
+  const dir = join(workspace.dir, 'redis');
   mkdirSync(dir);
   const port = String((await choosePorts(0, 1))[0]);
   const settings = {
@@ -54,65 +54,65 @@ export async function startRedis({ place, note }: BenchContext, programs: RedisP
     'auto-aof-rewrite-percentage': '0',
   };
   const flags = Object.entries(settings).flatMap(([name, value]) => [`--${name}`, value]);
-  const server = place.start(programs.server, flags);
-  const running: Running = { place, programs, port, pids: [server.pid] };
-  await server.ready(async () => (await askCli(running, ['PING'])) === 'PONG');
-  const kept = await askCli(running, ['CONFIG', 'GET', 'appendfsync']);
-  if (!kept.endsWith('always')) throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${kept}`);
-  return systemOf('redis', running, note);
+  const server = workspace.start(programs.server, flags);
+  const respServer: RespServer = { workspace, programs, port, pids: [server.pid] };
+  await server.waitUntil(async () => (await runRedisCli(respServer, ['PING'])) === 'PONG');
+  const fsyncPolicy = await runRedisCli(respServer, ['CONFIG', 'GET', 'appendfsync']);
+  if (!fsyncPolicy.endsWith('always')) throw new BenchError(`expected redis-server to use appendfsync always, but it reports: ${fsyncPolicy}`);
+  return toBenchSystem('redis', respServer, logProgress);
 }
 
 /** Starts an eraft cluster, and targets the Redis listener of its leader. */
-export async function startRedisDoor(
-  { place, note }: BenchContext,
+export async function startEraftResp(
+  { workspace, logProgress }: BenchContext,
   programs: RedisPrograms,
   name: SystemName,
-  replicas: number,
+  nodes: number,
 ): Promise<RedisBenchSystem> {
-  const cluster = await EraftCluster.start(place, { replicas, name, flags: ['--redis-listen', '127.0.0.1:0'] });
-  const status = (await (await fetch(`http://${await cluster.leader()}/v1/status`)).json()) as ClusterStatus;
+  const cluster = await EraftCluster.start(workspace, { nodes, name, flags: ['--redis-listen', '127.0.0.1:0'] });
+  const status = (await (await fetch(`http://${await cluster.leaderEndpoint()}/v1/status`)).json()) as ClusterStatus;
   const address = status.nodes.find(({ id }) => id === status.leader)?.redisAddress ?? '';
-  return systemOf(name, { place, programs, port: address.split(':')[1] ?? '', pids: cluster.pids }, note);
+  return toBenchSystem(name, { workspace, programs, port: address.split(':')[1] ?? '', pids: cluster.pids }, logProgress);
 }
 
-function systemOf(name: SystemName, running: Running, note: BenchContext['note']): RedisBenchSystem {
+function toBenchSystem(name: SystemName, respServer: RespServer, logProgress: BenchContext['logProgress']): RedisBenchSystem {
   return {
     name,
-    pids: running.pids,
+    pids: respServer.pids,
     fill: async (keys) => {
-      note(`filling ${name} with ${keys} keys`);
-      for (let from = 0; from < keys; from += FILL_KEYS)
-        await askCli(
-          running,
-          ['EVAL', FILL, 0, from, Math.min(keys, from + FILL_KEYS), 'x'.repeat(VALUE_BYTES)].map(String),
+      logProgress(`filling ${name} with ${keys} keys`);
+      for (let from = 0; from < keys; from += KEYS_PER_FILL_SCRIPT)
+        await runRedisCli(
+          respServer,
+          ['EVAL', FILL_SCRIPT, 0, from, Math.min(keys, from + KEYS_PER_FILL_SCRIPT), 'x'.repeat(VALUE_BYTES)].map(String),
         );
-      const held = await askCli(running, ['DBSIZE']);
-      if (Number(held) !== keys) throw new BenchError(`filling ${name} failed: DBSIZE returned ${held}`);
+      const keyCount = await runRedisCli(respServer, ['DBSIZE']);
+      if (Number(keyCount) !== keys) throw new BenchError(`filling ${name} failed: DBSIZE returned ${keyCount}`);
     },
-    load: (row, seconds) => loadRedis(running, row, seconds),
+    load: (scenario, seconds) => runRedisLoad(respServer, scenario, seconds),
   };
 }
 
 /** Returns the output of redis-cli, or an empty string if it fails, for example because the server is not up yet. */
-async function askCli({ place, programs, port }: Running, command: readonly string[]): Promise<string> {
-  const ran = await place.run(programs.cli, ['-p', port, ...command]).catch(() => undefined);
-  return ran?.stdout.trim() ?? '';
+async function runRedisCli({ workspace, programs, port }: RespServer, command: readonly string[]): Promise<string> {
+  const result = await workspace.run(programs.cli, ['-p', port, ...command]).catch(() => undefined);
+  return result?.stdout.trim() ?? '';
 }
 
-async function loadRedis(running: Running, row: Row, seconds: number): Promise<LoadFigures> {
-  const probe = await runTool(running, row, PROBE_OPERATIONS * row.pipeline);
-  await runTool(running, row, probe.opsPerSecond * WARMUP_SECONDS);
-  return runTool(running, row, probe.opsPerSecond * seconds);
+async function runRedisLoad(respServer: RespServer, scenario: Scenario, seconds: number): Promise<LoadMetrics> {
+  const probe = await runRedisBenchmark(respServer, scenario, PROBE_OPERATIONS * scenario.pipeline);
+  await runRedisBenchmark(respServer, scenario, probe.opsPerSecond * WARMUP_SECONDS);
+  return runRedisBenchmark(respServer, scenario, probe.opsPerSecond * seconds);
 }
 
 /** Runs redis-benchmark, which takes an operation count instead of a duration. */
-async function runTool({ place, programs, port, pids }: Running, row: Row, operations: number): Promise<LoadFigures> {
-  const count = Math.max(CONNECTIONS * row.pipeline, Math.round(operations));
-  const options = { p: port, t: row.work === 'put' ? 'set' : 'get', c: CONNECTIONS, P: row.pipeline };
-  const more = { n: count, r: row.keys, d: VALUE_BYTES };
-  const args = Object.entries({ ...options, ...more }).flatMap(([name, value]) => [`-${name}`, String(value)]);
-  const servers = CpuMeter.of(pids);
-  const ran = await place.run(programs.benchmark, [...args, '--csv']).finally(() => servers.stop());
-  const serverMicros = servers.between(ran.startedMs, ran.endedMs);
-  return { ...parseRedisBenchmark(ran.stdout), cpuMicrosPerOp: (serverMicros + ran.cpuMicros) / count };
+async function runRedisBenchmark({ workspace, programs, port, pids }: RespServer, scenario: Scenario, operations: number): Promise<LoadMetrics> {
+  const count = Math.max(CONNECTIONS * scenario.pipeline, Math.round(operations));
+  const options = { p: port, t: scenario.workload === 'put' ? 'set' : 'get', c: CONNECTIONS, P: scenario.pipeline };
+  const sizeOptions = { n: count, r: scenario.keys, d: VALUE_BYTES };
+  const args = Object.entries({ ...options, ...sizeOptions }).flatMap(([name, value]) => [`-${name}`, String(value)]);
+  const serverCpu = CpuMeter.of(pids);
+  const result = await workspace.run(programs.benchmark, [...args, '--csv']).finally(() => serverCpu.stop());
+  const serverMicros = serverCpu.microsBetween(result.startedMs, result.endedMs);
+  return { ...parseRedisBenchmark(result.stdout), cpuMicrosPerOp: (serverMicros + result.cpuMicros) / count };
 }

@@ -1,21 +1,21 @@
 // Builds the result rows of `bench:redis`, and formats them as a table.
-import type { LoadFigures } from '../lib/eraft-load.js';
-import { figure, ratio, table, times } from '../lib/report.js';
-import type { Measured } from '../lib/rounds.js';
-import { OURS, type Row, SYSTEMS, type SystemName } from './systems.js';
+import type { LoadMetrics } from '../lib/eraft-load.js';
+import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
+import type { RoundResults } from '../lib/rounds.js';
+import { ERAFT_SYSTEMS, type Scenario, SYSTEMS, type SystemName } from './systems.js';
 
-export interface RedisRow extends Row {
+export interface RedisRow extends Scenario {
   readonly connections: number;
-  readonly systems: Readonly<Record<SystemName, LoadFigures>>;
+  readonly systems: Readonly<Record<SystemName, LoadMetrics>>;
   /** Each eraft system divided by Redis, for each metric. */
-  readonly ratios: Readonly<Record<(typeof OURS)[number], LoadRatios>>;
+  readonly ratios: Readonly<Record<(typeof ERAFT_SYSTEMS)[number], LoadRatios>>;
   /** The individual measurements from which the medians are computed. */
-  readonly rounds: Readonly<Record<string, readonly LoadFigures[]>>;
+  readonly rounds: Readonly<Record<string, readonly LoadMetrics[]>>;
 }
 
-type LoadRatios = { readonly [N in keyof LoadFigures]: number | undefined };
+type LoadRatios = { readonly [N in keyof LoadMetrics]: number | undefined };
 
-function ratiosOf(ours: LoadFigures, theirs: LoadFigures): LoadRatios {
+function ratiosOf(ours: LoadMetrics, theirs: LoadMetrics): LoadRatios {
   return {
     opsPerSecond: ratio(ours.opsPerSecond, theirs.opsPerSecond),
     p50Ms: ratio(ours.p50Ms, theirs.p50Ms),
@@ -24,39 +24,39 @@ function ratiosOf(ours: LoadFigures, theirs: LoadFigures): LoadRatios {
   };
 }
 
-export function redisRow(
-  row: Row,
+export function buildRedisRow(
+  scenario: Scenario,
   connections: number,
-  measured: Readonly<Record<string, Measured<LoadFigures>>>,
+  measured: Readonly<Record<string, RoundResults<LoadMetrics>>>,
 ): RedisRow {
-  const median = (name: SystemName): LoadFigures => {
-    const found = measured[name]?.median;
-    if (found === undefined) throw new RangeError(`${name} was not measured`);
-    return found;
+  const median = (name: SystemName): LoadMetrics => {
+    const metrics = measured[name]?.median;
+    if (metrics === undefined) throw new RangeError(`${name} was not measured`);
+    return metrics;
   };
   return {
-    ...row,
+    ...scenario,
     connections,
     systems: byName(SYSTEMS, median),
-    ratios: byName(OURS, (name) => ratiosOf(median(name), median('redis'))),
+    ratios: byName(ERAFT_SYSTEMS, (name) => ratiosOf(median(name), median('redis'))),
     rounds: Object.fromEntries(SYSTEMS.map((name) => [name, measured[name]?.rounds ?? []])),
   };
 }
 
-function byName<N extends string, T>(names: readonly N[], of: (name: N) => T): Record<N, T> {
-  return Object.fromEntries(names.map((name) => [name, of(name)])) as Record<N, T>;
+function byName<N extends string, T>(names: readonly N[], valueOf: (name: N) => T): Record<N, T> {
+  return Object.fromEntries(names.map((name) => [name, valueOf(name)])) as Record<N, T>;
 }
 
 const HEADER = ['workload', 'in flight', 'system', 'ops/s', 'p50 ms', 'p99 ms', 'CPU µs/op'];
 
 export function renderRows(rows: readonly RedisRow[]): string {
-  const lines = rows.flatMap(({ work, connections, pipeline, systems, ratios }) => [
-    ...SYSTEMS.map((name) => [work, `${connections} × ${pipeline}`, name, ...cells(systems[name], figure)]),
-    ...OURS.map((name) => ['', '', `${name} / redis`, ...cells(ratios[name], times)]),
+  const lines = rows.flatMap(({ workload, connections, pipeline, systems, ratios }) => [
+    ...SYSTEMS.map((name) => [workload, `${connections} × ${pipeline}`, name, ...cells(systems[name], formatNumber)]),
+    ...ERAFT_SYSTEMS.map((name) => ['', '', `${name} / redis`, ...cells(ratios[name], formatRatio)]),
   ]);
-  return table(HEADER, lines);
+  return renderTable(HEADER, lines);
 }
 
-function cells(figures: LoadRatios, show: (value: number | undefined) => string): string[] {
-  return [figures.opsPerSecond, figures.p50Ms, figures.p99Ms, figures.cpuMicrosPerOp].map(show);
+function cells(metrics: LoadRatios, format: (value: number | undefined) => string): string[] {
+  return [metrics.opsPerSecond, metrics.p50Ms, metrics.p99Ms, metrics.cpuMicrosPerOp].map(format);
 }

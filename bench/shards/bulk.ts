@@ -3,17 +3,17 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { prefillKeys } from '../../ts/cli/bench/load.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import type { Client } from '../../ts/client/client.js';
-import { Watch } from '../failover/watch.js';
+import { WriteGapTracker } from '../failover/watch.js';
 import type { BenchContext } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
-import { untilQuiet } from '../lib/processes.js';
-import { figure } from '../lib/report.js';
-import { SteadyLoad, type Target } from '../soak/steady-load.js';
-import { type Row, rowOf } from './goals.js';
+import { waitUntilIdle } from '../lib/processes.js';
+import { formatNumber } from '../lib/report.js';
+import { SteadyLoad, type LoadTarget } from '../soak/steady-load.js';
+import { type GoalResult, goalResult } from './goals.js';
 import { fillPlan, steadyPlan } from './plans.js';
-import { PATIENCE_MS, type ShardedStore, withStore } from './store.js';
+import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from './store.js';
 
-export interface BulkOptions {
+export interface SplitMoveOptions {
   readonly megabytes: number;
   /** Total puts per second. Half of them go to the large shard. */
   readonly rate: number;
@@ -25,19 +25,19 @@ export interface BulkOptions {
 }
 
 /** The large shard holds the keys with these two prefixes, and is split between them. */
-const HALVES = ['a', 'b'] as const;
-const OTHERS = 'c';
+const HALF_PREFIXES = ['a', 'b'] as const;
+const OTHER_SHARD_PREFIX = 'c';
 
-const PATIENT = { timeoutMs: PATIENCE_MS };
+const LONG_TIMEOUT = { timeoutMs: LONG_TIMEOUT_MS };
 
-export function split(options: BulkOptions, context: BenchContext): Promise<Row[]> {
-  return withStore(context, 'split', async (store) => {
+export function measureSplit(options: SplitMoveOptions, context: BenchContext): Promise<GoalResult[]> {
+  return withCluster(context, 'split', async (store) => {
     const { client } = store;
-    await client.cluster.split(OTHERS);
+    await client.cluster.split(OTHER_SHARD_PREFIX);
     await fillHalves(store, options, context);
-    const event = (): Promise<unknown> => client.cluster.split(HALVES[1], PATIENT);
-    const seen = await watch(client, options, event);
-    return [rowOf('splitGap', seen.gapMs, told(seen)), rowOf('splitP99', seen.p99Ms / seen.p99BeforeMs, p99Told(seen))];
+    const event = (): Promise<unknown> => client.cluster.split(HALF_PREFIXES[1], LONG_TIMEOUT);
+    const impact = await measureWriteImpact(client, options, event);
+    return [goalResult('splitGap', impact.gapMs, describeGap(impact)), goalResult('splitP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact))];
   });
 }
 
@@ -45,16 +45,16 @@ export function split(options: BulkOptions, context: BenchContext): Promise<Row[
  * Moves a shard, and therefore its leader, from node 1 to node 2. The shard has a single replica, because with three
  * replicas on three nodes it would have nowhere to move.
  */
-export function move(options: BulkOptions, context: BenchContext): Promise<Row[]> {
-  return withStore(context, 'move', async (store) => {
+export function measureMove(options: SplitMoveOptions, context: BenchContext): Promise<GoalResult[]> {
+  return withCluster(context, 'move', async (store) => {
     const { client } = store;
-    const { shards } = await client.cluster.split(OTHERS);
+    const { shards } = await client.cluster.split(OTHER_SHARD_PREFIX);
     const shard = shards[0]?.id;
     if (shard === undefined) throw new BenchError('the split returned no shards');
-    await client.cluster.move(shard, [1], PATIENT);
+    await client.cluster.move(shard, [1], LONG_TIMEOUT);
     await fillHalves(store, options, context);
-    const seen = await watch(client, options, () => client.cluster.move(shard, [2], PATIENT));
-    return [rowOf('moveGap', seen.gapMs, told(seen)), rowOf('moveP99', seen.p99Ms / seen.p99BeforeMs, p99Told(seen))];
+    const impact = await measureWriteImpact(client, options, () => client.cluster.move(shard, [2], LONG_TIMEOUT));
+    return [goalResult('moveGap', impact.gapMs, describeGap(impact)), goalResult('moveP99', impact.p99Ms / impact.p99BeforeMs, describeP99(impact))];
   });
 }
 
@@ -63,25 +63,25 @@ export function move(options: BulkOptions, context: BenchContext): Promise<Row[]
  * move.
  */
 async function fillHalves(
-  { client, cluster }: ShardedStore,
-  { megabytes, seconds }: BulkOptions,
-  { note }: BenchContext,
+  { client, cluster }: ShardedCluster,
+  { megabytes, seconds }: SplitMoveOptions,
+  { logProgress }: BenchContext,
 ): Promise<void> {
-  note(`writing ${megabytes} MB into one shard`);
-  const halves = HALVES.map((prefix) => below(client, prefix));
-  await Promise.all(halves.map((half) => prefillKeys(fillPlan(megabytes / HALVES.length), [half], () => undefined)));
-  await untilQuiet(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
+  logProgress(`writing ${megabytes} MB into one shard`);
+  const halves = HALF_PREFIXES.map((prefix) => withPrefix(client, prefix));
+  await Promise.all(halves.map((half) => prefillKeys(fillPlan(megabytes / HALF_PREFIXES.length), [half], () => undefined)));
+  await waitUntilIdle(cluster.pids, { windowMs: seconds * 1_000, patienceMs: 120_000 });
 }
 
 /** Wraps `client` so that it prepends `prefix` to every key. */
-function below(client: Client, prefix: string): Target {
+function withPrefix(client: Client, prefix: string): LoadTarget {
   return {
     put: (key, value) => client.put(`${prefix}${key}`, value),
     get: (key) => client.get(`${prefix}${key}`),
   };
 }
 
-interface Seen {
+interface WriteImpact {
   /** The longest time without a completed write in either half of the large shard. */
   readonly gapMs: number;
   readonly gapBeforeMs: number;
@@ -93,37 +93,37 @@ interface Seen {
   readonly errors: number;
 }
 
-const told = ({ gapBeforeMs, seconds, errors }: Seen): string =>
-  `baseline ${figure(gapBeforeMs)} ms; finished in ${figure(seconds)} s, ${errors} errors`;
-const p99Told = ({ p99Ms, p99BeforeMs }: Seen): string => `${figure(p99Ms)} vs ${figure(p99BeforeMs)} ms`;
+const describeGap = ({ gapBeforeMs, seconds, errors }: WriteImpact): string =>
+  `baseline ${formatNumber(gapBeforeMs)} ms; finished in ${formatNumber(seconds)} s, ${errors} errors`;
+const describeP99 = ({ p99Ms, p99BeforeMs }: WriteImpact): string => `${formatNumber(p99Ms)} vs ${formatNumber(p99BeforeMs)} ms`;
 
 /** Runs `event` under a steady write load, and measures write gaps and latency before and during it. */
-async function watch(client: Client, { rate, seconds }: BulkOptions, event: () => Promise<unknown>): Promise<Seen> {
-  const watches = HALVES.map(() => new Watch());
-  const others = new Recorder();
-  const loads = HALVES.map(
-    (prefix, i) => new SteadyLoad(steadyPlan(rate / 4), [below(client, prefix)], watches[i] ?? new Watch()),
+async function measureWriteImpact(client: Client, { rate, seconds }: SplitMoveOptions, event: () => Promise<unknown>): Promise<WriteImpact> {
+  const trackers = HALF_PREFIXES.map(() => new WriteGapTracker());
+  const otherShardRecorder = new Recorder();
+  const loads = HALF_PREFIXES.map(
+    (prefix, i) => new SteadyLoad(steadyPlan(rate / 4), [withPrefix(client, prefix)], trackers[i] ?? new WriteGapTracker()),
   );
-  loads.push(new SteadyLoad(steadyPlan(rate / 2), [below(client, OTHERS)], others));
-  const gap = (): number => Math.max(...watches.map((each) => each.take().longestMs));
+  loads.push(new SteadyLoad(steadyPlan(rate / 2), [withPrefix(client, OTHER_SHARD_PREFIX)], otherShardRecorder));
+  const takeLongestGap = (): number => Math.max(...trackers.map((tracker) => tracker.takeStats().longestMs));
   try {
     await delay(WARMUP_MS);
-    gap();
-    others.takeRecent();
+    takeLongestGap();
+    otherShardRecorder.takeRecent();
     await delay(seconds * 1_000);
-    const [gapBeforeMs, before] = [gap(), others.takeRecent()];
+    const [gapBeforeMs, before] = [takeLongestGap(), otherShardRecorder.takeRecent()];
     const started = performance.now();
     await event();
-    const done = (performance.now() - started) / 1_000;
-    await delay(Math.max(0, seconds - done) * 1_000);
-    const errors = watches.map((each) => each.take());
+    const eventSeconds = (performance.now() - started) / 1_000;
+    await delay(Math.max(0, seconds - eventSeconds) * 1_000);
+    const halfStats = trackers.map((tracker) => tracker.takeStats());
     return {
-      gapMs: Math.max(...errors.map(({ longestMs }) => longestMs)),
+      gapMs: Math.max(...halfStats.map(({ longestMs }) => longestMs)),
       gapBeforeMs,
-      p99Ms: others.takeRecent().p99Us / 1_000,
+      p99Ms: otherShardRecorder.takeRecent().p99Us / 1_000,
       p99BeforeMs: before.p99Us / 1_000,
-      seconds: done,
-      errors: others.errors + errors.flatMap(({ errors: codes }) => Object.values(codes)).reduce((a, b) => a + b, 0),
+      seconds: eventSeconds,
+      errors: otherShardRecorder.errors + halfStats.flatMap(({ errors: codes }) => Object.values(codes)).reduce((a, b) => a + b, 0),
     };
   } finally {
     await Promise.all(loads.map((load) => load.stop()));

@@ -1,21 +1,21 @@
 // Performance goals for sharding. Each metric has an acceptable value and a more ambitious target.
-import { figure, table } from '../lib/report.js';
+import { formatNumber, renderTable } from '../lib/report.js';
 
-export const PARTS = ['load', 'idle', 'death', 'move', 'split', 'restart'] as const;
-export type Part = (typeof PARTS)[number];
+export const CASES = ['load', 'idle', 'death', 'move', 'split', 'restart'] as const;
+export type CaseName = (typeof CASES)[number];
 
 export interface Goal {
-  readonly part: string;
-  readonly what: string;
+  readonly caseName: string;
+  readonly label: string;
   readonly unit: '×' | ' ms' | ' s' | ' KB' | ' %';
   /** The worst value that still passes. */
-  readonly floor: number;
-  readonly aim: number;
-  readonly isBetter: 'higher' | 'lower';
+  readonly acceptable: number;
+  readonly target: number;
+  readonly betterWhen: 'higher' | 'lower';
 }
 
-export const goal = (part: string, what: string, unit: Goal['unit'], floor: number, aim: number): Goal => {
-  return { part, what, unit, floor, aim, isBetter: aim > floor ? 'higher' : 'lower' };
+export const goal = (caseName: string, label: string, unit: Goal['unit'], acceptable: number, target: number): Goal => {
+  return { caseName, label, unit, acceptable, target, betterWhen: target > acceptable ? 'higher' : 'lower' };
 };
 
 export const GOALS = {
@@ -32,30 +32,30 @@ export const GOALS = {
   restart: goal('restart', 'time until the node serves', ' s', 5, 2),
 } as const;
 
-export interface Row extends Goal {
+export interface GoalResult extends Goal {
   readonly value: number;
   /** The raw measurements from which `value` is computed, as text. */
-  readonly from: string;
+  readonly details: string;
 }
 
-export function rowOf(name: keyof typeof GOALS, value: number, from: string): Row {
-  return { ...GOALS[name], value, from };
+export function goalResult(name: keyof typeof GOALS, value: number, details: string): GoalResult {
+  return { ...GOALS[name], value, details };
 }
 
 export type Verdict = 'target' | 'acceptable' | 'missed';
 
 /** Returns the strictest threshold that the value meets. */
-export function verdictOf({ value, floor, aim, isBetter }: Row): Verdict {
-  const reaches = (bound: number): boolean => (isBetter === 'higher' ? value >= bound : value <= bound);
-  if (reaches(aim)) return 'target';
-  return reaches(floor) ? 'acceptable' : 'missed';
+export function verdictOf({ value, acceptable, target, betterWhen }: GoalResult): Verdict {
+  const meets = (threshold: number): boolean => (betterWhen === 'higher' ? value >= threshold : value <= threshold);
+  if (meets(target)) return 'target';
+  return meets(acceptable) ? 'acceptable' : 'missed';
 }
 
-export function render(rows: readonly Row[]): string {
+export function renderGoalResults(rows: readonly GoalResult[]): string {
   const lines = rows.map((row) => {
-    const bound = (value: number): string => `${row.isBetter === 'higher' ? '≥' : '≤'} ${value}${row.unit}`;
-    const { part, what, value, unit, floor, aim, from } = row;
-    return [part, what, `${figure(value)}${unit}`, bound(floor), bound(aim), verdictOf(row), from];
+    const formatThreshold = (value: number): string => `${row.betterWhen === 'higher' ? '≥' : '≤'} ${value}${row.unit}`;
+    const { caseName, label, value, unit, acceptable, target, details } = row;
+    return [caseName, label, `${formatNumber(value)}${unit}`, formatThreshold(acceptable), formatThreshold(target), verdictOf(row), details];
   });
-  return table(['case', 'metric', 'measured', 'acceptable', 'target', 'verdict', 'details'], lines);
+  return renderTable(['case', 'metric', 'measured', 'acceptable', 'target', 'verdict', 'details'], lines);
 }

@@ -1,11 +1,11 @@
 // Compares the same load on a cluster with many shards and on a cluster with one shard.
 import type { BenchContext } from '../lib/command.js';
-import { type EraftLoad, type LoadFigures, loadEraft } from '../lib/eraft-load.js';
+import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
-import { figure } from '../lib/report.js';
-import { measureInTurns, type System } from '../lib/rounds.js';
-import { type Row, rowOf } from './goals.js';
-import { divide, KEY_BYTES, type ShardedStore, withStore } from './store.js';
+import { formatNumber } from '../lib/report.js';
+import { measureInterleaved, type Measurable } from '../lib/rounds.js';
+import { type GoalResult, goalResult } from './goals.js';
+import { splitEvenly, KEY_BYTES, type ShardedCluster, withCluster } from './store.js';
 
 export interface LoadOptions {
   readonly shards: number;
@@ -17,44 +17,44 @@ export interface LoadOptions {
 const KEYS = 10_000;
 
 /** Measures puts in a closed loop, where each response triggers the next put, and then at a fixed rate. */
-export function load(options: LoadOptions, context: BenchContext): Promise<Row[]> {
-  return withStore(context, 'one', (one) =>
-    withStore(context, 'many', async (many) => {
-      await divide(many, options.shards, KEYS, context.note);
+export function measureLoad(options: LoadOptions, context: BenchContext): Promise<GoalResult[]> {
+  return withCluster(context, 'one', (one) =>
+    withCluster(context, 'many', async (many) => {
+      await splitEvenly(many, options.shards, KEYS, context.logProgress);
       const { rate, seconds } = options;
-      const full = { connections: 8, inFlight: 64, seconds };
-      const most = await compare(one, many, full, options, context);
-      const steady = await compare(one, many, { ...full, rate }, options, context);
-      const from = (a: number, b: number, unit: string): string => `${figure(a)} vs ${figure(b)} ${unit}`;
-      const throughput = (name: 'loadSteady' | 'loadThroughput', of: typeof most): Row =>
-        rowOf(
+      const closedLoop = { connections: 8, inFlight: 64, seconds };
+      const saturated = await compare(one, many, closedLoop, options, context);
+      const steady = await compare(one, many, { ...closedLoop, rate }, options, context);
+      const formatPair = (a: number, b: number, unit: string): string => `${formatNumber(a)} vs ${formatNumber(b)} ${unit}`;
+      const throughput = (name: 'loadSteady' | 'loadThroughput', results: typeof saturated): GoalResult =>
+        goalResult(
           name,
-          of.many.opsPerSecond / of.one.opsPerSecond,
-          from(of.many.opsPerSecond, of.one.opsPerSecond, 'puts/s'),
+          results.many.opsPerSecond / results.one.opsPerSecond,
+          formatPair(results.many.opsPerSecond, results.one.opsPerSecond, 'puts/s'),
         );
       return [
         throughput('loadSteady', steady),
-        rowOf('loadP99', steady.one.p99Ms / steady.many.p99Ms, from(steady.one.p99Ms, steady.many.p99Ms, 'ms')),
-        throughput('loadThroughput', most),
+        goalResult('loadP99', steady.one.p99Ms / steady.many.p99Ms, formatPair(steady.one.p99Ms, steady.many.p99Ms, 'ms')),
+        throughput('loadThroughput', saturated),
       ];
     }),
   );
 }
 
 async function compare(
-  one: ShardedStore,
-  many: ShardedStore,
-  part: Pick<EraftLoad, 'connections' | 'inFlight' | 'seconds' | 'rate'>,
+  one: ShardedCluster,
+  many: ShardedCluster,
+  loadShape: Pick<EraftLoadOptions, 'connections' | 'inFlight' | 'seconds' | 'rate'>,
   { rounds }: LoadOptions,
-  { place, note }: BenchContext,
-): Promise<{ readonly one: LoadFigures; readonly many: LoadFigures }> {
-  const all = { workload: 'put', warmupSeconds: 1, keys: KEYS, keyBytes: KEY_BYTES, valueBytes: 256, ...part } as const;
-  const system = (name: string, { cluster }: ShardedStore): System<LoadFigures> => {
-    return { name, measure: () => loadEraft(place, cluster, all) };
+  { workspace, logProgress }: BenchContext,
+): Promise<{ readonly one: LoadMetrics; readonly many: LoadMetrics }> {
+  const loadOptions = { workload: 'put', warmupSeconds: 1, keys: KEYS, keyBytes: KEY_BYTES, valueBytes: 256, ...loadShape } as const;
+  const system = (name: string, { cluster }: ShardedCluster): Measurable<LoadMetrics> => {
+    return { name, measure: () => runEraftLoad(workspace, cluster, loadOptions) };
   };
-  const found = await measureInTurns([system('one', one), system('many', many)], rounds, (name, round, figures) =>
-    note(`load, ${name}, round ${round}: ${figure(figures.opsPerSecond)}/s, p99 ${figure(figures.p99Ms)} ms`),
+  const results = await measureInterleaved([system('one', one), system('many', many)], rounds, (name, round, metrics) =>
+    logProgress(`load, ${name}, round ${round}: ${formatNumber(metrics.opsPerSecond)}/s, p99 ${formatNumber(metrics.p99Ms)} ms`),
   );
-  if (found.one === undefined || found.many === undefined) throw new BenchError('no measurements were taken');
-  return { one: found.one.median, many: found.many.median };
+  if (results.one === undefined || results.many === undefined) throw new BenchError('no measurements were taken');
+  return { one: results.one.median, many: results.many.median };
 }

@@ -7,7 +7,7 @@ export interface Point {
 
 export interface Slope {
   /** The median of the slopes of all pairs of points. */
-  readonly perX: number;
+  readonly estimate: number;
   /** `low` and `high` bound the 95% confidence interval of the slope, assuming independent points. */
   readonly low: number;
   readonly high: number;
@@ -30,9 +30,9 @@ export function theilSen(points: readonly Point[]): Slope {
   slopes.sort((a, b) => a - b);
   const n = points.length;
   // The square root is the standard deviation of Kendall's S if there is no trend.
-  const spread = Z_95 * Math.sqrt((n * (n - 1) * (2 * n + 5)) / 18);
-  const at = (rank: number): number => slopes[Math.min(slopes.length - 1, Math.max(0, rank))] ?? Number.NaN;
-  const middle = (at((slopes.length - 1) >> 1) + at(slopes.length >> 1)) / 2;
-  const low = Math.floor((slopes.length - spread) / 2) - 1;
-  return { perX: middle, low: at(low), high: at(slopes.length - 1 - low) };
+  const margin = Z_95 * Math.sqrt((n * (n - 1) * (2 * n + 5)) / 18);
+  const slopeAt = (rank: number): number => slopes[Math.min(slopes.length - 1, Math.max(0, rank))] ?? Number.NaN;
+  const medianSlope = (slopeAt((slopes.length - 1) >> 1) + slopeAt(slopes.length >> 1)) / 2;
+  const low = Math.floor((slopes.length - margin) / 2) - 1;
+  return { estimate: medianSlope, low: slopeAt(low), high: slopeAt(slopes.length - 1 - low) };
 }

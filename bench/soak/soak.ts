@@ -9,10 +9,10 @@ import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { SteadyLoad } from './steady-load.js';
-import { Watch, type Watched } from './watch.js';
+import { ResourceSampler, type ResourceUsage } from './watch.js';
 
-const REPLICAS = 3;
-const FOLDER = 'eraft';
+const NODE_COUNT = 3;
+const CLUSTER_DIR = 'eraft';
 
 export interface SoakPlan {
   readonly minutes: number;
@@ -31,7 +31,7 @@ export interface SoakPlan {
 }
 
 /** The metrics of one period. */
-export interface Period extends Watched {
+export interface Period extends ResourceUsage {
   /** The period's number, starting at 1. */
   readonly period: number;
   /** True if the period is after the warm-up. */
@@ -42,10 +42,10 @@ export interface Period extends Watched {
   readonly errors: number;
 }
 
-export interface Soaked {
+export interface SoakResult {
   /** Operations per second in a closed loop. Undefined if the plan has a fixed rate. */
   readonly capacity: number | undefined;
-  readonly asked: number;
+  readonly targetRate: number;
   readonly periods: readonly Period[];
   readonly errors: Readonly<Record<string, number>>;
 }
@@ -75,22 +75,22 @@ function benchPlanOf(plan: SoakPlan, endpoints: readonly string[], rate: number)
 }
 
 /** @param onPeriod - Called at the end of each period. */
-export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (period: Period) => void): Promise<Soaked> {
-  const cluster = await EraftCluster.start(context.place, { replicas: REPLICAS, name: FOLDER });
+export async function runSoak(plan: SoakPlan, context: BenchContext, onPeriod: (period: Period) => void): Promise<SoakResult> {
+  const cluster = await EraftCluster.start(context.workspace, { nodes: NODE_COUNT, name: CLUSTER_DIR });
   const connect = (): Promise<Client> => Client.connect(cluster.endpoints, { timeoutMs: 5_000 });
   const clients = await Promise.all(Array.from({ length: plan.connections }, connect));
   try {
-    const closed = benchPlanOf(plan, cluster.endpoints, 0);
-    context.note(`filling ${plan.keys} keys`);
-    await prefillKeys(closed, clients, () => undefined);
-    const capacity = plan.rate > 0 ? undefined : await calibrate(closed, clients, plan.calibrateSeconds, context);
-    const asked = capacity === undefined ? plan.rate : Math.round((capacity * plan.loadPercent) / 100);
-    context.note(`steady load: ${asked} operations per second for ${plan.minutes} min`);
-    const replicas = cluster.pids.map((pid, i) => [`node ${i + 1}`, pid] as const);
-    const pids = { ...Object.fromEntries(replicas), client: process.pid };
-    const watch = new Watch(pids, join(context.place.folder, FOLDER));
-    const soaked = await keepUp(plan, benchPlanOf(plan, cluster.endpoints, asked), clients, watch, onPeriod);
-    return { capacity, asked, ...soaked };
+    const closedLoopPlan = benchPlanOf(plan, cluster.endpoints, 0);
+    context.logProgress(`filling ${plan.keys} keys`);
+    await prefillKeys(closedLoopPlan, clients, () => undefined);
+    const capacity = plan.rate > 0 ? undefined : await measureCapacity(closedLoopPlan, clients, plan.calibrateSeconds, context);
+    const targetRate = capacity === undefined ? plan.rate : Math.round((capacity * plan.loadPercent) / 100);
+    context.logProgress(`steady load: ${targetRate} operations per second for ${plan.minutes} min`);
+    const nodePids = cluster.pids.map((pid, i) => [`node ${i + 1}`, pid] as const);
+    const pids = { ...Object.fromEntries(nodePids), client: process.pid };
+    const sampler = new ResourceSampler(pids, join(context.workspace.dir, CLUSTER_DIR));
+    const result = await runSteadyLoad(plan, benchPlanOf(plan, cluster.endpoints, targetRate), clients, sampler, onPeriod);
+    return { capacity, targetRate, ...result };
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
     await cluster.stop();
@@ -98,11 +98,11 @@ export async function soak(plan: SoakPlan, context: BenchContext, onPeriod: (per
 }
 
 /** Runs a closed loop for `seconds`, and returns its operations per second. The first quarter is a warm-up. */
-async function calibrate(
+async function measureCapacity(
   plan: BenchPlan,
   clients: readonly Client[],
   seconds: number,
-  { note }: BenchContext,
+  { logProgress }: BenchContext,
 ): Promise<number> {
   const load = new LoadGenerator(plan, clients, new Recorder());
   const running = load.run();
@@ -114,45 +114,45 @@ async function calibrate(
   const perSecond = (recorder.operations * 1_000) / (performance.now() - started);
   load.stop();
   await running;
-  note(`capacity (closed loop, ${CALLERS} callers): ${Math.round(perSecond)} operations per second`);
+  logProgress(`capacity (closed loop, ${CALLERS} callers): ${Math.round(perSecond)} operations per second`);
   return perSecond;
 }
 
-async function keepUp(
+async function runSteadyLoad(
   plan: SoakPlan,
-  open: BenchPlan,
+  openLoopPlan: BenchPlan,
   clients: readonly Client[],
-  watch: Watch,
+  sampler: ResourceSampler,
   onPeriod: (period: Period) => void,
-): Promise<Pick<Soaked, 'periods' | 'errors'>> {
+): Promise<Pick<SoakResult, 'periods' | 'errors'>> {
   const recorder = new Recorder();
-  const load = new SteadyLoad(open, clients, recorder);
+  const load = new SteadyLoad(openLoopPlan, clients, recorder);
   const periods: Period[] = [];
   const count = Math.round((plan.minutes * 60) / plan.periodSeconds);
   const started = performance.now();
-  let before = started;
+  let periodStart = started;
   let errors = 0;
   try {
     for (let period = 1; period <= count; period++) {
       await delay(started + period * plan.periodSeconds * 1_000 - performance.now());
       const { operations, p50Us, p99Us } = recorder.takeRecent();
       const now = performance.now();
-      const seen = {
+      const sample = {
         period,
         warm: period > plan.warmupPeriods,
-        perSecond: (operations * 1_000) / (now - before),
+        perSecond: (operations * 1_000) / (now - periodStart),
         p50Ms: p50Us / 1_000,
         p99Ms: p99Us / 1_000,
         errors: recorder.errors - errors,
-        ...watch.take(),
+        ...sampler.takeMedians(),
       };
-      before = now;
+      periodStart = now;
       errors = recorder.errors;
-      periods.push(seen);
-      onPeriod(seen);
+      periods.push(sample);
+      onPeriod(sample);
     }
   } finally {
-    watch.stop();
+    sampler.stop();
     await load.stop();
   }
   return { periods, errors: recorder.summary(1).errors };

@@ -9,13 +9,13 @@ import type { KeyValue } from '../../ts/client/key-value.js';
 const TICK_MS = 1;
 const DRAIN_POLL_MS = 10;
 
-const now = (): number => Number(process.hrtime.bigint());
+const nowNanos = (): number => Number(process.hrtime.bigint());
 
 /** The client methods that the load calls. */
-export type Target = Pick<KeyValue, 'put' | 'get'>;
+export type LoadTarget = Pick<KeyValue, 'put' | 'get'>;
 
 /** Receives the latency or the error of each operation. */
-type Counts = Pick<Recorder, 'recordSuccess' | 'recordError'>;
+type ResultRecorder = Pick<Recorder, 'recordSuccess' | 'recordError'>;
 
 /**
  * Operation n is scheduled for `start + n / rate`, and its latency is measured from that time even if it is issued
@@ -23,25 +23,25 @@ type Counts = Pick<Recorder, 'recordSuccess' | 'recordError'>;
  */
 export class SteadyLoad {
   readonly #plan: BenchPlan;
-  readonly #clients: readonly Target[];
-  readonly #recorder: Counts;
+  readonly #clients: readonly LoadTarget[];
+  readonly #recorder: ResultRecorder;
   readonly #random: () => number;
   readonly #nextKey: () => number;
   readonly #value: Uint8Array;
-  readonly #started = now();
+  readonly #startNanos = nowNanos();
   readonly #timer: NodeJS.Timeout;
-  #begun = 0;
+  #issued = 0;
   #outstanding = 0;
 
   /** Starts the load immediately. */
-  constructor(plan: BenchPlan, clients: readonly Target[], recorder: Counts) {
+  constructor(plan: BenchPlan, clients: readonly LoadTarget[], recorder: ResultRecorder) {
     this.#plan = plan;
     this.#clients = clients;
     this.#recorder = recorder;
     this.#random = seededRandom(plan.seed);
     this.#nextKey = keyIndexGenerator(plan.distribution, plan.keys, this.#random);
     this.#value = randomValue(plan, this.#random);
-    this.#timer = setInterval(() => this.#beginDue(), TICK_MS);
+    this.#timer = setInterval(() => this.#issueDueOperations(), TICK_MS);
   }
 
   /** Stops issuing operations, and waits for the outstanding ones. */
@@ -50,25 +50,25 @@ export class SteadyLoad {
     while (this.#outstanding > 0) await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
   }
 
-  #beginDue(): void {
+  #issueDueOperations(): void {
     const intervalNs = 1e9 / this.#plan.rate;
-    const due = Math.floor((now() - this.#started) / intervalNs) + 1;
+    const dueCount = Math.floor((nowNanos() - this.#startNanos) / intervalNs) + 1;
     const outstandingMax = this.#plan.connections * this.#plan.inFlight;
-    while (this.#begun < due && this.#outstanding < outstandingMax) {
-      const client = this.#clients[this.#begun % this.#clients.length];
-      if (client !== undefined) void this.#operate(client, this.#started + this.#begun * intervalNs);
-      this.#begun += 1;
+    while (this.#issued < dueCount && this.#outstanding < outstandingMax) {
+      const client = this.#clients[this.#issued % this.#clients.length];
+      if (client !== undefined) void this.#runOperation(client, this.#startNanos + this.#issued * intervalNs);
+      this.#issued += 1;
     }
   }
 
-  async #operate(client: Target, intended: number): Promise<void> {
+  async #runOperation(client: LoadTarget, scheduledNanos: number): Promise<void> {
     const kind: OperationKind = this.#random() * 100 < this.#plan.readPercent ? 'get' : 'put';
     const key = keyAt(this.#nextKey(), this.#plan.keyBytes);
     this.#outstanding += 1;
     try {
       if (kind === 'put') await client.put(key, this.#value);
       else await client.get(key);
-      this.#recorder.recordSuccess(kind, now() - intended);
+      this.#recorder.recordSuccess(kind, nowNanos() - scheduledNanos);
     } catch (error) {
       this.#recorder.recordError(error);
     } finally {

@@ -12,10 +12,10 @@ export type SeriesKind = 'rss' | 'disk' | 'p99';
  * The growth over the whole series that counts as noise: a fraction of the median or an absolute amount, whichever is
  * larger.
  */
-const TOLERANCE: Readonly<Record<SeriesKind, { readonly share: number; readonly amount: number }>> = {
-  rss: { share: 0.05, amount: 16 * MiB },
-  disk: { share: 0.1, amount: 64 * MiB }, // One WAL segment.
-  p99: { share: 0.25, amount: 1 }, // Milliseconds.
+const TOLERANCE: Readonly<Record<SeriesKind, { readonly fraction: number; readonly amount: number }>> = {
+  rss: { fraction: 0.05, amount: 16 * MiB },
+  disk: { fraction: 0.1, amount: 64 * MiB }, // One WAL segment.
+  p99: { fraction: 0.25, amount: 1 }, // Milliseconds.
 };
 
 export interface Series {
@@ -39,43 +39,43 @@ export interface SeriesVerdict {
 }
 
 /** Reports drift if the growth is statistically significant and also exceeds the tolerance. */
-export function judge({ name, kind, values }: Series): SeriesVerdict {
-  const level = values.length === 0 ? Number.NaN : median(values);
-  const { share, amount } = TOLERANCE[kind];
-  const tolerance = Math.max(share * level, amount);
+export function detectDrift({ name, kind, values }: Series): SeriesVerdict {
+  const medianValue = values.length === 0 ? Number.NaN : median(values);
+  const { fraction, amount } = TOLERANCE[kind];
+  const tolerance = Math.max(fraction * medianValue, amount);
   if (values.length < POINTS_MIN) {
     const unknown = { slope: Number.NaN, slopeLow: Number.NaN, growth: Number.NaN };
-    return { name, kind, verdict: 'too short', median: level, ...unknown, tolerance };
+    return { name, kind, verdict: 'too short', median: medianValue, ...unknown, tolerance };
   }
-  const { perX, low } = theilSen(values.map((y, x) => ({ x, y })));
-  const growth = perX * (values.length - 1);
+  const { estimate, low } = theilSen(values.map((y, x) => ({ x, y })));
+  const growth = estimate * (values.length - 1);
   const verdict = low > 0 && growth > tolerance ? 'drift' : 'steady';
-  return { name, kind, verdict, median: level, slope: perX, slopeLow: low, growth, tolerance };
+  return { name, kind, verdict, median: medianValue, slope: estimate, slopeLow: low, growth, tolerance };
 }
 
 export type Verdict = 'steady' | 'drift' | 'too short' | 'load not sustained';
 
-export interface Held {
+export interface AchievedLoad {
   /** The operations per second in each period after the warm-up. */
   readonly perSecond: readonly number[];
-  readonly asked: number;
+  readonly targetRate: number;
   readonly errors: number;
 }
 
-const HELD_SHARE = 0.95;
+const SUSTAINED_FRACTION_MIN = 0.95;
 
 /**
  * Returns the verdict for the whole run. Without drift, a run that missed its target rate or had errors is
  * inconclusive.
  */
-export function overall(series: readonly SeriesVerdict[], held: Held): Verdict {
+export function overallVerdict(series: readonly SeriesVerdict[], load: AchievedLoad): Verdict {
   if (series.some(({ verdict }) => verdict === 'drift')) return 'drift';
-  if (held.errors > 0 || held.perSecond.some((each) => each < HELD_SHARE * held.asked)) return 'load not sustained';
+  if (load.errors > 0 || load.perSecond.some((rate) => rate < SUSTAINED_FRACTION_MIN * load.targetRate)) return 'load not sustained';
   return series.some(({ verdict }) => verdict === 'too short') ? 'too short' : 'steady';
 }
 
 /** Formats a value of a series: bytes as MiB, and latency as milliseconds. */
-export function amountOf(kind: SeriesKind, value: number): string {
+export function formatAmount(kind: SeriesKind, value: number): string {
   if (!Number.isFinite(value)) return '-';
   return kind === 'p99' ? `${value.toFixed(2)} ms` : `${(value / KiB / KiB).toFixed(1)} MiB`;
 }

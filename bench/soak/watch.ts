@@ -9,37 +9,37 @@ const SAMPLE_MS = 2_000;
 const BLOCK_BYTES = 512; // The unit of st_blocks, regardless of the file system's block size.
 
 /** Returns the bytes allocated to all files under `dir`. It tolerates files that are deleted during the scan. */
-export function diskBytesOf(folder: string): number {
+export function diskBytesOf(dir: string): number {
   let bytes = 0;
-  for (const entry of readdirSync(folder, { recursive: true, withFileTypes: true })) {
+  for (const entry of readdirSync(dir, { recursive: true, withFileTypes: true })) {
     if (!entry.isFile()) continue;
     bytes += (lstatSync(join(entry.parentPath, entry.name), { throwIfNoEntry: false })?.blocks ?? 0) * BLOCK_BYTES;
   }
   return bytes;
 }
 
-export interface Watched {
+export interface ResourceUsage {
   /** The median resident set size during a period, by process name. */
   readonly rssBytes: Readonly<Record<string, number>>;
   readonly diskBytes: number;
 }
 
 /** Takes a sample every `SAMPLE_MS` until it is stopped. */
-export class Watch {
+export class ResourceSampler {
   readonly #pids: Readonly<Record<string, number>>;
-  readonly #folder: string;
+  readonly #dir: string;
   readonly #timer: NodeJS.Timeout;
-  #rss = new Map<string, number[]>();
-  #disk: number[] = [];
-  #failure: unknown;
+  #rssSamples = new Map<string, number[]>();
+  #diskSamples: number[] = [];
+  #error: unknown;
 
   /**
    * @param pids - The processes to sample, by name.
    * @param dir - The directory whose disk usage is sampled.
    */
-  constructor(pids: Readonly<Record<string, number>>, folder: string) {
+  constructor(pids: Readonly<Record<string, number>>, dir: string) {
     this.#pids = pids;
-    this.#folder = folder;
+    this.#dir = dir;
     this.#timer = setInterval(() => this.#trySample(), SAMPLE_MS);
   }
 
@@ -48,13 +48,13 @@ export class Watch {
    *
    * @throws BenchError if a process has exited.
    */
-  take(): Watched {
+  takeMedians(): ResourceUsage {
     this.#trySample();
-    if (this.#failure !== undefined) throw this.#failure;
-    const rssBytes = Object.fromEntries([...this.#rss].map(([name, values]) => [name, median(values)]));
-    const diskBytes = median(this.#disk);
-    this.#rss = new Map();
-    this.#disk = [];
+    if (this.#error !== undefined) throw this.#error;
+    const rssBytes = Object.fromEntries([...this.#rssSamples].map(([name, values]) => [name, median(values)]));
+    const diskBytes = median(this.#diskSamples);
+    this.#rssSamples = new Map();
+    this.#diskSamples = [];
     return { rssBytes, diskBytes };
   }
 
@@ -66,17 +66,17 @@ export class Watch {
     try {
       this.#sample();
     } catch (error) {
-      this.#failure ??= error;
+      this.#error ??= error;
     }
   }
 
   #sample(): void {
     for (const [name, pid] of Object.entries(this.#pids)) {
-      const values = this.#rss.get(name) ?? [];
+      const values = this.#rssSamples.get(name) ?? [];
       values.push(rssOf(name, pid));
-      this.#rss.set(name, values);
+      this.#rssSamples.set(name, values);
     }
-    this.#disk.push(diskBytesOf(this.#folder));
+    this.#diskSamples.push(diskBytesOf(this.#dir));
   }
 }
 

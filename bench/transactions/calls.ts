@@ -5,10 +5,10 @@ import { Client } from '../../ts/client/client.js';
 import type { CommonOptions } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
 import { cpuMicrosOf } from '../lib/processes.js';
-import { figure } from '../lib/report.js';
-import { measureInTurns, median } from '../lib/rounds.js';
-import { goal, type Row } from '../shards/goals.js';
-import { NODES, PATIENCE_MS, type ShardedStore } from '../shards/store.js';
+import { formatNumber } from '../lib/report.js';
+import { measureInterleaved, median } from '../lib/rounds.js';
+import { goal, type GoalResult } from '../shards/goals.js';
+import { NODES, LONG_TIMEOUT_MS, type ShardedCluster } from '../shards/store.js';
 
 export interface CallOptions extends CommonOptions {
   readonly callers: number;
@@ -17,15 +17,15 @@ export interface CallOptions extends CommonOptions {
 const VALUE = 'v'.repeat(256);
 const KEYS = 100_000;
 const ACCOUNTS = 10;
-const RIVALS = 8;
+const CONTENDING_CLIENTS = 8;
 const WARM_UP_SECONDS = 0.5;
 
 /** The distance in shards between consecutive keys of a call: 0 for a single-shard call, 1 for a cross-shard call. */
-type Step = 0 | 1;
+type ShardStride = 0 | 1;
 /** @param n - The sequence number of the call, across all callers. */
-type Call = (step: Step, n: number, caller: number) => Promise<unknown>;
+type Call = (stride: ShardStride, n: number, caller: number) => Promise<unknown>;
 
-interface Figures {
+interface CallMetrics {
   readonly rate: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
@@ -38,108 +38,108 @@ function keyIn(shard: number, name: string): string {
 }
 
 /** Splits the key space into one shard per node, and makes each node the leader of one shard. */
-export async function spread({ client: { cluster } }: ShardedStore): Promise<void> {
+export async function spreadLeaders({ client: { cluster } }: ShardedCluster): Promise<void> {
   for (let shard = 1; shard < NODES.length; shard++) await cluster.split(keyIn(shard, ''));
   for (const [i, { id }] of (await cluster.shards()).shards.entries()) await cluster.lead(i + 1, { shard: id });
 }
 
-export async function latency(store: ShardedStore, options: CallOptions): Promise<Row> {
-  const found = await compare(store, options, 1, twoPuts(store));
-  return { ...goal('latency', 'transaction: p50, two shards / one', '×', 3, 2), ...ratioOf(found, 'p50Ms', ' ms') };
+export async function measureLatency(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  const results = await compare(store, options, 1, twoPuts(store));
+  return { ...goal('latency', 'transaction: p50, two shards / one', '×', 3, 2), ...ratioOf(results, 'p50Ms', ' ms') };
 }
 
-export async function throughput(store: ShardedStore, options: CallOptions): Promise<Row> {
-  const found = await compare(store, options, options.callers, twoPuts(store));
-  const what = `${options.callers} callers: transactions/s, two shards / one`;
-  return { ...goal('throughput', what, '×', 0.25, 0.4), ...ratioOf(found, 'rate', '/s') };
+export async function measureThroughput(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  const results = await compare(store, options, options.callers, twoPuts(store));
+  const label = `${options.callers} callers: transactions/s, two shards / one`;
+  return { ...goal('throughput', label, '×', 0.25, 0.4), ...ratioOf(results, 'rate', '/s') };
 }
 
 /** Reads more distinct keys than the client caches versions for. */
-export function getMany(store: ShardedStore, options: CallOptions): Promise<Row> {
-  return readInTurn(store, options, 3_000, 'three keys');
+export function measureGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  return measureKeySetReads(store, options, 3_000, 'three keys');
 }
 
 /** Reads the same few keys repeatedly, so that the client has their versions cached. */
-export function getManyAgain(store: ShardedStore, options: CallOptions): Promise<Row> {
-  return readInTurn(store, options, NODES.length, 'three recently read keys');
+export function measureRepeatedGetMany(store: ShardedCluster, options: CallOptions): Promise<GoalResult> {
+  return measureKeySetReads(store, options, NODES.length, 'three recently read keys');
 }
 
-async function readInTurn(store: ShardedStore, options: CallOptions, sets: number, what: string): Promise<Row> {
+async function measureKeySetReads(store: ShardedCluster, options: CallOptions, keySets: number, label: string): Promise<GoalResult> {
   const { client } = store;
-  const keysOf = (step: Step, n: number): string[] => NODES.map((i) => keyIn(n + i * step, `read/${n % sets}/${i}`));
-  const all = Array.from({ length: sets }, (_, n) => [...keysOf(0, n), ...keysOf(1, n)]).flat();
-  await Promise.all(all.map((key) => client.put(key, VALUE)));
-  const made: [number, number] = [0, 0];
-  const found = await compare(store, options, 1, (step) => client.getMany(keysOf(step, made[step]++)));
-  return { ...goal('getMany', `${what}: p50, three shards / one`, '×', 2.5, 2), ...ratioOf(found, 'p50Ms', ' ms') };
+  const keysOf = (stride: ShardStride, n: number): string[] => NODES.map((i) => keyIn(n + i * stride, `read/${n % keySets}/${i}`));
+  const allKeys = Array.from({ length: keySets }, (_, n) => [...keysOf(0, n), ...keysOf(1, n)]).flat();
+  await Promise.all(allKeys.map((key) => client.put(key, VALUE)));
+  const callCount: [number, number] = [0, 0];
+  const results = await compare(store, options, 1, (stride) => client.getMany(keysOf(stride, callCount[stride]++)));
+  return { ...goal('getMany', `${label}: p50, three shards / one`, '×', 2.5, 2), ...ratioOf(results, 'p50Ms', ' ms') };
 }
 
 /** Measures transfers between a few accounts, by clients that each have one transaction in flight. */
-export async function contended(store: ShardedStore, options: CallOptions): Promise<string> {
-  const connect = (): Promise<Client> => Client.connect(store.cluster.endpoints, { timeoutMs: PATIENCE_MS });
-  const clients = await Promise.all(Array.from({ length: RIVALS }, connect));
+export async function measureContention(store: ShardedCluster, options: CallOptions): Promise<string> {
+  const connect = (): Promise<Client> => Client.connect(store.cluster.endpoints, { timeoutMs: LONG_TIMEOUT_MS });
+  const clients = await Promise.all(Array.from({ length: CONTENDING_CLIENTS }, connect));
   const random = seededRandom(1);
   try {
-    const found = await compare(store, options, RIVALS, async (step, _, caller) => {
+    const results = await compare(store, options, CONTENDING_CLIENTS, async (stride, _, caller) => {
       const from = Math.floor(random() * ACCOUNTS);
       const to = (from + 1 + Math.floor(random() * (ACCOUNTS - 1))) % ACCOUNTS;
       await clients[caller]?.transact([
-        { increment: keyIn(from * step, `account/${from}`), by: -1 },
-        { increment: keyIn(to * step, `account/${to}`), by: 1 },
+        { increment: keyIn(from * stride, `account/${from}`), by: -1 },
+        { increment: keyIn(to * stride, `account/${to}`), by: 1 },
       ]);
     });
-    const { value, from } = ratioOf(found, 'rate', '/s');
-    const p99 = `p99 ${figure(found.across.p99Ms)} vs ${figure(found.within.p99Ms)} ms`;
-    return `${RIVALS} clients, transfers between ${ACCOUNTS} accounts, three shards / one: ${figure(value)}× (${from}; ${p99})`;
+    const { value, details } = ratioOf(results, 'rate', '/s');
+    const p99 = `p99 ${formatNumber(results.across.p99Ms)} vs ${formatNumber(results.within.p99Ms)} ms`;
+    return `${CONTENDING_CLIENTS} clients, transfers between ${ACCOUNTS} accounts, three shards / one: ${formatNumber(value)}× (${details}; ${p99})`;
   } finally {
     await Promise.all(clients.map((client) => client.close({ timeoutMs: 1_000 })));
   }
 }
 
 /** Returns a conflict-free transaction of two puts. The load is spread evenly over the shards with either stride. */
-function twoPuts({ client }: ShardedStore): Call {
-  return (step, n) =>
+function twoPuts({ client }: ShardedCluster): Call {
+  return (stride, n) =>
     client.transact([
       { put: keyIn(n, `a/${n % KEYS}`), value: VALUE },
-      { put: keyIn(n + step, `b/${n % KEYS}`), value: VALUE },
+      { put: keyIn(n + stride, `b/${n % KEYS}`), value: VALUE },
     ]);
 }
 
-type Compared = Readonly<Record<'within' | 'across', Figures>>;
+type Comparison = Readonly<Record<'within' | 'across', CallMetrics>>;
 
-function ratioOf({ within, across }: Compared, name: keyof Figures, unit: string): Pick<Row, 'value' | 'from'> {
-  const both = (of: keyof Figures): string => `${figure(across[of])} vs ${figure(within[of])}`;
-  return { value: across[name] / within[name], from: `${both(name)}${unit}; node CPU ${both('micros')} µs per call` };
+function ratioOf({ within, across }: Comparison, name: keyof CallMetrics, unit: string): Pick<GoalResult, 'value' | 'details'> {
+  const formatPair = (metric: keyof CallMetrics): string => `${formatNumber(across[metric])} vs ${formatNumber(within[metric])}`;
+  return { value: across[name] / within[name], details: `${formatPair(name)}${unit}; node CPU ${formatPair('micros')} µs per call` };
 }
 
 async function compare(
-  { cluster }: ShardedStore,
+  { cluster }: ShardedCluster,
   options: CallOptions,
   callers: number,
   call: Call,
-): Promise<Compared> {
-  let made = 0;
-  const measure = async (step: Step, seconds: number): Promise<Figures> => {
-    const [started, before] = [performance.now(), cpuMicrosOf(cluster.pids)];
-    const took: number[] = [];
-    const keepCalling = async (caller: number): Promise<void> => {
-      for (let at = performance.now(); at < started + seconds * 1_000; at = performance.now()) {
-        await call(step, made++, caller);
-        took.push(performance.now() - at);
+): Promise<Comparison> {
+  let callCount = 0;
+  const measure = async (stride: ShardStride, seconds: number): Promise<CallMetrics> => {
+    const [started, cpuBefore] = [performance.now(), cpuMicrosOf(cluster.pids)];
+    const latenciesMs: number[] = [];
+    const runCaller = async (caller: number): Promise<void> => {
+      for (let callStart = performance.now(); callStart < started + seconds * 1_000; callStart = performance.now()) {
+        await call(stride, callCount++, caller);
+        latenciesMs.push(performance.now() - callStart);
       }
     };
-    await Promise.all(Array.from({ length: callers }, (_, caller) => keepCalling(caller)));
-    const rate = (took.length * 1_000) / (performance.now() - started);
-    const micros = (cpuMicrosOf(cluster.pids) - before) / took.length;
-    took.sort((a, b) => a - b);
-    return { rate, micros, p50Ms: median(took), p99Ms: took[Math.floor(took.length * 0.99)] ?? 0 };
+    await Promise.all(Array.from({ length: callers }, (_, caller) => runCaller(caller)));
+    const rate = (latenciesMs.length * 1_000) / (performance.now() - started);
+    const micros = (cpuMicrosOf(cluster.pids) - cpuBefore) / latenciesMs.length;
+    latenciesMs.sort((a, b) => a - b);
+    return { rate, micros, p50Ms: median(latenciesMs), p99Ms: latenciesMs[Math.floor(latenciesMs.length * 0.99)] ?? 0 };
   };
-  for (const step of [0, 1] as const) await measure(step, WARM_UP_SECONDS);
+  for (const stride of [0, 1] as const) await measure(stride, WARM_UP_SECONDS);
   const systems = [
     { name: 'within', measure: () => measure(0, options.seconds) },
     { name: 'across', measure: () => measure(1, options.seconds) },
   ];
-  const { within, across } = await measureInTurns(systems, options.rounds);
+  const { within, across } = await measureInterleaved(systems, options.rounds);
   if (within === undefined || across === undefined) throw new BenchError('no measurements were taken');
   return { within: within.median, across: across.median };
 }

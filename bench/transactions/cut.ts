@@ -2,36 +2,36 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { BenchContext, CommonOptions } from '../lib/command.js';
 import { BenchError } from '../lib/errors.js';
-import { figure } from '../lib/report.js';
-import { measureInTurns } from '../lib/rounds.js';
-import { goal, type Row } from '../shards/goals.js';
+import { formatNumber } from '../lib/report.js';
+import { measureInterleaved } from '../lib/rounds.js';
+import { goal, type GoalResult } from '../shards/goals.js';
 import { steadyPlan } from '../shards/plans.js';
-import { divide, type ShardedStore } from '../shards/store.js';
+import { splitEvenly, type ShardedCluster } from '../shards/store.js';
 import { SteadyLoad } from '../soak/steady-load.js';
 
-export interface CutOptions extends CommonOptions {
+export interface SnapshotScanOptions extends CommonOptions {
   readonly shards: number;
   readonly rate: number;
 }
 
 const WARM_UP_MS = 3_000;
 /** The wait after each scan, so that the puts that it delayed can complete. */
-const AFTER_MS = 250;
-const CUTS_A_SECOND = 3;
+const DRAIN_MS = 250;
+const SCANS_PER_SECOND = 3;
 
 /** Reports the latency of the slowest put as the pause. Interleaved scans without a snapshot provide the baseline. */
-export async function cut(store: ShardedStore, options: CutOptions, { note }: BenchContext): Promise<Row> {
+export async function measureSnapshotPause(store: ShardedCluster, options: SnapshotScanOptions, { logProgress }: BenchContext): Promise<GoalResult> {
   const { shards, rate, rounds, seconds } = options;
   const plan = steadyPlan(rate);
-  await divide(store, shards, plan.keys, note);
+  await splitEvenly(store, shards, plan.keys, logProgress);
   let longestMs = 0;
-  let failure: unknown;
+  let firstError: unknown;
   const load = new SteadyLoad(plan, [store.client], {
     recordSuccess: (_, ns) => {
       longestMs = Math.max(longestMs, ns / 1e6);
     },
     recordError: (error) => {
-      failure ??= error;
+      firstError ??= error;
     },
   });
   const scan = async (snapshot: boolean): Promise<{ longestMs: number; scanMs: number }> => {
@@ -39,7 +39,7 @@ export async function cut(store: ShardedStore, options: CutOptions, { note }: Be
     const started = performance.now();
     for await (const _ of store.client.scan({ snapshot, pageBytes: 1_024 })) break;
     const scanMs = performance.now() - started;
-    await delay(AFTER_MS);
+    await delay(DRAIN_MS);
     return { longestMs, scanMs };
   };
   try {
@@ -49,19 +49,19 @@ export async function cut(store: ShardedStore, options: CutOptions, { note }: Be
       { name: 'plain', measure: () => scan(false) },
       { name: 'cuts', measure: () => scan(true) },
     ];
-    const { plain, cuts } = await measureInTurns(systems, rounds * seconds * CUTS_A_SECOND);
-    if (failure !== undefined) throw new BenchError(`a put failed: ${failure}`);
+    const { plain, cuts } = await measureInterleaved(systems, rounds * seconds * SCANS_PER_SECOND);
+    if (firstError !== undefined) throw new BenchError(`a put failed: ${firstError}`);
     if (plain === undefined || cuts === undefined) throw new BenchError('no measurements were taken');
-    const worst = (of: typeof cuts): number => Math.max(...of.rounds.map((each) => each.longestMs));
-    const from = [
-      `worst of ${cuts.rounds.length} snapshots, median ${figure(cuts.median.longestMs)} ms`,
-      `without a snapshot: worst ${figure(worst(plain))} ms, median ${figure(plain.median.longestMs)} ms`,
-      `first page after ${figure(cuts.median.scanMs)} ms`,
+    const worst = (results: typeof cuts): number => Math.max(...results.rounds.map((round) => round.longestMs));
+    const details = [
+      `worst of ${cuts.rounds.length} snapshots, median ${formatNumber(cuts.median.longestMs)} ms`,
+      `without a snapshot: worst ${formatNumber(worst(plain))} ms, median ${formatNumber(plain.median.longestMs)} ms`,
+      `first page after ${formatNumber(cuts.median.scanMs)} ms`,
     ].join('; ');
     return {
       ...goal('cut', `${shards} shards, ${rate} puts/s: slowest put`, ' ms', 100, 20),
       value: worst(cuts),
-      from,
+      details,
     };
   } finally {
     await load.stop();

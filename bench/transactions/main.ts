@@ -1,37 +1,37 @@
 // npm run bench:transactions: compares calls whose keys span several shards with the same calls within one shard.
-import { type BenchContext, benchCommand, runBench, startedAs, wholeNumber } from '../lib/command.js';
+import { type BenchContext, benchCommand, runBench, runIfMain, integerParser } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
-import { type Row, render } from '../shards/goals.js';
-import { withStore } from '../shards/store.js';
-import { type CallOptions, contended, getMany, getManyAgain, latency, spread, throughput } from './calls.js';
-import { type CutOptions, cut } from './cut.js';
+import { type GoalResult, renderGoalResults } from '../shards/goals.js';
+import { withCluster } from '../shards/store.js';
+import { type CallOptions, measureContention, measureGetMany, measureRepeatedGetMany, measureLatency, spreadLeaders, measureThroughput } from './calls.js';
+import { type SnapshotScanOptions, measureSnapshotPause } from './cut.js';
 
-const PARTS = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
+const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
 
-async function bench(options: CallOptions & CutOptions, context: BenchContext): Promise<undefined> {
-  const parts = options.only ?? PARTS;
-  const [rows, lines]: [Row[], string[]] = [[], []];
-  if (parts.some((part) => part !== 'cut')) {
-    await withStore(context, 'calls', async (store) => {
-      await spread(store);
-      for (const [part, measure] of Object.entries({ throughput, latency, getMany, getManyAgain }))
-        if (parts.includes(part)) rows.push(await measure(store, options));
-      if (parts.includes('contended')) lines.push(await contended(store, options));
+async function bench(options: CallOptions & SnapshotScanOptions, context: BenchContext): Promise<undefined> {
+  const selected = options.only ?? CASES;
+  const [rows, lines]: [GoalResult[], string[]] = [[], []];
+  if (selected.some((caseName) => caseName !== 'cut')) {
+    await withCluster(context, 'calls', async (store) => {
+      await spreadLeaders(store);
+      for (const [caseName, measure] of Object.entries({ throughput: measureThroughput, latency: measureLatency, getMany: measureGetMany, getManyAgain: measureRepeatedGetMany }))
+        if (selected.includes(caseName)) rows.push(await measure(store, options));
+      if (selected.includes('contended')) lines.push(await measureContention(store, options));
     });
   }
-  if (parts.includes('cut')) rows.push(await withStore(context, 'cut', (store) => cut(store, options, context)));
-  process.stdout.write(`\n${[renderMachine(context.report.machine), render(rows), ...lines].join('\n')}\n`);
+  if (selected.includes('cut')) rows.push(await withCluster(context, 'cut', (store) => measureSnapshotPause(store, options, context)));
+  process.stdout.write(`\n${[renderMachine(context.report.machine), renderGoalResults(rows), ...lines].join('\n')}\n`);
   writeJson(options.json, { ...context.report, rows, lines });
 }
 
 export function main(argv: readonly string[]): Promise<number> {
-  const about = 'measure the overhead of calls whose keys span several shards';
-  const command = benchCommand('transactions', about, PARTS, { rounds: 3, seconds: 1 })
-    .option('--callers <number>', 'number of concurrent callers in the throughput case', wholeNumber(1, 100_000), 1_000)
-    .option('--shards <number>', 'number of shards in the cross-shard snapshot case', wholeNumber(2, 1_000), 64)
-    .option('--rate <number>', 'puts per second in the cross-shard snapshot case', wholeNumber(1), 5_000);
+  const description = 'measure the overhead of calls whose keys span several shards';
+  const command = benchCommand('transactions', description, CASES, { rounds: 3, seconds: 1 })
+    .option('--callers <number>', 'number of concurrent callers in the throughput case', integerParser(1, 100_000), 1_000)
+    .option('--shards <number>', 'number of shards in the cross-shard snapshot case', integerParser(2, 1_000), 64)
+    .option('--rate <number>', 'puts per second in the cross-shard snapshot case', integerParser(1), 5_000);
   return runBench(command, argv, bench);
 }
 
-await startedAs(import.meta.url, main);
+await runIfMain(import.meta.url, main);

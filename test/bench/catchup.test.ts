@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import type { CatchUpFigures } from '../../bench/catchup/catchup.js';
+import type { CatchUpResult } from '../../bench/catchup/catchup.js';
 import { main } from '../../bench/catchup/main.js';
 
 test('with a node that is 4 MiB behind, the benchmark reports the times to catch up from the log and to restart', async () => {
@@ -13,10 +13,10 @@ test('with a node that is 4 MiB behind, the benchmark reports the times to catch
   try {
     const amounts = ['--only', 'log', '--megabytes', '4', '--rate', '200', '--seconds', '1'];
     assert.equal(await main([...amounts, '--json', file]), 0);
-    const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: CatchUpFigures[] };
+    const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: CatchUpResult[] };
     const [row] = rows;
     assert.equal(rows.length, 1);
-    assert.deepEqual([row?.way, row?.megabytes, row?.errors], ['log', 4, 0]);
+    assert.deepEqual([row?.method, row?.megabytes, row?.errors], ['log', 4, 0]);
     assert.ok((row?.seconds ?? 0) > 0 && (row?.p99BeforeMs ?? 0) > 0);
     assert.ok((row?.p99DuringMs ?? -1) >= 0, 'may be 0 if the node catches up before a write is measured');
     assert.ok((row?.restartSeconds ?? 0) > 0 && (row?.restartLogBytes ?? 0) >= 4 * 1024 * 1024);

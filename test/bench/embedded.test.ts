@@ -2,18 +2,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Gather } from '../../bench/embedded/gather.js';
-import { Latencies } from '../../bench/embedded/latencies.js';
+import { Batcher } from '../../bench/embedded/gather.js';
+import { LatencyHistogram } from '../../bench/embedded/latencies.js';
 import { EmbeddedLoad } from '../../bench/embedded/load.js';
 import { main } from '../../bench/embedded/main.js';
-import { rowsOf, wholeNumbers } from '../../bench/embedded/matrix.js';
+import { buildScenarios, integerListParser } from '../../bench/embedded/matrix.js';
 import { packageVersions } from '../../bench/embedded/packages.js';
 import type { MeasuredStore } from '../../bench/embedded/store.js';
-import { embeddedRow, renderRows } from '../../bench/embedded/table.js';
+import { buildEmbeddedRow, renderRows } from '../../bench/embedded/table.js';
 
 test('latency percentiles are accurate to 1%, from nanoseconds to seconds', () => {
   for (const scaleMs of [1e-5, 1e-3, 1, 30]) {
-    const latencies = new Latencies();
+    const latencies = new LatencyHistogram();
     for (let n = 1; n <= 100; n++) latencies.record(n * scaleMs);
     assert.equal(latencies.total, 100);
     for (const share of [0.5, 0.9, 0.99]) {
@@ -25,7 +25,7 @@ test('latency percentiles are accurate to 1%, from nanoseconds to seconds', () =
 });
 
 test('a latency percentile is NaN without samples, 0 for a sample of 0, and clamped for a very large sample', () => {
-  const latencies = new Latencies();
+  const latencies = new LatencyHistogram();
   assert.ok(Number.isNaN(latencies.percentileMs(0.5)));
   latencies.record(0);
   assert.equal(latencies.percentileMs(0.5), 0);
@@ -37,14 +37,14 @@ test('a latency percentile is NaN without samples, 0 for a sample of 0, and clam
 
 test('calls in one turn form one batch, and calls made while that batch runs form the next', async () => {
   const batches: number[][] = [];
-  const gather = new Gather(async (asked: readonly number[]) => {
+  const gather = new Batcher(async (asked: readonly number[]) => {
     batches.push([...asked]);
     await delay(5);
     return asked.map((number) => number * 10);
   });
-  const first = [1, 2, 3].map((number) => gather.ask(number));
+  const first = [1, 2, 3].map((number) => gather.submit(number));
   await delay(1);
-  const second = [4, 5].map((number) => gather.ask(number));
+  const second = [4, 5].map((number) => gather.submit(number));
   assert.deepEqual(await Promise.all([...first, ...second]), [10, 20, 30, 40, 50]);
   assert.deepEqual(batches, [
     [1, 2, 3],
@@ -54,13 +54,13 @@ test('calls in one turn form one batch, and calls made while that batch runs for
 
 test('a failed batch rejects only its own callers', async () => {
   let fail = true;
-  const gather = new Gather(async (asked: readonly string[]) => {
+  const gather = new Batcher(async (asked: readonly string[]) => {
     if (fail) throw new Error('the disk is gone');
     return asked;
   });
-  await assert.rejects(gather.ask('a'), /the disk is gone/);
+  await assert.rejects(gather.submit('a'), /the disk is gone/);
   fail = false;
-  assert.equal(await gather.ask('b'), 'b');
+  assert.equal(await gather.submit('b'), 'b');
 });
 
 test('the load generator fills every key, keeps the given number of calls in flight, and fails on a wrong value', async () => {
@@ -93,16 +93,16 @@ test('the load generator fills every key, keeps the given number of calls in fli
 });
 
 test('there is one row per workload, value size and concurrency, except that hot-get has only one caller', () => {
-  const rows = rowsOf(['hot-get', 'put'], [16, 128], [1, 1000]);
+  const rows = buildScenarios(['hot-get', 'put'], [16, 128], [1, 1000]);
   assert.deepEqual(
-    rows.map(({ work, valueBytes, inFlight }) => `${work} ${valueBytes} ${inFlight}`),
+    rows.map(({ workload, valueBytes, inFlight }) => `${workload} ${valueBytes} ${inFlight}`),
     ['put 16 1', 'put 16 1000', 'put 128 1', 'put 128 1000', 'hot-get 16 1', 'hot-get 128 1'],
   );
 });
 
 test('a list of numbers is rejected if it is malformed or out of range', () => {
-  assert.deepEqual(wholeNumbers(4096)('1, 4096'), [1, 4096]);
-  for (const given of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => wholeNumbers(4096)(given), given);
+  assert.deepEqual(integerListParser(4096)('1, 4096'), [1, 4096]);
+  for (const given of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => integerListParser(4096)(given), given);
 });
 
 function measuredAt(opsPerSecond: number) {
@@ -111,8 +111,8 @@ function measuredAt(opsPerSecond: number) {
 }
 
 test('a row compares eraft with the fastest other store, and the three-node cluster does not count as another store', () => {
-  const row = embeddedRow(
-    { work: 'put', valueBytes: 16, inFlight: 1 },
+  const row = buildEmbeddedRow(
+    { workload: 'put', valueBytes: 16, inFlight: 1 },
     { eraft: measuredAt(300), 'eraft-3': measuredAt(250), lmdb: measuredAt(100), rocksdb: measuredAt(200) },
   );
   assert.equal(row.best, 'rocksdb');
@@ -122,7 +122,7 @@ test('a row compares eraft with the fastest other store, and the three-node clus
 });
 
 test('a row without other stores names no fastest store', () => {
-  const row = embeddedRow({ work: 'get', valueBytes: 16, inFlight: 1 }, { 'eraft-3': measuredAt(250) });
+  const row = buildEmbeddedRow({ workload: 'get', valueBytes: 16, inFlight: 1 }, { 'eraft-3': measuredAt(250) });
   assert.equal(row.best, undefined);
   assert.equal(row.ratioToBest, undefined);
   assert.match(renderRows([row]), /eraft-3 +250 .* -$/m);

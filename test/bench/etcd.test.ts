@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
-import { grpcMessage } from '../../bench/etcd/grpc-caller.js';
+import { encodeGrpcMessage } from '../../bench/etcd/grpc-caller.js';
 import { main } from '../../bench/etcd/main.js';
-import { etcdRow, renderIdle, renderRows } from '../../bench/etcd/table.js';
-import { type Row, rowsOf, WORKS } from '../../bench/etcd/works.js';
+import { buildEtcdRow, renderIdle, renderRows } from '../../bench/etcd/table.js';
+import { type Scenario, buildScenarios, WORKLOADS } from '../../bench/etcd/works.js';
 import { BenchError, UsageError } from '../../bench/lib/errors.js';
 import { goldenFile } from '../support/golden.js';
 
@@ -44,7 +44,7 @@ test('tool output that reports errors or has an unknown format is rejected', () 
 });
 
 test('there is one row per workload and concurrency, and the workload with the large store comes last', () => {
-  const names = rowsOf(WORKS).map(({ work, inFlight, connections }) => `${work} ${inFlight}/${connections}`);
+  const names = buildScenarios(WORKLOADS).map(({ workload, inFlight, connections }) => `${workload} ${inFlight}/${connections}`);
   assert.deepEqual(names, [
     'put 1/1',
     'put 50/50',
@@ -59,26 +59,26 @@ test('there is one row per workload and concurrency, and the workload with the l
     'get-linearizable-1m 1000/100',
   ]);
   assert.deepEqual(
-    rowsOf(['put'], [50]).map(({ inFlight }) => inFlight),
+    buildScenarios(['put'], [50]).map(({ inFlight }) => inFlight),
     [50],
   );
-  assert.throws(() => rowsOf(['get-stale'], [50]), UsageError);
+  assert.throws(() => buildScenarios(['get-stale'], [50]), UsageError);
 });
 
-const ROW: Row = { work: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
+const ROW: Scenario = { workload: 'put', inFlight: 1000, connections: 100, keys: 100_000 };
 
 test("each workload maps to the matching arguments of etcd's benchmark tool", () => {
   assert.deepEqual(toolArguments(ROW), ['put', '--key-size=8', '--val-size=256', '--key-space-size=100000']);
-  assert.equal(toolArguments({ ...ROW, work: 'put-steady', rate: 500 }).at(-1), '--rate=500');
-  assert.equal(toolArguments({ ...ROW, work: 'get-stale' }).at(-1), '--consistency=s');
-  assert.equal(toolArguments({ ...ROW, work: 'get-linearizable-1m' }).at(-1), '--consistency=l');
+  assert.equal(toolArguments({ ...ROW, workload: 'put-steady', rate: 500 }).at(-1), '--rate=500');
+  assert.equal(toolArguments({ ...ROW, workload: 'get-stale' }).at(-1), '--consistency=s');
+  assert.equal(toolArguments({ ...ROW, workload: 'get-linearizable-1m' }).at(-1), '--consistency=l');
 });
 
 const figures = (opsPerSecond: number) => ({ opsPerSecond, p50Ms: 8, p99Ms: 20, cpuMicrosPerOp: 10 });
 const measured = (opsPerSecond: number) => ({ median: figures(opsPerSecond), rounds: [figures(opsPerSecond)] });
 
 test('a row has the results of both systems and the ratio of eraft to etcd', () => {
-  const row = etcdRow(ROW, { eraft: measured(120_000), etcd: measured(15_000) });
+  const row = buildEtcdRow(ROW, { eraft: measured(120_000), etcd: measured(15_000) });
   assert.equal(row.ratios.opsPerSecond, 8);
   assert.equal(row.eraft.opsPerSecond, 120_000);
   assert.ok(!('eraftOnUws' in row));
@@ -86,19 +86,19 @@ test('a row has the results of both systems and the ratio of eraft to etcd', () 
 });
 
 test('with the ws backend, a row also compares it with uWebSockets.js', () => {
-  const row = etcdRow(ROW, { eraft: measured(90_000), eraftOnUws: measured(120_000), etcd: measured(15_000) });
+  const row = buildEtcdRow(ROW, { eraft: measured(90_000), eraftOnUws: measured(120_000), etcd: measured(15_000) });
   assert.equal(row.ratiosToUws?.opsPerSecond, 0.75);
   const text = renderRows([row], 'ws');
   assertGolden('row with both servers', text);
 });
 
 test('the idle report shows the memory of each process and their total CPU share', () => {
-  const text = renderIdle({ eraft: { rssBytes: [81_420_288, 77_651_968], cpuShare: 0.044 } });
+  const text = renderIdle({ eraft: { rssBytes: [81_420_288, 77_651_968], cpuCores: 0.044 } });
   assertGolden('idle processes', text);
 });
 
 test('a gRPC message has a header and numbered fields, with a multi-byte length for a long field', () => {
-  const message = grpcMessage(
+  const message = encodeGrpcMessage(
     [
       [1, Buffer.from('key')],
       [2, Buffer.alloc(300, 7)],

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { type FailoverRow, figuresOf, main, render } from '../../bench/failover/main.js';
+import { type FailoverRow, summarizeGaps, main, render } from '../../bench/failover/main.js';
 
 test('when the leader is killed under writes, the benchmark reports how long writes were unavailable', async () => {
   const folder = mkdtempSync(join(tmpdir(), 'eraft-failover-'));
@@ -25,9 +25,9 @@ test('when the leader is killed under writes, the benchmark reports how long wri
 
 test('the report shows the median and worst gap, the total errors and the ratios to etcd', () => {
   const gap = (ms: number, errors = 0) => ({ ms, errors });
-  const eraft = figuresOf([gap(30), gap(10, 1), gap(20, 2)]);
+  const eraft = summarizeGaps([gap(30), gap(10, 1), gap(20, 2)]);
   assert.deepEqual([eraft.medianMs, eraft.worstMs, eraft.errors], [20, 30, 3]);
-  const text = render([{ trial: 'kill', eraft, etcd: figuresOf([gap(1_000), gap(1_500), gap(800)]) }]);
+  const text = render([{ trial: 'kill', eraft, etcd: summarizeGaps([gap(1_000), gap(1_500), gap(800)]) }]);
   assert.match(text, /eraft +3 +20\.0 +30\.0 +3\n/);
   assert.match(text, /eraft \/ etcd +0\.020× +0\.020×\n/);
 });

@@ -1,28 +1,28 @@
 // Tests how bench:hostile evaluates its goals and parses its options.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type Hostile, type Measured, main, verdictOf } from '../../bench/hostile/main.js';
+import { type HostileResult, type GetMetrics, main, evaluateGoals } from '../../bench/hostile/main.js';
 import { goldenFile } from '../support/golden.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const CALM: Measured = { perSecond: 10_000, p50Ms: 0.2, p99Ms: 2, maxMs: 9, errors: 0 };
-const GOOD: Hostile = {
-  undisturbed: CALM,
-  disturbed: { ...CALM, p99Ms: 40 },
-  memoryMib: [400, 600, 300],
-  leadersLost: 0,
+const CALM: GetMetrics = { perSecond: 10_000, p50Ms: 0.2, p99Ms: 2, maxMs: 9, errors: 0 };
+const GOOD: HostileResult = {
+  baseline: CALM,
+  underAttack: { ...CALM, p99Ms: 40 },
+  peakMemoryMib: [400, 600, 300],
+  elections: 0,
 };
 
 test('a result that violates one goal is reported as missing only that goal', () => {
-  const missed = (found: Partial<Hostile>): unknown[] =>
-    verdictOf({ ...GOOD, ...found }).flatMap((goal) => (goal.at(-1) === 'missed' ? [goal[0]] : []));
+  const missed = (found: Partial<HostileResult>): unknown[] =>
+    evaluateGoals({ ...GOOD, ...found }).flatMap((goal) => (goal.at(-1) === 'missed' ? [goal[0]] : []));
   assert.deepEqual(missed({}), []);
-  const failures: Record<string, Partial<Hostile>> = {
-    'slow gets': { disturbed: { ...CALM, p99Ms: 41 } },
-    'too much memory': { memoryMib: [400, 601, 300] },
-    'a replica ended': { memoryMib: [400, 300] },
-    'a leader was lost': { leadersLost: 1 },
+  const failures: Record<string, Partial<HostileResult>> = {
+    'slow gets': { underAttack: { ...CALM, p99Ms: 41 } },
+    'too much memory': { peakMemoryMib: [400, 601, 300] },
+    'a replica ended': { peakMemoryMib: [400, 300] },
+    'a leader was lost': { elections: 1 },
   };
   for (const [label, found] of Object.entries(failures)) {
     assert.equal(missed(found).length, 1, label);

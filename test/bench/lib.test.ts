@@ -4,14 +4,14 @@ import { existsSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs';
 import { homedir, tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { benchCommand, chosenOf, runBench } from '../../bench/lib/command.js';
-import { madeOnce } from '../../bench/lib/competitors.js';
+import { benchCommand, selectNames, runBench } from '../../bench/lib/command.js';
+import { cachedBuild } from '../../bench/lib/competitors.js';
 import { UsageError } from '../../bench/lib/errors.js';
-import { fileSystemIn } from '../../bench/lib/machine.js';
+import { fileSystemFromMountInfo } from '../../bench/lib/machine.js';
 import { CpuMeter, cpuMicrosOf, rssBytesOf } from '../../bench/lib/processes.js';
-import { figure, ratio, table, times } from '../../bench/lib/report.js';
-import { measureInTurns, median, medianOfEach } from '../../bench/lib/rounds.js';
-import { Workplace } from '../../bench/lib/workplace.js';
+import { formatNumber, ratio, renderTable, formatRatio } from '../../bench/lib/report.js';
+import { measureInterleaved, median, medianPerMetric } from '../../bench/lib/rounds.js';
+import { Workspace } from '../../bench/lib/workplace.js';
 
 test('the median is the middle value, or the mean of the two middle values', () => {
   assert.equal(median([9, 1, 5]), 5);
@@ -26,7 +26,7 @@ test('each metric gets its own median, and a missing metric stays undefined', ()
     { perSecond: 30, p99Ms: 1, cpu: undefined },
     { perSecond: 20, p99Ms: 2, cpu: undefined },
   ];
-  assert.deepEqual(medianOfEach(rounds), { perSecond: 20, p99Ms: 2, cpu: undefined });
+  assert.deepEqual(medianPerMetric(rounds), { perSecond: 20, p99Ms: 2, cpu: undefined });
 });
 
 test('systems are measured alternately, and each round starts with a different system', async () => {
@@ -39,7 +39,7 @@ test('systems are measured alternately, and each round starts with a different s
     },
   });
   const seen: string[] = [];
-  const measured = await measureInTurns([system('a', [1, 5, 3]), system('b', [2, 2, 8])], 3, (name, round, figures) =>
+  const measured = await measureInterleaved([system('a', [1, 5, 3]), system('b', [2, 2, 8])], 3, (name, round, figures) =>
     seen.push(`${name}${round}:${figures.perSecond}`),
   );
   assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
@@ -55,10 +55,10 @@ test('the file system of a directory is that of the longest matching mount point
     '31 22 0:29 / /tmp/disk rw - ext4 /dev/vdb rw',
     '32 22 0:30 / /tmp/disk rw - xfs /dev/vdc rw',
   ].join('\n');
-  assert.equal(fileSystemIn(mounts, '/home/me'), 'ext4');
-  assert.equal(fileSystemIn(mounts, '/tmp'), 'tmpfs');
-  assert.equal(fileSystemIn(mounts, '/tmpfile'), 'ext4');
-  assert.equal(fileSystemIn(mounts, '/tmp/disk/a'), 'xfs');
+  assert.equal(fileSystemFromMountInfo(mounts, '/home/me'), 'ext4');
+  assert.equal(fileSystemFromMountInfo(mounts, '/tmp'), 'tmpfs');
+  assert.equal(fileSystemFromMountInfo(mounts, '/tmpfile'), 'ext4');
+  assert.equal(fileSystemFromMountInfo(mounts, '/tmp/disk/a'), 'xfs');
 });
 
 test('the CPU meter reports the CPU time of any interval within the measurement', (t) => {
@@ -68,8 +68,8 @@ test('the CPU meter reports the CPU time of any interval within the measurement'
   t.mock.timers.tick(20);
   micros = 10_000;
   meter.stop();
-  assert.equal(meter.between(999_000, 1_001_000), 10_000);
-  assert.equal(meter.between(1_000_000, 1_000_010), 5_000);
+  assert.equal(meter.microsBetween(999_000, 1_001_000), 10_000);
+  assert.equal(meter.microsBetween(1_000_000, 1_000_010), 5_000);
 });
 
 test('the CPU meter throws if a process exited during the measurement', () => {
@@ -77,7 +77,7 @@ test('the CPU meter throws if a process exited during the measurement', () => {
     throw new Error('gone');
   });
   meter.stop();
-  assert.throws(() => meter.between(0, 1), /gone/);
+  assert.throws(() => meter.microsBetween(0, 1), /gone/);
 });
 
 test('the CPU time and memory of the current process can be read', () => {
@@ -86,7 +86,7 @@ test('the CPU time and memory of the current process can be read', () => {
 });
 
 test('tables align numbers to the right and text to the left', () => {
-  const text = table(
+  const text = renderTable(
     ['work', 'in flight', 'ops/s'],
     [
       ['put', '1', '2,400'],
@@ -100,7 +100,7 @@ test('tables align numbers to the right and text to the left', () => {
 });
 
 test('numbers are formatted with about three significant digits, and missing ones as a dash', () => {
-  assert.deepEqual([14_900.4, 63.94, 7.123, 0.3456, 0, undefined].map(figure), [
+  assert.deepEqual([14_900.4, 63.94, 7.123, 0.3456, 0, undefined].map(formatNumber), [
     '14,900',
     '63.9',
     '7.12',
@@ -108,15 +108,15 @@ test('numbers are formatted with about three significant digits, and missing one
     '0',
     '-',
   ]);
-  assert.equal(times(ratio(120_000, 15_000)), '8.00×');
+  assert.equal(formatRatio(ratio(120_000, 15_000)), '8.00×');
   assert.equal(ratio(1, 0), undefined);
 });
 
 test('--only keeps the default order and rejects unknown names', () => {
-  assert.deepEqual(chosenOf(['put', 'get', 'scan'], ['get', 'put']), ['put', 'get']);
-  assert.deepEqual(chosenOf(['put', 'get'], undefined), ['put', 'get']);
-  assert.throws(() => chosenOf(['put', 'get'], ['putt']), UsageError);
-  assert.throws(() => chosenOf(['put', 'get'], []), UsageError);
+  assert.deepEqual(selectNames(['put', 'get', 'scan'], ['get', 'put']), ['put', 'get']);
+  assert.deepEqual(selectNames(['put', 'get'], undefined), ['put', 'get']);
+  assert.throws(() => selectNames(['put', 'get'], ['putt']), UsageError);
+  assert.throws(() => selectNames(['put', 'get'], []), UsageError);
 });
 
 test('invalid options exit with code 2 without running the benchmark', async () => {
@@ -133,7 +133,7 @@ test('a cached artifact is built only once, and a failed build leaves no partial
   const before = process.env.ERAFT_CACHE;
   process.env.ERAFT_CACHE = folder;
   try {
-    const failing = madeOnce('thing', '1', async (into) => {
+    const failing = cachedBuild('thing', '1', async (into) => {
       writeFileSync(join(into, 'half'), '');
       throw new Error('no network');
     });
@@ -143,8 +143,8 @@ test('a cached artifact is built only once, and a failed build leaves no partial
       made += 1;
       writeFileSync(join(into, 'whole'), '');
     };
-    const first = await madeOnce('thing', '1', make);
-    assert.equal(await madeOnce('thing', '1', make), first);
+    const first = await cachedBuild('thing', '1', make);
+    assert.equal(await cachedBuild('thing', '1', make), first);
     assert.ok(existsSync(join(first, 'whole')) && !existsSync(join(first, 'half')));
     assert.equal(made, 1);
   } finally {
@@ -157,15 +157,15 @@ test('a cached artifact is built only once, and a failed build leaves no partial
 test('closing a workspace stops its child processes and deletes its directory', async () => {
   const parent = mkdtempSync(join(homedir(), '.eraft-bench-test-'));
   try {
-    const place = new Workplace('test', parent);
+    const place = new Workspace('test', parent);
     const sleeper = place.start('sleep', ['60']);
     const { stdout, cpuMicros } = await place.run(process.execPath, ['-e', 'console.log(1)']);
     assert.equal(stdout, '1\n');
     assert.ok(cpuMicros > 0);
     await assert.rejects(place.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']), /exit 3.*why/s);
-    assert.ok(sleeper.running && existsSync(place.folder));
+    assert.ok(sleeper.running && existsSync(place.dir));
     await place.close();
-    assert.ok(!sleeper.running && !existsSync(place.folder));
+    assert.ok(!sleeper.running && !existsSync(place.dir));
   } finally {
     rmSync(parent, { recursive: true });
   }

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
-import { frames } from '../../bench/micro/frame-subject.js';
-import { logRow, parseAppends } from '../../bench/micro/log-append.js';
-import { measureWork } from '../../bench/micro/measure.js';
-import { raft } from '../../bench/micro/raft-subject.js';
+import { frameSuite } from '../../bench/micro/frame-subject.js';
+import { buildLogRow, parseAppends } from '../../bench/micro/log-append.js';
+import { measureCase } from '../../bench/micro/measure.js';
+import { raftSuite } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
 import { withFolder } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
@@ -50,7 +50,7 @@ test('each awaited call yields its own sample', async () => {
 
 test('times are reported per unit when one call processes several units', async () => {
   const sample = async (): Promise<number[]> => [1_000, 2_000, 3_000];
-  const figures = await measureWork({ name: 'x', unit: 'command', perCall: 10, sample }, 1);
+  const figures = await measureCase({ name: 'x', unit: 'command', unitsPerCall: 10, sample }, 1);
   assert.deepEqual(figures, {
     perSecond: undefined,
     marginPercent: undefined,
@@ -63,17 +63,17 @@ test('times are reported per unit when one call processes several units', async 
 test('benchmark.js runs the given function, and an exception from it fails the measurement', async () => {
   let calls = 0;
   const call = (): number => calls++;
-  const figures = await measureWork({ name: 'x', unit: 'call', perCall: 1, call }, 0.1);
+  const figures = await measureCase({ name: 'x', unit: 'call', unitsPerCall: 1, call }, 0.1);
   assert.ok((figures.perSecond ?? 0) > 1_000 && calls > 1_000);
   const failing = (): never => {
     throw new Error('broken work');
   };
-  await assert.rejects(measureWork({ name: 'x', unit: 'call', perCall: 1, call: failing }, 0.1), /broken work/);
+  await assert.rejects(measureCase({ name: 'x', unit: 'call', unitsPerCall: 1, call: failing }, 0.1), /broken work/);
 });
 
 test('each Raft core workload returns a nonzero result and can be repeated', async () => {
-  const { works } = await raft.open('');
-  for (const work of works) {
+  const { cases } = await raftSuite.open('');
+  for (const work of cases) {
     assert.ok('call' in work);
     const first = work.call();
     for (let i = 0; i < 10_000; i++) work.call();
@@ -88,14 +88,14 @@ test('the WAL and the baseline write loop are compared by their medians', () => 
   const output = [line('bare', 100, 10), line('log', 90, 11), line('log-lone', 50, 20)];
   const more = [line('bare', 300, 30), line('log', 10, 99), line('log-lone', 50, 20)];
   const last = [line('bare', 200, 20), line('log', 180, 12), line('log-lone', 50, 20)];
-  const row = logRow('cached', 4_096, `${[...output, ...more, ...last].join('\n')}\n`);
+  const row = buildLogRow('cached', 4_096, `${[...output, ...more, ...last].join('\n')}\n`);
   assert.deepEqual(row, {
-    subject: 'log',
+    suite: 'log',
     mode: 'cached',
     recordBytes: 4_096,
     bare: { perSecond: 400, p50Micros: 20, p99Micros: 40 },
     log: { perSecond: 180, p50Micros: 12, p99Micros: 24 },
-    logLone: { perSecond: 100, p50Micros: 20, p99Micros: 40 },
+    logSequential: { perSecond: 100, p50Micros: 20, p99Micros: 40 },
     ratio: 0.45,
   });
 });
@@ -103,14 +103,14 @@ test('the WAL and the baseline write loop are compared by their medians', () => 
 test('malformed or incomplete output of the WAL benchmark is rejected', () => {
   assert.throws(() => parseAppends('no such disk\n'), /"no such disk"/);
   assert.throws(() => parseAppends(line('bare', 0, 1)), goldenError('row without appends', BenchError));
-  assert.throws(() => logRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
+  assert.throws(() => buildLogRow('direct', 4_096, [line('bare', 1, 1), line('log', 1, 1)].join('\n')), /bare-fdatasync/);
 });
 
 test('each frame workload succeeds, also when it is run a second time', () =>
   withFolder(async (folder) => {
-    const { works, close } = await frames.open(folder);
+    const { cases, close } = await frameSuite.open(folder);
     try {
-      for (const work of [...works, ...works]) assert.ok('call' in work && Number(work.call()) > 0, work.name);
+      for (const work of [...cases, ...cases]) assert.ok('call' in work && Number(work.call()) > 0, work.name);
     } finally {
       await close();
     }

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
 import { main } from '../../bench/redis/main.js';
 import { parseRedisBenchmark } from '../../bench/redis/redis-tool.js';
-import { redisRow, renderRows } from '../../bench/redis/table.js';
+import { buildRedisRow, renderRows } from '../../bench/redis/table.js';
 
 const CSV = `"test","rps","avg_latency_ms","min_latency_ms","p50_latency_ms","p95_latency_ms","p99_latency_ms","max_latency_ms"
 "SET","112359.55","0.372","0.080","0.359","0.527","0.839","3.111"
@@ -33,7 +33,7 @@ test('a row has the ratios of one-node and three-node eraft to Redis', () => {
     'eraft-3-resp': at(50),
     redis: at(200),
   };
-  const row = redisRow({ work: 'put', pipeline: 16, keys: 10 }, 50, measured);
+  const row = buildRedisRow({ workload: 'put', pipeline: 16, keys: 10 }, 50, measured);
   assert.equal(row.ratios.eraft.opsPerSecond, 1.5);
   assert.equal(row.ratios['eraft-3'].opsPerSecond, 0.75);
   assert.equal(row.ratios['eraft-3-resp'].opsPerSecond, 0.25);

@@ -4,7 +4,7 @@ import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { GOALS, type Row, render, rowOf, verdictOf } from '../../bench/shards/goals.js';
+import { GOALS, type GoalResult, renderGoalResults, goalResult, verdictOf } from '../../bench/shards/goals.js';
 import { main } from '../../bench/shards/main.js';
 
 test('a short run reports a finite value for every goal', async () => {
@@ -14,25 +14,25 @@ test('a short run reports a finite value for every goal', async () => {
     const sizes = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
     const amounts = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--rest', '0'];
     assert.equal(await main([...sizes, ...amounts, '--json', file]), 0);
-    const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: Row[] };
+    const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[] };
     assert.deepEqual(
-      rows.map(({ part, what }) => `${part}: ${what}`),
-      Object.values(GOALS).map(({ part, what }) => `${part}: ${what}`),
+      rows.map(({ caseName, label }) => `${caseName}: ${label}`),
+      Object.values(GOALS).map(({ caseName, label }) => `${caseName}: ${label}`),
     );
-    for (const { what, value } of rows) assert.ok(Number.isFinite(value), `${what}: ${value}`);
+    for (const { label, value } of rows) assert.ok(Number.isFinite(value), `${label}: ${value}`);
   } finally {
     rmSync(folder, { recursive: true, force: true });
   }
 });
 
 test('a value is rated by whether it reaches the target, only the minimum, or neither', () => {
-  const rows = [1, 0.8, 0.5].map((value) => rowOf('loadThroughput', value, ''));
+  const rows = [1, 0.8, 0.5].map((value) => goalResult('loadThroughput', value, ''));
   assert.deepEqual(rows.map(verdictOf), ['target', 'acceptable', 'missed']);
   assert.deepEqual(
-    [10, 30, 60].map((ms) => verdictOf(rowOf('splitGap', ms, ''))),
+    [10, 30, 60].map((ms) => verdictOf(goalResult('splitGap', ms, ''))),
     ['target', 'acceptable', 'missed'],
   );
-  assert.match(render(rows.slice(1, 2)), /0\.800× +≥ 0\.7× +≥ 0\.95× +acceptable/);
+  assert.match(renderGoalResults(rows.slice(1, 2)), /0\.800× +≥ 0\.7× +≥ 0\.95× +acceptable/);
 });
 
 test('invalid options exit with code 2 before any process is started', async () => {

@@ -9,8 +9,8 @@ import { UsageError } from '../../bench/lib/errors.js';
 import { main, planOf, seriesOf } from '../../bench/soak/main.js';
 import { theilSen } from '../../bench/soak/slope.js';
 import type { Period } from '../../bench/soak/soak.js';
-import { amountOf, judge, overall, type SeriesVerdict } from '../../bench/soak/verdict.js';
-import { diskBytesOf, Watch } from '../../bench/soak/watch.js';
+import { formatAmount, detectDrift, overallVerdict, type SeriesVerdict } from '../../bench/soak/verdict.js';
+import { diskBytesOf, ResourceSampler } from '../../bench/soak/watch.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
@@ -27,9 +27,9 @@ function series(count: number, at: (i: number) => number): number[] {
 test('Theil–Sen finds the slope of a line despite a few outliers', () => {
   const line = series(15, (i) => 100 + 3 * i);
   const exact = theilSen(line.map((y, x) => ({ x, y })));
-  assert.deepEqual([exact.perX, exact.low, exact.high], [3, 3, 3]);
+  assert.deepEqual([exact.estimate, exact.low, exact.high], [3, 3, 3]);
   const spoilt = line.map((y, x) => ({ x, y: x === 4 ? 10_000 : x === 11 ? -5_000 : y }));
-  assert.equal(theilSen(spoilt).perX, 3);
+  assert.equal(theilSen(spoilt).estimate, 3);
   assert.throws(() => theilSen([{ x: 0, y: 1 }]), RangeError);
 });
 
@@ -47,7 +47,7 @@ test('the Theil–Sen confidence interval contains the true slope in over 90% of
 test('steadily growing memory is drift; noisy, falling or briefly spiking memory is not', () => {
   const random = seededRandom(1);
   const noise = (): number => (random() - 0.5) * 20 * MIB;
-  const verdictOf = (values: readonly number[]): string => judge({ name: 'x', kind: 'rss', values }).verdict;
+  const verdictOf = (values: readonly number[]): string => detectDrift({ name: 'x', kind: 'rss', values }).verdict;
   assert.equal(verdictOf(series(15, (i) => (400 + 5 * i) * MIB + noise())), 'drift');
   assert.equal(verdictOf(series(15, () => 400 * MIB + noise())), 'steady');
   assert.equal(verdictOf(series(15, (i) => (400 - 5 * i) * MIB + noise())), 'steady');
@@ -56,7 +56,7 @@ test('steadily growing memory is drift; noisy, falling or briefly spiking memory
 
 test('consistent growth below the tolerance is not drift', () => {
   const values = series(15, (i) => (400 + 0.5 * i) * MIB);
-  const { verdict, slope, slopeLow, growth, tolerance } = judge({ name: 'x', kind: 'rss', values });
+  const { verdict, slope, slopeLow, growth, tolerance } = detectDrift({ name: 'x', kind: 'rss', values });
   assert.equal(verdict, 'steady');
   assert.deepEqual([slope, slopeLow, growth], [0.5 * MIB, 0.5 * MIB, 7 * MIB]);
   assert.ok(tolerance > 20 * MIB && tolerance < 21 * MIB);
@@ -64,31 +64,31 @@ test('consistent growth below the tolerance is not drift', () => {
 
 test('disk usage that rises and falls with log compaction is steady; usage that only rises is drift', () => {
   const sawTooth = series(15, (i) => (300 + 64 * (i % 3)) * MIB);
-  assert.equal(judge({ name: 'disk', kind: 'disk', values: sawTooth }).verdict, 'steady');
+  assert.equal(detectDrift({ name: 'disk', kind: 'disk', values: sawTooth }).verdict, 'steady');
   const filling = series(15, (i) => (300 + 20 * i) * MIB);
-  assert.equal(judge({ name: 'disk', kind: 'disk', values: filling }).verdict, 'drift');
+  assert.equal(detectDrift({ name: 'disk', kind: 'disk', values: filling }).verdict, 'drift');
 });
 
 test('a slow rise in p99 latency is steady, and a fast rise is drift', () => {
-  assert.equal(judge({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.05 * i) }).verdict, 'steady');
-  assert.equal(judge({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.5 * i) }).verdict, 'drift');
+  assert.equal(detectDrift({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.05 * i) }).verdict, 'steady');
+  assert.equal(detectDrift({ name: 'p99', kind: 'p99', values: series(10, (i) => 5 + 0.5 * i) }).verdict, 'drift');
 });
 
 test('a series with too few points is rated as too short', () => {
-  const short = judge({ name: 'x', kind: 'rss', values: [1, 2_000 * MIB, 4_000 * MIB, 6_000 * MIB] });
+  const short = detectDrift({ name: 'x', kind: 'rss', values: [1, 2_000 * MIB, 4_000 * MIB, 6_000 * MIB] });
   assert.equal(short.verdict, 'too short');
-  assert.equal(judge({ name: 'x', kind: 'rss', values: [] }).verdict, 'too short');
+  assert.equal(detectDrift({ name: 'x', kind: 'rss', values: [] }).verdict, 'too short');
 });
 
 test('in the overall verdict drift takes precedence, and a run that did not sustain its load does not pass', () => {
   const of = (...verdicts: SeriesVerdict['verdict'][]): SeriesVerdict[] =>
-    verdicts.map((verdict) => ({ ...judge({ name: 'x', kind: 'p99', values: [1, 1, 1, 1, 1] }), verdict }));
-  const held = { perSecond: [1_000, 990], asked: 1_000, errors: 0 };
-  assert.equal(overall(of('steady', 'steady'), held), 'steady');
-  assert.equal(overall(of('steady', 'drift'), { ...held, errors: 1 }), 'drift');
-  assert.equal(overall(of('steady', 'too short'), held), 'too short');
-  assert.equal(overall(of('steady'), { ...held, errors: 1 }), 'load not sustained');
-  assert.equal(overall(of('steady'), { ...held, perSecond: [1_000, 900] }), 'load not sustained');
+    verdicts.map((verdict) => ({ ...detectDrift({ name: 'x', kind: 'p99', values: [1, 1, 1, 1, 1] }), verdict }));
+  const held = { perSecond: [1_000, 990], targetRate: 1_000, errors: 0 };
+  assert.equal(overallVerdict(of('steady', 'steady'), held), 'steady');
+  assert.equal(overallVerdict(of('steady', 'drift'), { ...held, errors: 1 }), 'drift');
+  assert.equal(overallVerdict(of('steady', 'too short'), held), 'too short');
+  assert.equal(overallVerdict(of('steady'), { ...held, errors: 1 }), 'load not sustained');
+  assert.equal(overallVerdict(of('steady'), { ...held, perSecond: [1_000, 900] }), 'load not sustained');
 });
 
 test('warm-up periods are excluded from the series', () => {
@@ -118,8 +118,8 @@ test('disk usage counts the allocated bytes of all subdirectories', () => {
     writeFileSync(join(folder, 'a/b/two'), new Uint8Array(100_000).fill(1));
     const bytes = diskBytesOf(folder);
     assert.ok(bytes >= 200_000 && bytes < 300_000, `${bytes}`);
-    const watch = new Watch({ us: process.pid }, folder);
-    const { rssBytes, diskBytes } = watch.take();
+    const watch = new ResourceSampler({ us: process.pid }, folder);
+    const { rssBytes, diskBytes } = watch.takeMedians();
     watch.stop();
     assert.ok((rssBytes.us ?? 0) > 10 * MIB);
     assert.equal(diskBytes, bytes);
@@ -129,9 +129,9 @@ test('disk usage counts the allocated bytes of all subdirectories', () => {
 });
 
 test('when a monitored process has exited, the error names it', () => {
-  const watch = new Watch({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
+  const watch = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
   watch.stop();
-  assert.throws(() => watch.take(), /replica 2\b.*\b4194305\b/);
+  assert.throws(() => watch.takeMedians(), /replica 2\b.*\b4194305\b/);
 });
 
 const OPTIONS = {
@@ -159,7 +159,7 @@ test('invalid options exit with code 2', async () => {
 });
 
 test('amounts are formatted with their unit, and NaN as a dash', () => {
-  assert.equal(amountOf('rss', 300 * MIB), '300.0 MiB');
-  assert.equal(amountOf('p99', 1.234), '1.23 ms');
-  assert.equal(amountOf('disk', Number.NaN), '-');
+  assert.equal(formatAmount('rss', 300 * MIB), '300.0 MiB');
+  assert.equal(formatAmount('p99', 1.234), '1.23 ms');
+  assert.equal(formatAmount('disk', Number.NaN), '-');
 });

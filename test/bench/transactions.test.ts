@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import type { Row } from '../../bench/shards/goals.js';
+import type { GoalResult } from '../../bench/shards/goals.js';
 import { main } from '../../bench/transactions/main.js';
 import { withFolder } from '../support/directories.js';
 
@@ -11,11 +11,11 @@ test('a short run reports a positive value for every goal', () =>
   withFolder(async (folder) => {
     const file = join(folder, 'figures.json');
     assert.equal(await main(['--callers', '8', '--shards', '3', '--rate', '200', '--rounds', '1', '--json', file]), 0);
-    const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: Row[]; lines: string[] };
+    const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[]; lines: string[] };
     assert.deepEqual(
-      rows.map(({ part }) => part),
+      rows.map(({ caseName }) => caseName),
       ['throughput', 'latency', 'getMany', 'getMany', 'cut'],
     );
-    for (const { what, value } of rows) assert.ok(value > 0, `${what}: ${value}`);
+    for (const { label, value } of rows) assert.ok(value > 0, `${label}: ${value}`);
     assert.match(lines.join(), /\b10\b.*\d×/);
   }));

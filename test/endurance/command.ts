@@ -1,6 +1,6 @@
 // Entry point of the endurance test: npm run test:endurance -- [--minutes 120] [--seed N]
 import { parseArgs } from 'node:util';
-import { amountOf, judge } from '../../bench/soak/verdict.js';
+import { formatAmount, detectDrift } from '../../bench/soak/verdict.js';
 import { SEED } from '../support/seeds.js';
 import { endure } from './endurance.js';
 
@@ -20,8 +20,8 @@ tell('no data was lost, and no client saw an error');
 
 const warm = samples.slice(Math.ceil(samples.length / 4));
 for (const name of ['nodeBytes', 'usersBytes'] as const) {
-  const { verdict, median, growth } = judge({ name, kind: 'rss', values: warm.map((sample) => sample[name]) });
-  tell(`${name}: ${verdict}; median ${amountOf('rss', median)}, growth ${amountOf('rss', growth)}`);
+  const { verdict, median, growth } = detectDrift({ name, kind: 'rss', values: warm.map((sample) => sample[name]) });
+  tell(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
   if (verdict === 'drift') process.exitCode = 1;
 }
 const [first = 0, last = 0] = [warm[0]?.nodeDescriptors, warm.at(-1)?.nodeDescriptors];

@@ -9,8 +9,8 @@ import { execFileSync } from 'node:child_process';
 import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
-import { madeOnce } from '../../../bench/lib/competitors.js';
-import { Workplace } from '../../../bench/lib/workplace.js';
+import { cachedBuild } from '../../../bench/lib/competitors.js';
+import { Workspace } from '../../../bench/lib/workplace.js';
 import { Store } from '../../../ts/index.js';
 import { COMMANDS } from '../../../ts/redis/dispatch.js';
 import { freePort } from '../../support/ports.js';
@@ -30,11 +30,11 @@ function mirror(): string {
 }
 
 /** Downloads the Redis sources. Uses a private package index, so the system's apt state is not changed. */
-function fetchSources(place: Workplace): Promise<string> {
-  return madeOnce('redis-sources', 'bookworm', async (folder) => {
-    const cwd = join(place.folder, 'apt');
+function fetchSources(place: Workspace): Promise<string> {
+  return cachedBuild('redis-sources', 'bookworm', async (folder) => {
+    const cwd = join(place.dir, 'apt');
     mkdirSync(join(cwd, 'partial'), { recursive: true });
-    const list = join(place.folder, 'sources.list');
+    const list = join(place.dir, 'sources.list');
     writeFileSync(list, `deb-src [signed-by=${KEYRING}] ${mirror()} bookworm main\n`);
     const options = [`Etc::SourceList=${list}`, 'Etc::SourceParts=-', `State::Lists=${cwd}`, `Cache=${cwd}`].map(
       (each) => `-oDir::${each}`,
@@ -68,17 +68,17 @@ const { values } = parseArgs({
   options: { source: { type: 'string' }, verbose: { type: 'boolean' } },
   allowPositionals: false,
 });
-const place = new Workplace('suite');
+const place = new Workspace('suite');
 try {
-  prepare(values.source ?? (await fetchSources(place)), place.folder);
-  await using store = await Store.open({ dir: join(place.folder, 'data') });
+  prepare(values.source ?? (await fetchSources(place)), place.dir);
+  await using store = await Store.open({ dir: join(place.dir, 'data') });
   const port = await freePort();
   await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });
   for (const unit of UNITS) {
     const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
-    const options = { cwd: place.folder, env: { ...process.env, TERM: 'dumb' } };
+    const options = { cwd: place.dir, env: { ...process.env, TERM: 'dumb' } };
     const runner = place.start('tclsh', ['tests/test_helper.tcl', ...flags.split(' '), '--tags', NOT_TAGGED], options);
-    const hasFailed = (await runner.ended) !== 0;
+    const hasFailed = (await runner.exited) !== 0;
     const [ok, err, skip, ignore] = ['ok', 'err', 'skip', 'ignore'].map(
       (kind) => runner.stdout.split(`\n[${kind}]`).length - 1,
     );
