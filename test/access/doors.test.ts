@@ -12,25 +12,25 @@ import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan
 import { encodeUsersScan, encodeUsersWrite } from '../../ts/proto/system-frames.js';
 import { hashToken } from '../../ts/proto/users.js';
 import {
-  bearer,
+  bearerHeader,
   FORBIDDEN,
-  type Guarded,
-  guardedTest,
+  type AuthNode,
+  authNodeTest,
   HOUR_MS,
   ROOT_TOKEN,
-  SMALL,
-  tokenOf,
-  UNKNOWN,
+  SMALL_STORE_OPTIONS,
+  createUserWithToken,
+  UNAUTHENTICATED,
 } from '../support/access-control.js';
-import { FRONTS, Messages } from '../support/http.js';
+import { HTTP_BACKENDS, TestWebSocket } from '../support/http.js';
 import { freePort } from '../support/ports.js';
-import { heard, typed } from '../support/redis.js';
+import { collectMessages, sendInlineCommands } from '../support/redis.js';
 
 const READERS = ['reader', 'writer', 'admin'];
 const WRITERS = ['writer', 'admin'];
 const MONITORS = ['monitor', 'admin'];
 const ADMINS = ['admin'];
-const HTTP = {
+const HTTP_PERMISSIONS = {
   'PUT /v1/kv/a/1 x': WRITERS,
   'POST /v1/transact {"ops":[{"delete":"a/2"}]}': WRITERS,
   'GET /v1/kv/a/1': READERS,
@@ -53,40 +53,40 @@ const HTTP = {
  * Creates a valid token for each role, and invalid tokens: missing, altered, hashed, expired and revoked. The invalid
  * ones derive from the admin user, so accepting one would grant every permission.
  */
-async function keysOf({ store, passTime }: Guarded) {
+async function createTokens({ store, advanceClock }: AuthNode) {
   await store.put('a/1', 'x');
-  const good = {
-    reader: await tokenOf(store, 'reader', { read: ['a/'] }),
-    writer: await tokenOf(store, 'writer', { write: ['a/'] }),
-    other: await tokenOf(store, 'other', { write: ['b/'] }),
-    monitor: await tokenOf(store, 'monitor', { monitor: true }),
-    admin: await tokenOf(store, 'admin', { admin: true }),
+  const valid = {
+    reader: await createUserWithToken(store, 'reader', { read: ['a/'] }),
+    writer: await createUserWithToken(store, 'writer', { write: ['a/'] }),
+    other: await createUserWithToken(store, 'other', { write: ['b/'] }),
+    monitor: await createUserWithToken(store, 'monitor', { monitor: true }),
+    admin: await createUserWithToken(store, 'admin', { admin: true }),
   };
   const expired = await store.users.issue('admin', { ttlMs: HOUR_MS });
   const revoked = await store.users.issue('admin');
   await store.users.revoke('admin', revoked.id);
-  passTime(HOUR_MS);
-  return { good, bad: [undefined, `${good.admin}x`, hashToken(good.admin), expired.token, revoked.token] };
+  advanceClock(HOUR_MS);
+  return { valid, invalid: [undefined, `${valid.admin}x`, hashToken(valid.admin), expired.token, revoked.token] };
 }
 
-for (const server of FRONTS) {
-  guardedTest(
-    `HTTP and WebSocket enforce each role and reject invalid tokens: ${server}`,
+for (const backend of HTTP_BACKENDS) {
+  authNodeTest(
+    `HTTP and WebSocket enforce each role and reject invalid tokens: ${backend}`,
     async (node) => {
-      const { good, bad } = await keysOf(node);
-      for (const [request, allowed] of Object.entries(HTTP)) {
-        for (const token of bad) assert.equal((await node.ask(token, request)).status, 401, request);
-        for (const [name, token] of Object.entries(good))
+      const { valid, invalid } = await createTokens(node);
+      for (const [request, allowed] of Object.entries(HTTP_PERMISSIONS)) {
+        for (const token of invalid) assert.equal((await node.httpRequest(token, request)).status, 401, request);
+        for (const [name, token] of Object.entries(valid))
           assert.equal(
-            (await node.ask(token, request)).status,
+            (await node.httpRequest(token, request)).status,
             allowed.includes(name) ? 200 : 403,
             `${name} ${request}`,
           );
       }
-      for (const probe of ['GET /health', 'GET /ready']) assert.equal((await node.ask(undefined, probe)).status, 200);
-      for (const token of bad) await assert.rejects(node.client(token), UNKNOWN);
-      assert.equal(await Messages.refused(node.port), 401);
-      for (const [name, token] of Object.entries(good)) {
+      for (const probe of ['GET /health', 'GET /ready']) assert.equal((await node.httpRequest(undefined, probe)).status, 200);
+      for (const token of invalid) await assert.rejects(node.client(token), UNAUTHENTICATED);
+      assert.equal(await TestWebSocket.rejectedUpgradeStatus(node.port), 401);
+      for (const [name, token] of Object.entries(valid)) {
         const kv = await node.client(token);
         assert.equal((await kv.users.whoami()).name, name);
         const calls: [string[], () => Promise<unknown>][] = [
@@ -102,43 +102,43 @@ for (const server of FRONTS) {
         for (const [allowed, call] of calls)
           await (allowed.includes(name) ? call() : assert.rejects(call(), FORBIDDEN, `${name} ${call}`));
       }
-      const acts = node.lines.filter(({ message }) => message === 'audit');
+      const auditLines = node.logLines.filter(({ message }) => message === 'audit');
       assert.deepEqual(
-        acts.map(({ door, act }) => `${door} ${act}`),
+        auditLines.map(({ door, act }) => `${door} ${act}`),
         [
           ...['http nodes.lead', 'http backup', 'http users.issue'],
           ...['websocket nodes.lead', 'websocket backup', 'websocket users.update'],
         ],
       );
-      for (const { user, outcome, remote } of acts)
+      for (const { user, outcome, remote } of auditLines)
         assert.deepEqual([user, outcome, remote], ['admin', 'ok', '127.0.0.1']);
-      const slip = await node.ask(good.admin, `POST /v1/users?op=revoke&name=admin&id=${good.admin}`);
-      const told = JSON.stringify([node.lines, await node.store.users.list(), String(slip.body)]);
-      for (const token of [...Object.values(good), ...bad.slice(1)]) assert.ok(!told.includes(String(token)));
+      const tokenAsId = await node.httpRequest(valid.admin, `POST /v1/users?op=revoke&name=admin&id=${valid.admin}`);
+      const output = JSON.stringify([node.logLines, await node.store.users.list(), String(tokenAsId.body)]);
+      for (const token of [...Object.values(valid), ...invalid.slice(1)]) assert.ok(!output.includes(String(token)));
     },
-    { server },
+    { server: backend },
   );
 }
 
-guardedTest('a join request needs an admin token, on both the client port and the peer port', async (node, open, dir) => {
-  const { good, bad } = await keysOf(node);
-  const newcomer = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
-  const attempts = [node.address, node.peerAddress].flatMap((at) => [
-    ...bad.map((token) => assert.rejects(joinCluster(at, newcomer, undefined, token), UNKNOWN)),
-    ...[good.writer, good.monitor].map((token) => assert.rejects(joinCluster(at, newcomer, undefined, token), FORBIDDEN)),
+authNodeTest('a join request needs an admin token, on both the client port and the peer port', async (node, open, dir) => {
+  const { valid, invalid } = await createTokens(node);
+  const joinRequest = { uid: '1'.repeat(16), address: '127.0.0.1:1', isRetry: false, ...toBuildInfo(BUILD) };
+  const attempts = [node.address, node.peerAddress].flatMap((address) => [
+    ...invalid.map((token) => assert.rejects(joinCluster(address, joinRequest, undefined, token), UNAUTHENTICATED)),
+    ...[valid.writer, valid.monitor].map((token) => assert.rejects(joinCluster(address, joinRequest, undefined, token), FORBIDDEN)),
   ]);
   await Promise.all(attempts);
   const listen = `127.0.0.1:${await freePort()}`;
-  await open({ ...SMALL, dir: join(dir, 'joiner'), listen, join: node.peerAddress, joinToken: good.admin });
-  assert.ok(node.lines.some(({ act, user, door }) => act === 'nodes.join' && user === 'admin' && door === 'peer'));
-  assert.ok(!JSON.stringify(node.lines).includes(good.admin));
+  await open({ ...SMALL_STORE_OPTIONS, dir: join(dir, 'joiner'), listen, join: node.peerAddress, joinToken: valid.admin });
+  assert.ok(node.logLines.some(({ act, user, door }) => act === 'nodes.join' && user === 'admin' && door === 'peer'));
+  assert.ok(!JSON.stringify(node.logLines).includes(valid.admin));
 });
 
-guardedTest('the Redis port enforces each role and rejects invalid tokens', async (node) => {
-  const { good, bad } = await keysOf(node);
-  for (const token of [...bad, '""', `reader ${good.admin}`])
+authNodeTest('the Redis port enforces each role and rejects invalid tokens', async (node) => {
+  const { valid, invalid } = await createTokens(node);
+  for (const token of [...invalid, '""', `reader ${valid.admin}`])
     assert.match(
-      await typed(node.redisPort, 'get a/1', `auth ${token}`, `hello 3 auth default ${token}`, 'get a/1'),
+      await sendInlineCommands(node.redisPort, 'get a/1', `auth ${token}`, `hello 3 auth default ${token}`, 'get a/1'),
       /^-NOAUTH.* -WRONGPASS.* -WRONGPASS.* -NOAUTH/,
     );
   const commands = {
@@ -159,29 +159,29 @@ guardedTest('the Redis port enforces each role and rejects invalid tokens', asyn
     'script flush': ADMINS,
   };
   for (const [command, allowed] of Object.entries(commands)) {
-    for (const [name, token] of Object.entries(good))
+    for (const [name, token] of Object.entries(valid))
       assert.match(
-        await typed(node.redisPort, `auth ${name} ${token}`, command),
+        await sendInlineCommands(node.redisPort, `auth ${name} ${token}`, command),
         allowed.includes(name) ? /^\+OK [^-]/ : /^\+OK -NOPERM/,
         `${name} ${command}`,
       );
   }
   assert.deepEqual(
-    node.lines.flatMap(({ act }) => act ?? []),
+    node.logLines.flatMap(({ act }) => act ?? []),
     ['redis.script.flush'],
   );
-  const subscriber = node.redis(good.reader);
+  const subscriber = node.redis(valid.reader);
   await subscriber.psubscribe('__keyspace@0__:a/*');
-  const events = heard(subscriber, 1);
+  const events = collectMessages(subscriber, 1);
   for (const key of ['b/1', 'a/1']) await node.store.put(key, 'y');
   assert.deepEqual(await events, ['__keyspace@0__:a/1 set']);
-  const asAnother = [`hello 3 auth admin ${good.admin}`, 'subscribe secret', `auth ${good.other}`, 'client info'];
-  assert.match(await typed(node.redisPort, ...asAnother), / sub=0 /);
+  const switchUser = [`hello 3 auth admin ${valid.admin}`, 'subscribe secret', `auth ${valid.other}`, 'client info'];
+  assert.match(await sendInlineCommands(node.redisPort, ...switchUser), / sub=0 /);
 });
 
-guardedTest("a script that exceeds its user's permissions fails without side effects", async (node) => {
+authNodeTest("a script that exceeds its user's permissions fails without side effects", async (node) => {
   for (const key of ['ours/1', 'theirs']) await node.store.put(key, 'x');
-  const redis = node.redis(await tokenOf(node.store, 'ada', { write: ['my/'], read: ['ours/'] }));
+  const redis = node.redis(await createUserWithToken(node.store, 'ada', { write: ['my/'], read: ['ours/'] }));
   const calls =
     'get theirs,exists nothing,keys *,set ours/1 y,del ours/1,expire ours/1 9,rename ours/1 my/2,copy theirs my/2,publish ours/c m,flushall';
   for (const call of calls.split(',')) {
@@ -204,9 +204,9 @@ guardedTest("a script that exceeds its user's permissions fails without side eff
   assert.equal(await redis.eval("return redis.call('copy', 'ours/1', KEYS[1])", 1, 'my/1'), 1);
 });
 
-guardedTest("range deletes, read snapshots, the change log and system keys are not accessible beyond a user's prefixes", async (node) => {
+authNodeTest("range deletes, read snapshots, the change log and system keys are not accessible beyond a user's prefixes", async (node) => {
   for (const key of ['a', 'a/1', 'a/2', 'a0']) await node.store.put(key, 'x');
-  const token = await tokenOf(node.store, 'ada', { write: ['a/', { base64: '/w==' }] });
+  const token = await createUserWithToken(node.store, 'ada', { write: ['a/', { base64: '/w==' }] });
   const kv = await node.client(token);
   for (const range of [{ prefix: 'a' }, { gte: 'a/' }, { lt: 'a0' }, { gte: 'a/', lte: 'a0' }])
     await assert.rejects(kv.deleteRange(range), FORBIDDEN);
@@ -214,18 +214,18 @@ guardedTest("range deletes, read snapshots, the change log and system keys are n
   await kv.deleteRange({ gte: Uint8Array.of(0xff) });
   await assert.rejects(node.store.users.add('eve', { read: [{ base64: '?' }] }), { code: 'ERAFT_BAD_REQUEST' });
 
-  const socket = await Messages.open(node.port, '/v1/ws', bearer(token));
+  const socket = await TestWebSocket.open(node.port, '/v1/ws', bearerHeader(token));
   socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
   assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
-  const answerTo = async (frame: Uint8Array): Promise<Uint8Array> => {
+  const roundTrip = async (frame: Uint8Array): Promise<Uint8Array> => {
     writeFrameHeader(frame, 0, frame[0] ?? 0, 1, 1, 30_000);
     socket.send(frame);
     return frameBody(await socket.next());
   };
-  const own = { first: Buffer.from('a/'), end: Buffer.from('a0'), keysOnly: false, pageBytes: 1_000 };
-  const scan = { ...own, linearizable: true, minRevision: 0, reverse: false, limit: 1, snapshot: SNAPSHOT.open };
-  const watch = { ...own, cluster: '', group: 1, position: 0, nextUnsentKey: Buffer.alloc(0), longPoll: false };
-  const { snapshot } = decodeScanPage(await answerTo(encodeScanRequest(scan)));
+  const allowedRange = { first: Buffer.from('a/'), end: Buffer.from('a0'), keysOnly: false, pageBytes: 1_000 };
+  const scan = { ...allowedRange, linearizable: true, minRevision: 0, reverse: false, limit: 1, snapshot: SNAPSHOT.open };
+  const watch = { ...allowedRange, cluster: '', group: 1, position: 0, nextUnsentKey: Buffer.alloc(0), longPoll: false };
+  const { snapshot } = decodeScanPage(await roundTrip(encodeScanRequest(scan)));
   const forged = [
     encodeScanRequest({ ...scan, snapshot, end: Buffer.from('z') }),
     encodeChangeRequest({ ...watch, kinds: 1 << CHANGE.message }),
@@ -233,7 +233,7 @@ guardedTest("range deletes, read snapshots, the change log and system keys are n
     encodeUsersScan(false),
     encodeUsersWrite(0, '{}'),
   ];
-  for (const frame of forged) assert.equal(decodeError(await answerTo(frame)).code, FORBIDDEN.code);
+  for (const frame of forged) assert.equal(decodeError(await roundTrip(frame)).code, FORBIDDEN.code);
   await node.store.deleteRange({ gte: '' });
   assert.equal((await node.store.users.list()).length, 1);
 });

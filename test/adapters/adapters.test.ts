@@ -8,9 +8,9 @@ import { KeyvEraft } from '../../ts/adapters/keyv.js';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import eraftDriver from '../../ts/adapters/unstorage.js';
 import { Client } from '../../ts/client.js';
-import { storesTest } from '../support/stores.js';
+import { storeTest } from '../support/stores.js';
 
-storesTest('level: batches, iterators and clear() handle 12,000 keys in two shards through a Client', async (open) => {
+storeTest('level: batches, iterators and clear() handle 12,000 keys in two shards through a Client', async (open) => {
   const store = await open();
   await store.put('other', '');
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
@@ -18,9 +18,9 @@ storesTest('level: batches, iterators and clear() handle 12,000 keys in two shar
   const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`).sort();
   await db.batch(keys.map((key) => ({ type: 'put', key, value: key })));
   const iterator = db.keys();
-  const begun = await iterator.nextv(10);
+  const firstKeys = await iterator.nextv(10);
   await store.cluster.split('level:5');
-  assert.deepEqual([...begun, ...(await iterator.all())], keys);
+  assert.deepEqual([...firstKeys, ...(await iterator.all())], keys);
   assert.deepEqual(await db.values({ reverse: true }).all(), keys.toReversed());
   await db.batch().put('1', 'one').put('9', 'nine').write();
   assert.deepEqual(await db.getMany(['1', 'none', '9']), ['one', undefined, 'nine']);
@@ -33,13 +33,13 @@ storesTest('level: batches, iterators and clear() handle 12,000 keys in two shar
   assert.ok(await store.has('other'));
 });
 
-storesTest('level: a byte order mark is preserved, and close() waits for multi-step calls', async (open) => {
+storeTest('level: a byte order mark is preserved, and close() waits for multi-step calls', async (open) => {
   const db = new EraftLevel(() => open());
-  const marked = '\ufeffid';
-  await db.put(marked, marked);
+  const withBom = '\ufeffid';
+  await db.put(withBom, withBom);
   assert.deepEqual(
-    [await db.get(marked), await db.getMany([marked]), await db.iterator().all()],
-    [marked, [marked], [[marked, marked]]],
+    [await db.get(withBom), await db.getMany([withBom]), await db.iterator().all()],
+    [withBom, [withBom], [[withBom, withBom]]],
   );
   const keys = Array.from({ length: 12_000 }, (_, i) => `${i}`);
   await db.batch(keys.map((key) => ({ type: 'put', key, value: '' })));
@@ -49,7 +49,7 @@ storesTest('level: a byte order mark is preserved, and close() waits for multi-s
   await db.close();
 });
 
-storesTest('an adapter closes only a store that it opened, and can retry a failed open', async (open) => {
+storeTest('an adapter closes only a store that it opened, and can retry a failed open', async (open) => {
   const store = await open();
   await new KeyvEraft(store).disconnect();
   await store.put('k', 'v');
@@ -63,7 +63,7 @@ storesTest('an adapter closes only a store that it opened, and can retry a faile
   assert.equal(await (await open()).has('k'), false);
 });
 
-storesTest('keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact', async (open) => {
+storeTest('keyv: expired keys are deleted by the store, and clearing a namespace leaves others intact', async (open) => {
   const store = await open();
   const keyvOf = (namespace: string) => new Keyv({ store: new KeyvEraft(store), namespace, useKeyPrefix: false });
   const [outer, inner] = [keyvOf('a'), keyvOf('a:b')];
@@ -76,41 +76,41 @@ storesTest('keyv: expired keys are deleted by the store, and clearing a namespac
   assert.deepEqual([await outer.get('k'), await inner.get('k')], [undefined, 1]);
 });
 
-storesTest('unstorage: items, expiry and change events work across two shards and two instances', async (open) => {
+storeTest('unstorage: items, expiry and change events work across two shards and two instances', async (open) => {
   const store = await open();
   await store.put('other', '');
   await store.cluster.split('unstorage:a:m');
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
-  const here = createStorage({ driver: eraftDriver({ store }) });
-  const there = createStorage().mount('far', eraftDriver({ store: () => Client.connect(address), ttl: 0.02 }));
-  await here.setItems<object | string>([
+  const local = createStorage({ driver: eraftDriver({ store }) });
+  const remote = createStorage().mount('far', eraftDriver({ store: () => Client.connect(address), ttl: 0.02 }));
+  await local.setItems<object | string>([
     { key: 'a/b', value: { n: 1 } },
     { key: 'a/z', value: 'ü' },
   ]);
-  await here.setItemRaw('ab', Uint8Array.of(0, 255));
+  await local.setItemRaw('ab', Uint8Array.of(0, 255));
   assert.deepEqual(
-    [await there.getItem('far:a:b'), await here.getItem('a:z'), await here.getItem('no')],
+    [await remote.getItem('far:a:b'), await local.getItem('a:z'), await local.getItem('no')],
     [{ n: 1 }, 'ü', null],
   );
-  assert.deepEqual(await here.getItemRaw('ab'), Buffer.of(0, 255));
-  assert.deepEqual(await there.getKeys('far:a'), ['far:a:b', 'far:a:z']);
-  await here.removeItem('ab');
-  assert.deepEqual([await here.hasItem('ab'), await here.hasItem('a:z')], [false, true]);
-  await here.clear();
-  assert.deepEqual([await here.getKeys(), await store.has('other')], [[], true]);
+  assert.deepEqual(await local.getItemRaw('ab'), Buffer.of(0, 255));
+  assert.deepEqual(await remote.getKeys('far:a'), ['far:a:b', 'far:a:z']);
+  await local.removeItem('ab');
+  assert.deepEqual([await local.hasItem('ab'), await local.hasItem('a:z')], [false, true]);
+  await local.clear();
+  assert.deepEqual([await local.getKeys(), await store.has('other')], [[], true]);
 
   const events = new EventEmitter();
-  const heard = on(events, 'change');
-  await there.watch((event, key) => events.emit('change', event, key));
-  for (const set of [() => here.setItem('k', 1, { ttl: 0.02 }), () => there.setItem('far:k', 1)]) {
+  const changeEvents = on(events, 'change');
+  await remote.watch((event, key) => events.emit('change', event, key));
+  for (const set of [() => local.setItem('k', 1, { ttl: 0.02 }), () => remote.setItem('far:k', 1)]) {
     await set();
-    for (const event of ['update', 'remove']) assert.deepEqual((await heard.next()).value, [event, 'far:k']);
+    for (const event of ['update', 'remove']) assert.deepEqual((await changeEvents.next()).value, [event, 'far:k']);
   }
-  await Promise.all([here.dispose(), there.dispose()]);
+  await Promise.all([local.dispose(), remote.dispose()]);
   await store.put('still', 'open');
 });
 
-storesTest('disconnecting during a multi-step call rejects the call and does not reopen the store', async (open) => {
+storeTest('disconnecting during a multi-step call rejects the call and does not reopen the store', async (open) => {
   let opened = 0;
   const adapter = new KeyvEraft(() => {
     opened += 1;

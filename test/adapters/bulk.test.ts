@@ -4,10 +4,10 @@ import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import { writeEach } from '../../ts/adapters/many.js';
 import { Store } from '../../ts/embed/store.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 
 test('the Level adapter copies keys and values, so a buffer can be reused after the call returns', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     const db = new EraftLevel<Buffer, Buffer>(store, { keyEncoding: 'buffer', valueEncoding: 'buffer' });
     await db.open();
@@ -17,7 +17,7 @@ test('the Level adapter copies keys and values, so a buffer can be reused after 
   }));
 
 test('a partially applied multi-key write has an unknown outcome', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     await assert.rejects(
       writeEach(['a', ''], (key) => store.put(key, '')),
@@ -30,7 +30,7 @@ test('a partially applied multi-key write has an unknown outcome', () =>
   }));
 
 test('a multi-key read that fails for one key rejects with that error, not with an unknown outcome', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     const db = new EraftLevel(store);
     await db.open();

@@ -5,11 +5,11 @@ import { test } from 'node:test';
 import { NumberMap } from '../../ts/base/number-map.js';
 
 const COUNT = 256;
-const PARTS = 16;
+const SECTIONS = 16;
 
 /** Returns the keys in slot order, which is the order in which `keysWhere` scans the table. */
-function inTableOrder(Kind: typeof NumberMap, keys: readonly number[]): number[] {
-  const map = new Kind<true>();
+function inTableOrder(MapClass: typeof NumberMap, keys: readonly number[]): number[] {
+  const map = new MapClass<true>();
   for (const key of keys) map.add(key, true);
   return map.keysWhere(() => true);
 }
@@ -18,24 +18,24 @@ function inTableOrder(Kind: typeof NumberMap, keys: readonly number[]): number[]
  * Inserts the keys into a table with other keys, and counts the sections of the table that they occupy. Colliding keys
  * are adjacent, so they occupy few sections.
  */
-function partsOf(keys: readonly number[]): number {
+function sectionsOccupied(keys: readonly number[]): number {
   const others = Array.from({ length: 16 * COUNT }, (_, i) => Math.imul(i + 1, 0x9e37_79b1) >>> 0);
   const order = inTableOrder(NumberMap, [...others, ...keys]);
-  return new Set(keys.map((key) => Math.floor((PARTS * order.indexOf(key)) / order.length))).size;
+  return new Set(keys.map((key) => Math.floor((SECTIONS * order.indexOf(key)) / order.length))).size;
 }
 
 test('keys with any power-of-two stride are spread over the table', () => {
   for (let step = 1; step * COUNT <= 2 ** 32; step *= 2) {
     const keys = Array.from({ length: COUNT }, (_, i) => i * step);
-    assert.ok(partsOf(keys) > PARTS / 2, `stride ${step}`);
+    assert.ok(sectionsOccupied(keys) > SECTIONS / 2, `stride ${step}`);
   }
 });
 
 test("keys that collide in a client's process do not collide in the server's process", async () => {
   // A second instance of the module has its own hash seed, as another process would.
   const url = new URL('../../ts/base/number-map.js?client', import.meta.url);
-  const { NumberMap: OfClient } = (await import(url.href)) as { NumberMap: typeof NumberMap };
-  const tried = Array.from({ length: 200_000 }, (_, i) => i + 1);
-  const chosen = inTableOrder(OfClient, tried).slice(1_000, 1_000 + COUNT);
-  assert.ok(partsOf(chosen) > PARTS / 2);
+  const { NumberMap: ClientNumberMap } = (await import(url.href)) as { NumberMap: typeof NumberMap };
+  const candidates = Array.from({ length: 200_000 }, (_, i) => i + 1);
+  const colliding = inTableOrder(ClientNumberMap, candidates).slice(1_000, 1_000 + COUNT);
+  assert.ok(sectionsOccupied(colliding) > SECTIONS / 2);
 });

@@ -8,11 +8,11 @@ import type { CatchUpResult } from '../../bench/catchup/catchup.js';
 import { main } from '../../bench/catchup/main.js';
 
 test('with a node that is 4 MiB behind, the benchmark reports the times to catch up from the log and to restart', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-catchup-'));
-  const file = join(folder, 'figures.json');
+  const tempDir = mkdtempSync(join(tmpdir(), 'eraft-catchup-'));
+  const file = join(tempDir, 'figures.json');
   try {
-    const amounts = ['--only', 'log', '--megabytes', '4', '--rate', '200', '--seconds', '1'];
-    assert.equal(await main([...amounts, '--json', file]), 0);
+    const args = ['--only', 'log', '--megabytes', '4', '--rate', '200', '--seconds', '1'];
+    assert.equal(await main([...args, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: CatchUpResult[] };
     const [row] = rows;
     assert.equal(rows.length, 1);
@@ -21,7 +21,7 @@ test('with a node that is 4 MiB behind, the benchmark reports the times to catch
     assert.ok((row?.p99DuringMs ?? -1) >= 0, 'may be 0 if the node catches up before a write is measured');
     assert.ok((row?.restartSeconds ?? 0) > 0 && (row?.restartLogBytes ?? 0) >= 4 * 1024 * 1024);
   } finally {
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 });
 

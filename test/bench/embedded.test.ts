@@ -16,10 +16,10 @@ test('latency percentiles are accurate to 1%, from nanoseconds to seconds', () =
     const latencies = new LatencyHistogram();
     for (let n = 1; n <= 100; n++) latencies.record(n * scaleMs);
     assert.equal(latencies.total, 100);
-    for (const share of [0.5, 0.9, 0.99]) {
-      const wanted = share * 100 * scaleMs;
-      const error = Math.abs(latencies.percentileMs(share) - wanted);
-      assert.ok(error <= wanted * 0.01, `got ${latencies.percentileMs(share)} ms, expected ${wanted} ms`);
+    for (const quantile of [0.5, 0.9, 0.99]) {
+      const expected = quantile * 100 * scaleMs;
+      const error = Math.abs(latencies.percentileMs(quantile) - expected);
+      assert.ok(error <= expected * 0.01, `got ${latencies.percentileMs(quantile)} ms, expected ${expected} ms`);
     }
   }
 });
@@ -37,14 +37,14 @@ test('a latency percentile is NaN without samples, 0 for a sample of 0, and clam
 
 test('calls in one turn form one batch, and calls made while that batch runs form the next', async () => {
   const batches: number[][] = [];
-  const gather = new Batcher(async (asked: readonly number[]) => {
-    batches.push([...asked]);
+  const batcher = new Batcher(async (requests: readonly number[]) => {
+    batches.push([...requests]);
     await delay(5);
-    return asked.map((number) => number * 10);
+    return requests.map((number) => number * 10);
   });
-  const first = [1, 2, 3].map((number) => gather.submit(number));
+  const first = [1, 2, 3].map((number) => batcher.submit(number));
   await delay(1);
-  const second = [4, 5].map((number) => gather.submit(number));
+  const second = [4, 5].map((number) => batcher.submit(number));
   assert.deepEqual(await Promise.all([...first, ...second]), [10, 20, 30, 40, 50]);
   assert.deepEqual(batches, [
     [1, 2, 3],
@@ -54,41 +54,41 @@ test('calls in one turn form one batch, and calls made while that batch runs for
 
 test('a failed batch rejects only its own callers', async () => {
   let fail = true;
-  const gather = new Batcher(async (asked: readonly string[]) => {
+  const batcher = new Batcher(async (requests: readonly string[]) => {
     if (fail) throw new Error('the disk is gone');
-    return asked;
+    return requests;
   });
-  await assert.rejects(gather.submit('a'), /the disk is gone/);
+  await assert.rejects(batcher.submit('a'), /the disk is gone/);
   fail = false;
-  assert.equal(await gather.submit('b'), 'b');
+  assert.equal(await batcher.submit('b'), 'b');
 });
 
 test('the load generator fills every key, keeps the given number of calls in flight, and fails on a wrong value', async () => {
-  const held = new Map<string, Uint8Array>();
+  const stored = new Map<string, Uint8Array>();
   let pending = 0;
-  let pendingMost = 0;
+  let maxPending = 0;
   const store: MeasuredStore = {
     put: async (key, value) => {
-      pendingMost = Math.max(pendingMost, ++pending);
+      maxPending = Math.max(maxPending, ++pending);
       await delay(1);
       pending -= 1;
-      held.set(key, value);
+      stored.set(key, value);
     },
-    get: (key) => held.get(key),
+    get: (key) => stored.get(key),
     close: async () => undefined,
     pids: [],
   };
   const puts = new EmbeddedLoad(store, 'put', 50, 7);
   await puts.fill();
-  assert.equal(held.size, 50);
-  pendingMost = 0;
+  assert.equal(stored.size, 50);
+  maxPending = 0;
   await puts.run(9, 0.2);
-  assert.equal(pendingMost, 9);
+  assert.equal(maxPending, 9);
   assert.ok(puts.latencies.total >= 9);
   const gets = new EmbeddedLoad(store, 'get', 50, 7);
   await gets.run(1, 0.001);
   assert.ok(gets.latencies.total > 0);
-  held.clear();
+  stored.clear();
   await assert.rejects(gets.run(1, 0.001), /\bundefined\b.*\b7\b/);
 });
 
@@ -102,7 +102,7 @@ test('there is one row per workload, value size and concurrency, except that hot
 
 test('a list of numbers is rejected if it is malformed or out of range', () => {
   assert.deepEqual(integerListParser(4096)('1, 4096'), [1, 4096]);
-  for (const given of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => integerListParser(4096)(given), given);
+  for (const input of ['', '0', '4097', '1,', '1.5', 'x', '-1']) assert.throws(() => integerListParser(4096)(input), input);
 });
 
 function measuredAt(opsPerSecond: number) {
@@ -136,12 +136,12 @@ test('the compared packages are pinned to exact versions', () => {
 
 test('invalid options exit with code 2', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
-  for (const bad of [
+  for (const argv of [
     ['--values', '0'],
     ['--in-flight', 'x'],
     ['--systems', 'leveldb'],
     ['--only', 'delete'],
   ]) {
-    assert.equal(await main(bad), 2, bad.join(' '));
+    assert.equal(await main(argv), 2, argv.join(' '));
   }
 });

@@ -112,7 +112,7 @@ test('a gRPC message has a header and numbered fields, with a multi-byte length 
 });
 
 test('invalid options exit with code 2 before any process is started', async () => {
-  const silent = process.stderr.write;
+  const originalWrite = process.stderr.write;
   process.stderr.write = () => true;
   try {
     for (const argv of [
@@ -124,6 +124,6 @@ test('invalid options exit with code 2 before any process is started', async () 
     ])
       assert.equal(await main(argv), 2, argv.join(' '));
   } finally {
-    process.stderr.write = silent;
+    process.stderr.write = originalWrite;
   }
 });

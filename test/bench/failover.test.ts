@@ -7,11 +7,11 @@ import { test } from 'node:test';
 import { type FailoverRow, summarizeGaps, main, render } from '../../bench/failover/main.js';
 
 test('when the leader is killed under writes, the benchmark reports how long writes were unavailable', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-failover-'));
-  const file = join(folder, 'figures.json');
+  const tempDir = mkdtempSync(join(tmpdir(), 'eraft-failover-'));
+  const file = join(tempDir, 'figures.json');
   try {
-    const amounts = ['--alone', '--only', 'kill', '--kills', '1', '--rate', '200'];
-    assert.equal(await main([...amounts, '--json', file]), 0);
+    const args = ['--alone', '--only', 'kill', '--kills', '1', '--rate', '200'];
+    assert.equal(await main([...args, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: FailoverRow[] };
     assert.deepEqual(
       rows.map(({ trial, eraft, etcd }) => [trial, eraft.gaps.length, eraft.errors, etcd]),
@@ -19,7 +19,7 @@ test('when the leader is killed under writes, the benchmark reports how long wri
     );
     assert.ok((rows[0]?.eraft.worstMs ?? 0) > 0);
   } finally {
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 });
 

@@ -38,12 +38,12 @@ test('systems are measured alternately, and each round starts with a different s
       return { perSecond: figures.shift() ?? 0 };
     },
   });
-  const seen: string[] = [];
+  const reported: string[] = [];
   const measured = await measureInterleaved([system('a', [1, 5, 3]), system('b', [2, 2, 8])], 3, (name, round, figures) =>
-    seen.push(`${name}${round}:${figures.perSecond}`),
+    reported.push(`${name}${round}:${figures.perSecond}`),
   );
   assert.deepEqual(order, ['a', 'b', 'b', 'a', 'a', 'b']);
-  assert.deepEqual(seen, ['a1:1', 'b1:2', 'b2:2', 'a2:5', 'a3:3', 'b3:8']);
+  assert.deepEqual(reported, ['a1:1', 'b1:2', 'b2:2', 'a2:5', 'a3:3', 'b3:8']);
   assert.equal(measured.a?.median.perSecond, 3);
   assert.deepEqual(measured.b?.rounds, [{ perSecond: 2 }, { perSecond: 2 }, { perSecond: 8 }]);
 });
@@ -120,8 +120,8 @@ test('--only keeps the default order and rejects unknown names', () => {
 });
 
 test('invalid options exit with code 2 without running the benchmark', async () => {
-  const wrong = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/folder/x.json']];
-  for (const argv of wrong) {
+  const invalid = [['--rounds', '0'], ['--seconds', 'x'], ['--nope'], ['stray'], ['--json', '/no/such/folder/x.json']];
+  for (const argv of invalid) {
     const command = benchCommand('test', 'a test', ['put'], { rounds: 3, seconds: 5 });
     command.configureOutput({ writeErr: () => undefined });
     assert.equal(await runBench(command, argv, () => assert.fail('the benchmark ran despite invalid options')), 2, argv.join(' '));
@@ -129,43 +129,43 @@ test('invalid options exit with code 2 without running the benchmark', async () 
 });
 
 test('a cached artifact is built only once, and a failed build leaves no partial files', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-bench-'));
-  const before = process.env.ERAFT_CACHE;
-  process.env.ERAFT_CACHE = folder;
+  const cacheDir = mkdtempSync(join(tmpdir(), 'eraft-bench-'));
+  const originalCache = process.env.ERAFT_CACHE;
+  process.env.ERAFT_CACHE = cacheDir;
   try {
-    const failing = cachedBuild('thing', '1', async (into) => {
-      writeFileSync(join(into, 'half'), '');
+    const failing = cachedBuild('thing', '1', async (targetDir) => {
+      writeFileSync(join(targetDir, 'half'), '');
       throw new Error('no network');
     });
     await assert.rejects(failing, /no network/);
-    let made = 0;
-    const make = async (into: string): Promise<void> => {
-      made += 1;
-      writeFileSync(join(into, 'whole'), '');
+    let buildCount = 0;
+    const build = async (targetDir: string): Promise<void> => {
+      buildCount += 1;
+      writeFileSync(join(targetDir, 'whole'), '');
     };
-    const first = await cachedBuild('thing', '1', make);
-    assert.equal(await cachedBuild('thing', '1', make), first);
+    const first = await cachedBuild('thing', '1', build);
+    assert.equal(await cachedBuild('thing', '1', build), first);
     assert.ok(existsSync(join(first, 'whole')) && !existsSync(join(first, 'half')));
-    assert.equal(made, 1);
+    assert.equal(buildCount, 1);
   } finally {
-    if (before === undefined) delete process.env.ERAFT_CACHE;
-    else process.env.ERAFT_CACHE = before;
-    rmSync(folder, { recursive: true });
+    if (originalCache === undefined) delete process.env.ERAFT_CACHE;
+    else process.env.ERAFT_CACHE = originalCache;
+    rmSync(cacheDir, { recursive: true });
   }
 });
 
 test('closing a workspace stops its child processes and deletes its directory', async () => {
   const parent = mkdtempSync(join(homedir(), '.eraft-bench-test-'));
   try {
-    const place = new Workspace('test', parent);
-    const sleeper = place.start('sleep', ['60']);
-    const { stdout, cpuMicros } = await place.run(process.execPath, ['-e', 'console.log(1)']);
+    const workspace = new Workspace('test', parent);
+    const sleeper = workspace.start('sleep', ['60']);
+    const { stdout, cpuMicros } = await workspace.run(process.execPath, ['-e', 'console.log(1)']);
     assert.equal(stdout, '1\n');
     assert.ok(cpuMicros > 0);
-    await assert.rejects(place.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']), /exit 3.*why/s);
-    assert.ok(sleeper.running && existsSync(place.dir));
-    await place.close();
-    assert.ok(!sleeper.running && !existsSync(place.dir));
+    await assert.rejects(workspace.run(process.execPath, ['-e', 'console.error("why"); process.exit(3)']), /exit 3.*why/s);
+    assert.ok(sleeper.running && existsSync(workspace.dir));
+    await workspace.close();
+    assert.ok(!sleeper.running && !existsSync(workspace.dir));
   } finally {
     rmSync(parent, { recursive: true });
   }

@@ -8,7 +8,7 @@ import { buildLogRow, parseAppends } from '../../bench/micro/log-append.js';
 import { measureCase } from '../../bench/micro/measure.js';
 import { raftSuite } from '../../bench/micro/raft-subject.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
@@ -85,10 +85,10 @@ const line = (system: string, operations: number, p50: number): string =>
   JSON.stringify({ round: 1, system, operations, seconds: 0.5, p50Micros: p50, p99Micros: 2 * p50 });
 
 test('the WAL and the baseline write loop are compared by their medians', () => {
-  const output = [line('bare', 100, 10), line('log', 90, 11), line('log-lone', 50, 20)];
-  const more = [line('bare', 300, 30), line('log', 10, 99), line('log-lone', 50, 20)];
-  const last = [line('bare', 200, 20), line('log', 180, 12), line('log-lone', 50, 20)];
-  const row = buildLogRow('cached', 4_096, `${[...output, ...more, ...last].join('\n')}\n`);
+  const round1 = [line('bare', 100, 10), line('log', 90, 11), line('log-lone', 50, 20)];
+  const round2 = [line('bare', 300, 30), line('log', 10, 99), line('log-lone', 50, 20)];
+  const round3 = [line('bare', 200, 20), line('log', 180, 12), line('log-lone', 50, 20)];
+  const row = buildLogRow('cached', 4_096, `${[...round1, ...round2, ...round3].join('\n')}\n`);
   assert.deepEqual(row, {
     suite: 'log',
     mode: 'cached',
@@ -107,8 +107,8 @@ test('malformed or incomplete output of the WAL benchmark is rejected', () => {
 });
 
 test('each frame workload succeeds, also when it is run a second time', () =>
-  withFolder(async (folder) => {
-    const { cases, close } = await frameSuite.open(folder);
+  withTempDir(async (tempDir) => {
+    const { cases, close } = await frameSuite.open(tempDir);
     try {
       for (const work of [...cases, ...cases]) assert.ok('call' in work && Number(work.call()) > 0, work.name);
     } finally {

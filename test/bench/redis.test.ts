@@ -22,16 +22,16 @@ test('output that lacks the expected rows or columns is rejected', () => {
 });
 
 test('a row has the ratios of one-node and three-node eraft to Redis', () => {
-  const at = (opsPerSecond: number) => {
+  const measuredAt = (opsPerSecond: number) => {
     const median = { opsPerSecond, p50Ms: 1, p99Ms: 2, cpuMicrosPerOp: 4 };
     return { median, rounds: [median] };
   };
   const measured = {
-    eraft: at(300),
-    'eraft-3': at(150),
-    'eraft-resp': at(100),
-    'eraft-3-resp': at(50),
-    redis: at(200),
+    eraft: measuredAt(300),
+    'eraft-3': measuredAt(150),
+    'eraft-resp': measuredAt(100),
+    'eraft-3-resp': measuredAt(50),
+    redis: measuredAt(200),
   };
   const row = buildRedisRow({ workload: 'put', pipeline: 16, keys: 10 }, 50, measured);
   assert.equal(row.ratios.eraft.opsPerSecond, 1.5);
@@ -43,11 +43,11 @@ test('a row has the ratios of one-node and three-node eraft to Redis', () => {
 
 test('invalid options exit with code 2', async (t) => {
   t.mock.method(process.stderr, 'write', () => true);
-  for (const bad of [
+  for (const argv of [
     ['--only', 'incr'],
     ['--keys', '0'],
     ['--pipeline', '2'],
   ]) {
-    assert.equal(await main(bad), 2, bad.join(' '));
+    assert.equal(await main(argv), 2, argv.join(' '));
   }
 });

@@ -8,12 +8,12 @@ import { GOALS, type GoalResult, renderGoalResults, goalResult, verdictOf } from
 import { main } from '../../bench/shards/main.js';
 
 test('a short run reports a finite value for every goal', async () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
-  const file = join(folder, 'figures.json');
+  const tempDir = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
+  const file = join(tempDir, 'figures.json');
   try {
-    const sizes = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
-    const amounts = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--rest', '0'];
-    assert.equal(await main([...sizes, ...amounts, '--json', file]), 0);
+    const sizeArgs = ['--shards', '4', '--groups', '6', '--megabytes', '2'];
+    const loadArgs = ['--rate', '200', '--seconds', '1', '--rounds', '1', '--rest', '0'];
+    assert.equal(await main([...sizeArgs, ...loadArgs, '--json', file]), 0);
     const { rows } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[] };
     assert.deepEqual(
       rows.map(({ caseName, label }) => `${caseName}: ${label}`),
@@ -21,7 +21,7 @@ test('a short run reports a finite value for every goal', async () => {
     );
     for (const { label, value } of rows) assert.ok(Number.isFinite(value), `${label}: ${value}`);
   } finally {
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(tempDir, { recursive: true, force: true });
   }
 });
 

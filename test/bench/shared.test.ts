@@ -3,11 +3,11 @@ import { readFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { main, type SharedRow } from '../../bench/shared/main.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 
 test('when the owner of a shared directory is killed under load, the benchmark reports how long clients waited', () =>
-  withFolder(async (folder) => {
-    const file = join(folder, 'figures.json');
+  withTempDir(async (tempDir) => {
+    const file = join(tempDir, 'figures.json');
     assert.equal(await main(['--only', 'under', '--rounds', '1', '--seconds', '1', '--json', file]), 0);
     const [row] = JSON.parse(await readFile(file, 'utf8')).rows as SharedRow[];
     assert.ok((row?.waitsMs[0] ?? 0) > 0 && (row?.putsPerSecond[0] ?? 0) > 0);

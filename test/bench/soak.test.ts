@@ -20,16 +20,16 @@ const goldenError = goldenErrors(assertGolden);
 
 const MIB = 1024 * 1024;
 
-function series(count: number, at: (i: number) => number): number[] {
-  return Array.from({ length: count }, (_, i) => at(i));
+function series(count: number, valueAt: (i: number) => number): number[] {
+  return Array.from({ length: count }, (_, i) => valueAt(i));
 }
 
 test('Theil–Sen finds the slope of a line despite a few outliers', () => {
   const line = series(15, (i) => 100 + 3 * i);
   const exact = theilSen(line.map((y, x) => ({ x, y })));
   assert.deepEqual([exact.estimate, exact.low, exact.high], [3, 3, 3]);
-  const spoilt = line.map((y, x) => ({ x, y: x === 4 ? 10_000 : x === 11 ? -5_000 : y }));
-  assert.equal(theilSen(spoilt).estimate, 3);
+  const withOutliers = line.map((y, x) => ({ x, y: x === 4 ? 10_000 : x === 11 ? -5_000 : y }));
+  assert.equal(theilSen(withOutliers).estimate, 3);
   assert.throws(() => theilSen([{ x: 0, y: 1 }]), RangeError);
 });
 
@@ -81,14 +81,14 @@ test('a series with too few points is rated as too short', () => {
 });
 
 test('in the overall verdict drift takes precedence, and a run that did not sustain its load does not pass', () => {
-  const of = (...verdicts: SeriesVerdict['verdict'][]): SeriesVerdict[] =>
+  const withVerdicts = (...verdicts: SeriesVerdict['verdict'][]): SeriesVerdict[] =>
     verdicts.map((verdict) => ({ ...detectDrift({ name: 'x', kind: 'p99', values: [1, 1, 1, 1, 1] }), verdict }));
-  const held = { perSecond: [1_000, 990], targetRate: 1_000, errors: 0 };
-  assert.equal(overallVerdict(of('steady', 'steady'), held), 'steady');
-  assert.equal(overallVerdict(of('steady', 'drift'), { ...held, errors: 1 }), 'drift');
-  assert.equal(overallVerdict(of('steady', 'too short'), held), 'too short');
-  assert.equal(overallVerdict(of('steady'), { ...held, errors: 1 }), 'load not sustained');
-  assert.equal(overallVerdict(of('steady'), { ...held, perSecond: [1_000, 900] }), 'load not sustained');
+  const sustainedLoad = { perSecond: [1_000, 990], targetRate: 1_000, errors: 0 };
+  assert.equal(overallVerdict(withVerdicts('steady', 'steady'), sustainedLoad), 'steady');
+  assert.equal(overallVerdict(withVerdicts('steady', 'drift'), { ...sustainedLoad, errors: 1 }), 'drift');
+  assert.equal(overallVerdict(withVerdicts('steady', 'too short'), sustainedLoad), 'too short');
+  assert.equal(overallVerdict(withVerdicts('steady'), { ...sustainedLoad, errors: 1 }), 'load not sustained');
+  assert.equal(overallVerdict(withVerdicts('steady'), { ...sustainedLoad, perSecond: [1_000, 900] }), 'load not sustained');
 });
 
 test('warm-up periods are excluded from the series', () => {
@@ -96,9 +96,9 @@ test('warm-up periods are excluded from the series', () => {
     ...{ period: n, warm, perSecond: 1, p50Ms: 1, p99Ms: n, errors: 0 },
     ...{ rssBytes: { 'replica 1': n, load: 10 * n }, diskBytes: 100 * n },
   });
-  const found = seriesOf([period(1, false), period(2, true), period(3, true)]);
+  const judgedSeries = seriesOf([period(1, false), period(2, true), period(3, true)]);
   assert.deepEqual(
-    found.map(({ values }) => values),
+    judgedSeries.map(({ values }) => values),
     [
       [2, 3],
       [20, 30],
@@ -106,32 +106,32 @@ test('warm-up periods are excluded from the series', () => {
       [2, 3],
     ],
   );
-  assertGolden('names of the series', found.map(({ name }) => name).join('\n'));
+  assertGolden('names of the series', judgedSeries.map(({ name }) => name).join('\n'));
 });
 
 test('disk usage counts the allocated bytes of all subdirectories', () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-soak-'));
+  const tempDir = mkdtempSync(join(tmpdir(), 'eraft-soak-'));
   try {
-    mkdirSync(join(folder, 'a/b'), { recursive: true });
-    assert.equal(diskBytesOf(folder), 0);
-    writeFileSync(join(folder, 'a/one'), new Uint8Array(100_000).fill(1));
-    writeFileSync(join(folder, 'a/b/two'), new Uint8Array(100_000).fill(1));
-    const bytes = diskBytesOf(folder);
+    mkdirSync(join(tempDir, 'a/b'), { recursive: true });
+    assert.equal(diskBytesOf(tempDir), 0);
+    writeFileSync(join(tempDir, 'a/one'), new Uint8Array(100_000).fill(1));
+    writeFileSync(join(tempDir, 'a/b/two'), new Uint8Array(100_000).fill(1));
+    const bytes = diskBytesOf(tempDir);
     assert.ok(bytes >= 200_000 && bytes < 300_000, `${bytes}`);
-    const watch = new ResourceSampler({ us: process.pid }, folder);
-    const { rssBytes, diskBytes } = watch.takeMedians();
-    watch.stop();
+    const monitor = new ResourceSampler({ us: process.pid }, tempDir);
+    const { rssBytes, diskBytes } = monitor.takeMedians();
+    monitor.stop();
     assert.ok((rssBytes.us ?? 0) > 10 * MIB);
     assert.equal(diskBytes, bytes);
   } finally {
-    rmSync(folder, { recursive: true });
+    rmSync(tempDir, { recursive: true });
   }
 });
 
 test('when a monitored process has exited, the error names it', () => {
-  const watch = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
-  watch.stop();
-  assert.throws(() => watch.takeMedians(), /replica 2\b.*\b4194305\b/);
+  const monitor = new ResourceSampler({ 'replica 2': 2 ** 22 + 1 }, tmpdir());
+  monitor.stop();
+  assert.throws(() => monitor.takeMedians(), /replica 2\b.*\b4194305\b/);
 });
 
 const OPTIONS = {

@@ -5,11 +5,11 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { GoalResult } from '../../bench/shards/goals.js';
 import { main } from '../../bench/transactions/main.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 
 test('a short run reports a positive value for every goal', () =>
-  withFolder(async (folder) => {
-    const file = join(folder, 'figures.json');
+  withTempDir(async (tempDir) => {
+    const file = join(tempDir, 'figures.json');
     assert.equal(await main(['--callers', '8', '--shards', '3', '--rate', '200', '--rounds', '1', '--json', file]), 0);
     const { rows, lines } = JSON.parse(readFileSync(file, 'utf8')) as { rows: GoalResult[]; lines: string[] };
     assert.deepEqual(

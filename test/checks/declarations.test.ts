@@ -4,28 +4,28 @@ import { test } from 'node:test';
 import { importsOf, readText } from '../support/sources.js';
 
 /** Returns the declaration files that are reachable from the package's entry points. */
-function reachable(): string[] {
-  const found = new Set<string>();
-  const look = (path: string): void => {
-    if (found.has(path)) return;
-    found.add(path);
+function reachableDeclarations(): string[] {
+  const visited = new Set<string>();
+  const visit = (path: string): void => {
+    if (visited.has(path)) return;
+    visited.add(path);
     for (const { specifier } of importsOf(readText(path))) {
       if (!specifier.startsWith('.')) continue;
-      look(new URL(specifier.replace(/\.js$/, '.d.ts'), `file:///${path}`).pathname.slice(1));
+      visit(new URL(specifier.replace(/\.js$/, '.d.ts'), `file:///${path}`).pathname.slice(1));
     }
   };
-  for (const entry of ['build/ts/index.d.ts', 'build/ts/client.d.ts']) look(entry);
-  return [...found];
+  for (const entry of ['build/ts/index.d.ts', 'build/ts/client.d.ts']) visit(entry);
+  return [...visited];
 }
 
 test('no declaration needs a TypeScript newer than 5.2', () => {
-  const files = reachable();
+  const files = reachableDeclarations();
   assert.ok(files.length > 20, files.join());
   // Typed arrays have type parameters only since TypeScript 5.7. Use `OwnBytes` from ts/base/bytes.ts instead.
-  const newer = files.filter((path) => /\b((Big)?(Uint|Int|Float)\w*Array|DataView|Buffer)</.test(code(path)));
-  assert.deepEqual(newer, []);
+  const incompatible = files.filter((path) => /\b((Big)?(Uint|Int|Float)\w*Array|DataView|Buffer)</.test(readWithoutComments(path)));
+  assert.deepEqual(incompatible, []);
 });
 
-function code(path: string): string {
+function readWithoutComments(path: string): string {
   return readText(path).replaceAll(/\/\*[\s\S]*?\*\//g, '');
 }

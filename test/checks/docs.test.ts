@@ -26,13 +26,13 @@ test('docs/errors.md lists every error code with its wire number, retryability a
     retryable,
     outcome,
   ]);
-  const known = Object.entries(ERRORS).map(([code, facts]) => [
+  const defined = Object.entries(ERRORS).map(([code, definition]) => [
     code,
-    String(facts.wire),
-    facts.retryable ? 'yes' : 'no',
-    facts.outcome,
+    String(definition.wire),
+    definition.retryable ? 'yes' : 'no',
+    definition.outcome,
   ]);
-  assert.deepEqual(documented, known);
+  assert.deepEqual(documented, defined);
 });
 
 test('docs/errors.md gives a meaning and a remedy for every error', () => {
@@ -45,18 +45,18 @@ test('the advice that the CLI prints matches docs/errors.md', () => {
     row[0],
     (row[5] ?? '').replace(/\.$/, '').toLowerCase(),
   ]);
-  const told = Object.entries(ADVICE).map(([code, text]) => [code, text.toLowerCase()]);
-  assert.deepEqual(told, documented);
+  const cliAdvice = Object.entries(ADVICE).map(([code, text]) => [code, text.toLowerCase()]);
+  assert.deepEqual(cliAdvice, documented);
 });
 
 test('wire numbers are unique, and no error with an unknown outcome is retryable', () => {
-  const facts = Object.values(ERRORS);
-  assert.equal(new Set(facts.map((each) => each.wire)).size, facts.length);
-  for (const each of facts) assert.ok(!(each.retryable && (each.outcome as string) === 'unknown'));
+  const definition = Object.values(ERRORS);
+  assert.equal(new Set(definition.map((error) => error.wire)).size, definition.length);
+  for (const error of definition) assert.ok(!(error.retryable && (error.outcome as string) === 'unknown'));
 });
 
 /** Evaluates an integer literal or a product of them, such as `16_384` or `4 * 1024`. */
-function product(text: string): number {
+function parseProduct(text: string): number {
   assert.match(text, /^[\d_]+( \* [\d_]+)*$/);
   return text.split(' * ').reduce((value, factor) => value * Number(factor.replaceAll('_', '')), 1);
 }
@@ -65,7 +65,7 @@ test('the limits in Rust equal those in ts/base/limits.ts', () => {
   const lines = readText('native/core/src/command/limits.rs').matchAll(/^pub const (\w+): usize = ([^;]+);$/gm);
   const rust = [...lines].map(([, name = '', value = '']) => {
     const camel = name.toLowerCase().replaceAll(/_(\w)/g, (_, letter: string) => letter.toUpperCase());
-    return [camel, product(value)] as const;
+    return [camel, parseProduct(value)] as const;
   });
   assert.deepEqual(Object.fromEntries(rust), LIMITS);
 });

@@ -16,15 +16,15 @@ const PRELUDE = [
 ] as const;
 
 test('every TypeScript example in the documentation compiles', async () => {
-  const folder = join(ROOT, 'build/examples');
-  rmSync(folder, { recursive: true, force: true });
-  mkdirSync(folder, { recursive: true });
+  const outDir = join(ROOT, 'build/examples');
+  rmSync(outDir, { recursive: true, force: true });
+  mkdirSync(outDir, { recursive: true });
   const files: string[] = [];
   for (const path of ['README.md', ...listFiles('docs', ['.md'])]) {
     for (const [i, { text }] of codeBlocks(path).entries()) {
       const missing = PRELUDE.filter(([name]) => !new RegExp(`const ${name}\\b`).test(text)).map(([, line]) => line);
       const file = `${path.replaceAll(/\W/g, '-')}-${i}.mts`;
-      writeFileSync(join(folder, file), `${text}\n${missing.join('\n')}\nexport {};\n`);
+      writeFileSync(join(outDir, file), `${text}\n${missing.join('\n')}\nexport {};\n`);
       files.push(file);
     }
   }
@@ -38,36 +38,36 @@ test('every TypeScript example in the documentation compiles', async () => {
     lib: ['es2023', 'esnext.disposable'],
     types: ['node'],
   };
-  writeFileSync(join(folder, 'tsconfig.json'), JSON.stringify({ compilerOptions, files }));
+  writeFileSync(join(outDir, 'tsconfig.json'), JSON.stringify({ compilerOptions, files }));
   const tsc = join(ROOT, 'node_modules/typescript/bin/tsc');
-  const compiled = await promisify(execFile)(process.execPath, [tsc, '-p', folder]).catch((error) =>
+  const compiled = await promisify(execFile)(process.execPath, [tsc, '-p', outDir]).catch((error) =>
     assert.fail(`${error.message}${error.stdout}`),
   );
   assert.equal(compiled.stdout, '');
 });
 
 /** Returns the names of the public members of an interface or class, read from its .d.ts file. */
-function members(path: string, name: string): string[] {
+function publicMembers(path: string, name: string): string[] {
   const text = readText(`build/ts/${path}.d.ts`);
   const declared = new RegExp(`^export (?:declare )?(?:interface|class|type) ${name}\\b.*?^}`, 'ms').exec(text)?.[0];
   assert.ok(declared !== undefined, `${name} is not declared in ${path}`);
-  return [...declared.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((found) => found[1] ?? '');
+  return [...declared.matchAll(/^ {4}(?:static |get |readonly )*(\w+)\??[:(<]/gm)].map((match) => match[1] ?? '');
 }
 
 test('docs/api.md mentions every public method, option and event', () => {
   const text = readText('docs/api.md');
-  const public_ = {
+  const publicTypes = {
     'client/key-value': ['KeyValue', 'Entry', 'CallOptions', 'ReadOptions', 'ScanOptions', 'WriteOptions'],
     'client/client': ['Client', 'ClientOptions', 'ClientEvents'],
     'embed/options': ['NodeOptions'],
     'embed/store': ['Store', 'StoreOptions', 'StoreEvents'],
   };
   const missing: string[] = [];
-  for (const [path, names] of Object.entries(public_)) {
+  for (const [path, names] of Object.entries(publicTypes)) {
     for (const name of names) {
-      const all = members(path, name);
-      assert.ok(all.length > 0, `found no members of ${name}`);
-      missing.push(...all.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)));
+      const memberNames = publicMembers(path, name);
+      assert.ok(memberNames.length > 0, `found no members of ${name}`);
+      missing.push(...memberNames.filter((member) => member !== 'constructor' && !new RegExp(`\\b${member}\\b`).test(text)));
     }
   }
   assert.deepEqual(missing, []);

@@ -5,19 +5,19 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { ROOT, readText } from '../support/sources.js';
 
-interface Shown {
+interface TestReference {
   readonly file: string;
   /** A part of the test's name. Empty for a transcript, because a transcript file is a single test. */
   readonly name: string;
 }
 
 /** Returns the rows of all tables, each with its guarantee and the tests that it cites. */
-function rows(): { readonly promise: string; readonly shown: readonly Shown[] }[] {
+function guaranteeRows(): { readonly guarantee: string; readonly tests: readonly TestReference[] }[] {
   const lines = readText('docs/guarantees.md').split('\n');
   const cells = lines.filter((line) => /^\| (?!Promise|Fault)/.test(line)).map((line) => line.split('|').slice(1, -1));
   return cells.map((row) => ({
-    promise: row[0]?.trim() ?? '',
-    shown: (row.at(-1) ?? '').split(';').map((text) => {
+    guarantee: row[0]?.trim() ?? '',
+    tests: (row.at(-1) ?? '').split(';').map((text) => {
       const match = /^ ?`(?<file>[^`]+)`(?: \*(?<name>[^*]+)\*)? ?$/.exec(text);
       assert.ok(match?.groups, `expected a file and a test name, got: ${text}`);
       return { file: match.groups.file ?? '', name: match.groups.name ?? '' };
@@ -26,11 +26,11 @@ function rows(): { readonly promise: string; readonly shown: readonly Shown[] }[
 }
 
 test('every test that docs/guarantees.md cites exists', () => {
-  const table = rows();
+  const table = guaranteeRows();
   assert.ok(table.length > 30, `${table.length} rows`);
-  for (const { promise, shown } of table) {
-    assert.ok(promise.length > 10 && shown.length > 0);
-    for (const { file, name } of shown) {
+  for (const { guarantee, tests } of table) {
+    assert.ok(guarantee.length > 10 && tests.length > 0);
+    for (const { file, name } of tests) {
       assert.ok(existsSync(join(ROOT, file)), `${file} does not exist`);
       if (name === '') assert.match(file, /^test\/raft\/transcripts\//, `${file} is cited without a test name`);
       else if (file.endsWith('.rs')) assert.ok(readText(file).includes(`fn ${name}(`), `${file} has no test named ${name}`);

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { type Import, importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
 
 /** Maps each layer to the other layers that it may import. docs/design.md describes the layers. */
-const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
+const ALLOWED_IMPORTS: Readonly<Record<string, readonly string[]>> = {
   raft: [],
   base: [],
   tls: ['base'],
@@ -70,7 +70,7 @@ const MAY_IMPORT: Readonly<Record<string, readonly string[]>> = {
   'simulation.ts': ['simulation'],
 };
 
-const LOADER = 'ts/storage/native.ts';
+const ADDON_LOADER = 'ts/storage/native.ts';
 const files = listFiles('ts', ['.ts']);
 const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(readText(file))]));
 
@@ -78,7 +78,7 @@ const imports = new Map<string, Import[]>(files.map((file) => [file, importsOf(r
  * Returns the layer of a file: `raft` for `ts/raft/raft-log.ts`. A top-level file such as `ts/client.ts` is its own
  * layer.
  */
-function roomOf(file: string): string {
+function layerOf(file: string): string {
   return file.split('/')[1] ?? '';
 }
 
@@ -88,9 +88,9 @@ function loadsAddon(specifier: string): boolean {
 
 test('the scan of ts/ finds source files, with both value and type imports', () => {
   assert.ok(files.length > 20, `${files.length} files under ts/`);
-  const seen = [...imports.values()].flat();
-  assert.ok(seen.some((each) => each.specifier.startsWith('./') && !each.typeOnly));
-  assert.ok(seen.some((each) => each.typeOnly));
+  const allImports = [...imports.values()].flat();
+  assert.ok(allImports.some((imported) => imported.specifier.startsWith('./') && !imported.typeOnly));
+  assert.ok(allImports.some((imported) => imported.typeOnly));
 });
 
 test('importsOf recognizes every form of import', () => {
@@ -107,56 +107,56 @@ const later = await import('./f.js');
 const old = require('#native');`;
   const names = ['./a.js', './b.js', './c.js', './d.js', './e.js', './f.js', '#native'];
   assert.deepEqual(
-    importsOf(text).map((each) => each.specifier),
+    importsOf(text).map((imported) => imported.specifier),
     names,
   );
   assert.deepEqual(
     importsOf(text)
-      .filter((each) => each.typeOnly)
-      .map((each) => each.specifier),
+      .filter((imported) => imported.typeOnly)
+      .map((imported) => imported.specifier),
     ['./b.js', './c.js'],
   );
 });
 
 test('every directory of ts/ is a declared layer', () => {
   assert.deepEqual(
-    [...new Set(files.map(roomOf))].filter((room) => !(room in MAY_IMPORT)),
+    [...new Set(files.map(layerOf))].filter((layer) => !(layer in ALLOWED_IMPORTS)),
     [],
   );
 });
 
 test('no two layers are allowed to import each other', () => {
-  const ranks = Object.keys(MAY_IMPORT).filter((room) => !room.endsWith('.ts'));
-  for (const room of ranks) {
-    for (const lower of MAY_IMPORT[room] ?? []) {
-      assert.ok(!(MAY_IMPORT[lower] ?? []).includes(room), `${room} and ${lower} may import each other`);
+  const layers = Object.keys(ALLOWED_IMPORTS).filter((layer) => !layer.endsWith('.ts'));
+  for (const layer of layers) {
+    for (const lower of ALLOWED_IMPORTS[layer] ?? []) {
+      assert.ok(!(ALLOWED_IMPORTS[lower] ?? []).includes(layer), `${layer} and ${lower} may import each other`);
     }
   }
 });
 
 test('every file imports only from the layers that its layer may use', () => {
-  const wrong: string[] = [];
+  const violations: string[] = [];
   for (const [file, specifiers] of imports) {
-    const room = roomOf(file);
+    const layer = layerOf(file);
     for (const { specifier } of specifiers) {
       const target = resolveImport(file, specifier);
       if (target === undefined) continue;
       if (!target.startsWith('ts/')) {
-        wrong.push(`${file} imports from outside ts/: ${specifier}`);
+        violations.push(`${file} imports from outside ts/: ${specifier}`);
         continue;
       }
-      const other = roomOf(target);
-      if (other !== room && !(MAY_IMPORT[room] ?? []).includes(other)) wrong.push(`${file} imports ${target}`);
+      const targetLayer = layerOf(target);
+      if (targetLayer !== layer && !(ALLOWED_IMPORTS[layer] ?? []).includes(targetLayer)) violations.push(`${file} imports ${target}`);
     }
   }
-  assert.deepEqual(wrong, []);
+  assert.deepEqual(violations, []);
 });
 
 test('the Raft core imports nothing outside its own directory', () => {
   const outside = [...imports]
-    .filter(([file]) => roomOf(file) === 'raft')
+    .filter(([file]) => layerOf(file) === 'raft')
     .flatMap(([file, list]) =>
-      list.filter((each) => !each.specifier.startsWith('./')).map((each) => `${file}: ${each.specifier}`),
+      list.filter((imported) => !imported.specifier.startsWith('./')).map((imported) => `${file}: ${imported.specifier}`),
     );
   assert.deepEqual(outside, []);
 });
@@ -178,12 +178,12 @@ test('there are no import cycles at run time', () => {
   for (const file of files.filter((name) => !name.includes('/generated'))) visit(file);
 });
 
-test(`only ${LOADER} loads the addon`, () => {
-  const doors = [...imports]
-    .filter(([, list]) => list.some((each) => loadsAddon(each.specifier)))
+test(`only ${ADDON_LOADER} loads the addon`, () => {
+  const loaders = [...imports]
+    .filter(([, list]) => list.some((imported) => loadsAddon(imported.specifier)))
     .map(([file]) => file);
   assert.deepEqual(
-    doors.filter((file) => file !== LOADER),
+    loaders.filter((file) => file !== ADDON_LOADER),
     [],
   );
 });
@@ -199,9 +199,9 @@ test('the client and the adapters do not load the addon, even indirectly', () =>
       if (target !== undefined) visit(target);
     }
   };
-  for (const file of files.filter((name) => name === 'ts/client.ts' || ['client', 'adapters'].includes(roomOf(name))))
+  for (const file of files.filter((name) => name === 'ts/client.ts' || ['client', 'adapters'].includes(layerOf(name))))
     visit(file);
-  assert.ok(!reached.has(LOADER));
+  assert.ok(!reached.has(ADDON_LOADER));
 });
 
 test('importing eraft statically loads no package except flatbuffers, and does not load node:tls', () => {
@@ -220,9 +220,9 @@ test('importing eraft statically loads no package except flatbuffers, and does n
 });
 
 test('native/core does not refer to napi', () => {
-  const naming = listFiles('native/core', ['.rs', 'Cargo.toml']).filter((file) => {
+  const offenders = listFiles('native/core', ['.rs', 'Cargo.toml']).filter((file) => {
     const code = readText(file).replaceAll(/^\s*(\/\/|#).*$/gm, '');
     return /\bnapi(_derive)?\b/.test(code);
   });
-  assert.deepEqual(naming, []);
+  assert.deepEqual(offenders, []);
 });

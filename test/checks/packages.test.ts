@@ -27,36 +27,36 @@ const lock = JSON.parse(readText('package-lock.json')) as {
 };
 
 /** Returns whether `range` includes Node.js 20.19.0. Supports only the simple ranges that occur in `engines` fields. */
-function allowsOurOldestNode(range: string): boolean {
+function allowsOldestSupportedNode(range: string): boolean {
   if (range.trim() === '*') return true;
   return range.split('||').some((alternative) => {
     const text = alternative.trim().replaceAll(/\s+/g, '');
     const [, operator = '', major = '0', minor = '0'] = /^(>=|\^|~|>)?v?(\d+)(?:\.(\d+|x))?/.exec(text) ?? [];
-    const above = Number(major) < 20 || (Number(major) === 20 && (minor === 'x' || Number(minor) <= 19));
-    if (operator === '>=' || operator === '>') return above;
-    return Number(major) === 20 && above;
+    const isAtMostOldest = Number(major) < 20 || (Number(major) === 20 && (minor === 'x' || Number(minor) <= 19));
+    if (operator === '>=' || operator === '>') return isAtMostOldest;
+    return Number(major) === 20 && isAtMostOldest;
   });
 }
 
 test('the range check accepts exactly the ranges that include Node.js 20.19', () => {
   for (const range of ['*', '>=20', '^20.17.0 || ^22.13.0 || >= 23.5.0', '>= 10', '20.x || 22.x', '>=20.19']) {
-    assert.ok(allowsOurOldestNode(range), range);
+    assert.ok(allowsOldestSupportedNode(range), range);
   }
-  for (const range of ['>=22', '^22.20 || ^24.12', '^20.20.0', '21']) assert.ok(!allowsOurOldestNode(range), range);
+  for (const range of ['>=22', '^22.20 || ^24.12', '^20.20.0', '21']) assert.ok(!allowsOldestSupportedNode(range), range);
 });
 
 test('every dependency runs on the oldest Node.js version that eraft supports', () => {
   assert.equal(manifest.engines.node, '>=20.19');
   const tooNew = Object.entries(lock.packages)
-    .filter(([, { engines }]) => engines?.node !== undefined && !allowsOurOldestNode(engines.node))
+    .filter(([, { engines }]) => engines?.node !== undefined && !allowsOldestSupportedNode(engines.node))
     .map(([name, { engines }]) => `${name}: ${engines?.node}`);
   assert.deepEqual(tooNew, []);
 });
 
 test('every dependency is pinned to an exact version', () => {
-  const all = Object.entries({ ...manifest.dependencies, ...manifest.devDependencies });
+  const dependencies = Object.entries({ ...manifest.dependencies, ...manifest.devDependencies });
   assert.deepEqual(
-    all.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),
+    dependencies.filter(([, version]) => !/^(npm:[^@]+@)?\d+\.\d+\.\d+$/.test(version)),
     [],
   );
 });
@@ -65,8 +65,8 @@ test('the lock file lists the optional packages of every platform, as npm ci req
   const missing: string[] = [];
   for (const [path, { optionalDependencies }] of Object.entries(lock.packages)) {
     for (const name of Object.keys(optionalDependencies ?? {})) {
-      const known = `node_modules/${name}` in lock.packages || `${path}/node_modules/${name}` in lock.packages;
-      if (!known) missing.push(`${path}: ${name}`);
+      const isLocked = `node_modules/${name}` in lock.packages || `${path}/node_modules/${name}` in lock.packages;
+      if (!isLocked) missing.push(`${path}: ${name}`);
     }
   }
   assert.deepEqual(missing, []);

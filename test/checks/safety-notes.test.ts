@@ -3,17 +3,17 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { listFiles, readText } from '../support/sources.js';
 
-const NOTE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
+const TESTED_LINE = /(?:\/\/|\*) *Tested:(.*(?:\n *(?:\/\/|\*) {2,}.*)*)/g;
 
 test('every test file that a SAFETY comment cites exists', () => {
-  const checks = [...listFiles('test', ['.test.ts', '.txt']), ...listFiles('native/core/tests', ['.rs'])];
+  const testFiles = [...listFiles('test', ['.test.ts', '.txt']), ...listFiles('native/core/tests', ['.rs'])];
   const missing: string[] = [];
   for (const path of [...listFiles('ts', ['.ts']), ...listFiles('native/core/src', ['.rs'])]) {
-    for (const [, text = ''] of readText(path).matchAll(NOTE)) {
+    for (const [, text = ''] of readText(path).matchAll(TESTED_LINE)) {
       for (const [name] of text.matchAll(/[\w./*-]+\.(?:txt|test\.ts|rs)\b/g)) {
         const parts = name.split('*').map((part) => part.replaceAll('.', '\\.'));
         const pattern = new RegExp(`(^|/)${parts.join('[^/]*')}$`);
-        if (!checks.some((check) => pattern.test(check))) missing.push(`${path}: ${name}`);
+        if (!testFiles.some((testFile) => pattern.test(testFile))) missing.push(`${path}: ${name}`);
       }
     }
   }

@@ -13,11 +13,11 @@ test('the GitHub workflows pass actionlint', () => {
 
 test('every npm script that the workflows or CONTRIBUTING.md mention exists', () => {
   const { scripts } = JSON.parse(readText('package.json'));
-  const named = [...WORKFLOWS, 'CONTRIBUTING.md'].flatMap(
+  const mentioned = [...WORKFLOWS, 'CONTRIBUTING.md'].flatMap(
     (path) => readText(path).match(/(?<=npm run )[\w:-]+\w\b(?!:)/g) ?? [],
   );
   assert.deepEqual(
-    named.filter((name) => !(name in scripts)),
+    mentioned.filter((name) => !(name in scripts)),
     [],
   );
 });

@@ -25,12 +25,12 @@ import { assertMentions, maskNumbers } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const folder = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
-const file = join(folder, 'backup.snap');
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-backup-'));
+const backupFile = join(tempDir, 'backup.snap');
 let cluster: ProcessCluster;
 let revision = 0;
 
-const text = (bytes: Uint8Array | undefined): string | undefined =>
+const decodeText = (bytes: Uint8Array | undefined): string | undefined =>
   bytes === undefined ? undefined : new TextDecoder().decode(bytes);
 
 before(async () => {
@@ -44,7 +44,7 @@ before(async () => {
 
 after(async () => {
   await cluster.stop();
-  rmSync(folder, { recursive: true, force: true });
+  rmSync(tempDir, { recursive: true, force: true });
 });
 
 const endpoints = (): string[] => ['--endpoints', cluster.endpoints.join(',')];
@@ -54,7 +54,7 @@ async function clusterIdAt([endpoint]: readonly string[]): Promise<string> {
   return ((await response.json()) as { clusterId: string }).clusterId;
 }
 
-async function inspected(path: string): Promise<Record<string, unknown>> {
+async function inspect(path: string): Promise<Record<string, unknown>> {
   return JSON.parse((await eraft(['inspect', '--json', path])).stdout) as Record<string, unknown>;
 }
 
@@ -69,109 +69,109 @@ test('backup: an existing file in /dev/shm is not replaced', {
 });
 
 test('backup: the file contains all acknowledged writes, and is overwritten only with --force', async () => {
-  const ran = await eraft(['backup', file, ...endpoints()]);
-  assert.equal(ran.code, EXIT.ok, ran.stderr);
-  assertMentions(ran.stdout, revision, 501);
-  assertGolden('backup', maskNumbers(ran.stdout));
-  const again = await eraft(['backup', file, ...endpoints()]);
-  assert.equal(again.code, EXIT.usage);
-  assertGolden('backup to a file that exists', again.stderr);
-  assert.equal((await eraft(['backup', file, '--force', ...endpoints()])).code, EXIT.ok);
-  assert.deepEqual(readdirSync(folder), ['backup.snap']);
+  const result = await eraft(['backup', backupFile, ...endpoints()]);
+  assert.equal(result.code, EXIT.ok, result.stderr);
+  assertMentions(result.stdout, revision, 501);
+  assertGolden('backup', maskNumbers(result.stdout));
+  const secondBackup = await eraft(['backup', backupFile, ...endpoints()]);
+  assert.equal(secondBackup.code, EXIT.usage);
+  assertGolden('backup to a file that exists', secondBackup.stderr);
+  assert.equal((await eraft(['backup', backupFile, '--force', ...endpoints()])).code, EXIT.ok);
+  assert.deepEqual(readdirSync(tempDir), ['backup.snap']);
 });
 
 test('inspect: describes a backup as text and as JSON, and recognizes a data directory', async () => {
-  const people = await eraft(['inspect', file]);
-  assertMentions(people.stdout, 501, revision);
-  const json = JSON.parse((await eraft(['inspect', '--json', file])).stdout) as Record<string, unknown>;
+  const humanReadable = await eraft(['inspect', backupFile]);
+  assertMentions(humanReadable.stdout, 501, revision);
+  const json = JSON.parse((await eraft(['inspect', '--json', backupFile])).stdout) as Record<string, unknown>;
   assert.deepEqual([json.kind, json.keys, json.revision], ['snapshot', 501, revision]);
   const data = await eraft(['inspect', '--json', cluster.dataDir(1)]);
   assert.equal((JSON.parse(data.stdout) as { kind: string }).kind, 'data');
-  assert.equal((await eraft(['inspect', join(folder, 'nothing')])).code, EXIT.environment);
+  assert.equal((await eraft(['inspect', join(tempDir, 'nothing')])).code, EXIT.environment);
 });
 
 test('restore: a corrupt or truncated backup is rejected, and no data directory is created', async () => {
-  const bytes = readFileSync(file);
-  for (const place of [20, Math.floor(bytes.length / 2), bytes.length - 9]) {
-    const damaged = join(folder, 'damaged.snap');
+  const bytes = readFileSync(backupFile);
+  for (const offset of [20, Math.floor(bytes.length / 2), bytes.length - 9]) {
+    const damaged = join(tempDir, 'damaged.snap');
     const copy = Buffer.from(bytes);
-    copy[place] = (copy[place] ?? 0) ^ 0x10;
+    copy[offset] = (copy[offset] ?? 0) ^ 0x10;
     writeFileSync(damaged, copy);
-    const target = join(folder, 'never');
-    const ran = await eraft(['restore', damaged, '--dir', target]);
-    assert.equal(ran.code, EXIT.environment, `${place}: ${ran.stdout}${ran.stderr}`);
-    assert.match(ran.stderr, /ERAFT_DATA_(DAMAGED|VERSION)/);
+    const target = join(tempDir, 'never');
+    const result = await eraft(['restore', damaged, '--dir', target]);
+    assert.equal(result.code, EXIT.environment, `${offset}: ${result.stdout}${result.stderr}`);
+    assert.match(result.stderr, /ERAFT_DATA_(DAMAGED|VERSION)/);
     // The first line gives the location of the corruption, which varies. Compare only the advice after it.
-    if (ran.stderr.includes('ERAFT_DATA_DAMAGED'))
-      assertGolden('restore of a damaged backup', ran.stderr.trimEnd().split('\n').slice(-2).join('\n'));
+    if (result.stderr.includes('ERAFT_DATA_DAMAGED'))
+      assertGolden('restore of a damaged backup', result.stderr.trimEnd().split('\n').slice(-2).join('\n'));
     assert.ok(!existsSync(target));
     assert.equal((await eraft(['inspect', damaged])).code, EXIT.environment);
     rmSync(damaged);
   }
-  const cut = join(folder, 'cut.snap');
-  writeFileSync(cut, bytes.subarray(0, bytes.length - 64));
-  assert.equal((await eraft(['restore', cut, '--data-dir', join(folder, 'never')])).code, EXIT.environment);
-  rmSync(cut);
+  const truncated = join(tempDir, 'cut.snap');
+  writeFileSync(truncated, bytes.subarray(0, bytes.length - 64));
+  assert.equal((await eraft(['restore', truncated, '--data-dir', join(tempDir, 'never')])).code, EXIT.environment);
+  rmSync(truncated);
 });
 
 test('restore: reads the same environment variables as serve, and rejects a pipe as input', async () => {
-  const env = { ERAFT_DATA_DIR: join(folder, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
+  const env = { ERAFT_DATA_DIR: join(tempDir, 'by-variables'), ERAFT_ID: '2', ERAFT_PEERS: '1=a:1,2=b:1,3=c:1' };
   const piped = await eraft(['restore', '-'], { env });
   assert.equal(piped.code, EXIT.usage);
   assertGolden('restore from a pipe', piped.stderr);
-  const { stdout } = await eraft(['restore', file], { env });
+  const { stdout } = await eraft(['restore', backupFile], { env });
   assertMentions(stdout, env.ERAFT_DATA_DIR, 2);
   assertGolden('restore of one replica of several', maskNumbers(stdout));
-  assert.equal((await inspected(env.ERAFT_DATA_DIR)).replica, 2);
+  assert.equal((await inspect(env.ERAFT_DATA_DIR)).replica, 2);
 });
 
 test('restore: reads the configuration file of serve, requires a data directory, and rejects the join option', async () => {
-  const config = join(folder, 'eraft.json');
-  writeFileSync(config, JSON.stringify({ dataDir: join(folder, 'by-file'), id: 3, peers: '1=a:1,2=b:1,3=c:1' }));
-  assertMentions((await eraft(['restore', file, '--config', config])).stdout, join(folder, 'by-file'), 3);
-  const unnamed = await eraft(['restore', file]);
-  assert.equal(unnamed.code, EXIT.usage);
-  assertGolden('restore without a data directory', unnamed.stderr);
-  const joiner = await eraft(['restore', file, '--config', config], { env: { ERAFT_JOIN: 'a:1' } });
-  assert.equal(joiner.code, EXIT.usage);
-  assertGolden('restore of a node that joins', joiner.stderr);
+  const config = join(tempDir, 'eraft.json');
+  writeFileSync(config, JSON.stringify({ dataDir: join(tempDir, 'by-file'), id: 3, peers: '1=a:1,2=b:1,3=c:1' }));
+  assertMentions((await eraft(['restore', backupFile, '--config', config])).stdout, join(tempDir, 'by-file'), 3);
+  const withoutDataDir = await eraft(['restore', backupFile]);
+  assert.equal(withoutDataDir.code, EXIT.usage);
+  assertGolden('restore without a data directory', withoutDataDir.stderr);
+  const withJoin = await eraft(['restore', backupFile, '--config', config], { env: { ERAFT_JOIN: 'a:1' } });
+  assert.equal(withJoin.code, EXIT.usage);
+  assertGolden('restore of a node that joins', withJoin.stderr);
 });
 
 test('restore: a standalone store has all the data, and its revisions keep increasing', async () => {
-  const dir = join(folder, 'alone');
-  const ran = await eraft(['restore', file, '--dir', dir]);
-  assert.equal(ran.code, EXIT.ok, ran.stderr);
+  const dir = join(tempDir, 'alone');
+  const result = await eraft(['restore', backupFile, '--dir', dir]);
+  assert.equal(result.code, EXIT.ok, result.stderr);
   const store = await Store.open({ dir });
   try {
-    assert.equal(text(await store.get('key-499')), 'value-499');
-    assert.equal(text(await store.get('counter')), '41');
+    assert.equal(decodeText(await store.get('key-499')), 'value-499');
+    assert.equal(decodeText(await store.get('counter')), '41');
     assert.equal(await store.get('gone'), undefined);
     assert.ok((await store.put('new', 'x')).revision > revision);
   } finally {
     await store.close();
   }
-  const twice = await eraft(['restore', file, '--data-dir', dir]);
-  assert.equal(twice.code, EXIT.usage, 'a non-empty directory must be rejected');
+  const secondRestore = await eraft(['restore', backupFile, '--data-dir', dir]);
+  assert.equal(secondRestore.code, EXIT.usage, 'a non-empty directory must be rejected');
 });
 
 test('restore: three nodes form a cluster with all the data and a new cluster id', async () => {
   const restored = await ProcessCluster.prepare();
   try {
     for (const id of restored.ids) {
-      const flags = ['--data-dir', restored.dataDir(id), '--id', String(id), '--peers', restored.peers()];
-      const ran = await eraft(['restore', file, ...flags]);
-      assert.equal(ran.code, EXIT.ok, ran.stderr);
+      const flags = ['--data-dir', restored.dataDir(id), '--id', String(id), '--peers', restored.peersFlag()];
+      const result = await eraft(['restore', backupFile, ...flags]);
+      assert.equal(result.code, EXIT.ok, result.stderr);
     }
     await restored.startAll();
     const clusterIds = [cluster, restored].map(({ endpoints }) => clusterIdAt(endpoints));
     assert.notEqual(...((await Promise.all(clusterIds)) as [string, string]));
     const client = await restored.client();
-    assert.equal(text(await client.get('key-0')), 'value-0');
+    assert.equal(decodeText(await client.get('key-0')), 'value-0');
     assert.ok((await client.put('new', 'x')).revision > revision);
     for (const id of restored.ids) {
-      const one = await Client.connect([restored.endpoints[id - 1] ?? '']);
-      assert.equal(text(await one.get('key-250', { consistency: 'stale', minRevision: revision })), 'value-250');
-      await one.close();
+      const singleEndpoint = await Client.connect([restored.endpoints[id - 1] ?? '']);
+      assert.equal(decodeText(await singleEndpoint.get('key-250', { consistency: 'stale', minRevision: revision })), 'value-250');
+      await singleEndpoint.close();
     }
   } finally {
     await restored.stop();
@@ -181,33 +181,33 @@ test('restore: three nodes form a cluster with all the data and a new cluster id
 test('restore: empty nodes do not form a cluster with a restored node until they are restored too', async () => {
   const restored = await ProcessCluster.prepare();
   const restore = async (id: number): Promise<void> => {
-    const flags = ['--data-dir', restored.dataDir(id), '--id', String(id), '--peers', restored.peers()];
-    assert.equal((await eraft(['restore', file, ...flags])).code, EXIT.ok);
+    const flags = ['--data-dir', restored.dataDir(id), '--id', String(id), '--peers', restored.peersFlag()];
+    assert.equal((await eraft(['restore', backupFile, ...flags])).code, EXIT.ok);
   };
   try {
     await restore(1);
     await restored.startAll();
-    for (const id of [2, 3]) await restored.logged(id, 'ERAFT_WRONG_CLUSTER');
+    for (const id of [2, 3]) await restored.waitForLog(id, 'ERAFT_WRONG_CLUSTER');
     for (const id of [2, 3]) {
       await restored.kill(id);
-      const { blank, backup } = await inspected(restored.dataDir(id));
+      const { blank, backup } = await inspect(restored.dataDir(id));
       assert.deepEqual({ blank, backup }, { blank: true, backup: undefined });
       rmSync(restored.dataDir(id), { recursive: true });
       await restore(id);
       await restored.start(id);
     }
     const client = await restored.client();
-    assert.equal(text(await client.get('key-0')), 'value-0');
-    assert.equal((await inspected(restored.dataDir(2))).backup, (await inspected(file)).id);
+    assert.equal(decodeText(await client.get('key-0')), 'value-0');
+    assert.equal((await inspect(restored.dataDir(2))).backup, (await inspect(backupFile)).id);
   } finally {
     await restored.stop();
   }
 });
 
 test('snapshot: every node creates one snapshot file', async () => {
-  const ran = await eraft(['snapshot', '--json', ...endpoints()]);
-  assert.equal(ran.code, EXIT.ok, ran.stderr);
-  assert.deepEqual(statesIn(ran.stdout), { 1: 'made', 2: 'made', 3: 'made' });
+  const result = await eraft(['snapshot', '--json', ...endpoints()]);
+  assert.equal(result.code, EXIT.ok, result.stderr);
+  assert.deepEqual(statesIn(result.stdout), { 1: 'made', 2: 'made', 3: 'made' });
   for (const id of cluster.ids) {
     const files = readdirSync(join(cluster.dataDir(id), 'snapshots'));
     assert.equal(files.filter((name) => name.endsWith('.snap')).length, 1, files.join());
@@ -221,65 +221,65 @@ function statesIn(json: string): Record<number, string> {
 
 test('backup and snapshot succeed through a single follower while another node is down', async () => {
   const leader = await cluster.leader();
-  const [asked = 0, away = 0] = cluster.ids.filter((id) => id !== leader);
-  const one = ['--endpoints', cluster.endpoints[asked - 1] ?? ''];
-  await cluster.kill(away);
+  const [follower = 0, stopped = 0] = cluster.ids.filter((id) => id !== leader);
+  const singleEndpoint = ['--endpoints', cluster.endpoints[follower - 1] ?? ''];
+  await cluster.kill(stopped);
   try {
-    const path = join(folder, 'away.snap');
-    const ran = await eraft(['backup', path, ...one]);
-    assert.equal(ran.code, EXIT.ok, ran.stderr);
-    assertMentions(ran.stdout, 501);
-    const overHttp = await fetch(`http://${one[1]}/v1/snapshot`);
+    const path = join(tempDir, 'away.snap');
+    const result = await eraft(['backup', path, ...singleEndpoint]);
+    assert.equal(result.code, EXIT.ok, result.stderr);
+    assertMentions(result.stdout, 501);
+    const overHttp = await fetch(`http://${singleEndpoint[1]}/v1/snapshot`);
     assert.deepEqual([overHttp.status, (await overHttp.arrayBuffer()).byteLength], [200, statSync(path).size]);
     rmSync(path);
-    const made = await eraft(['snapshot', '--json', ...one]);
-    assert.equal(made.code, EXIT.ok, made.stderr);
-    assert.deepEqual(statesIn(made.stdout), { [leader]: 'made', [asked]: 'made', [away]: 'unreachable' });
+    const snapshotResult = await eraft(['snapshot', '--json', ...singleEndpoint]);
+    assert.equal(snapshotResult.code, EXIT.ok, snapshotResult.stderr);
+    assert.deepEqual(statesIn(snapshotResult.stdout), { [leader]: 'made', [follower]: 'made', [stopped]: 'unreachable' });
   } finally {
-    await cluster.start(away);
+    await cluster.start(stopped);
   }
 });
 
 test('backup: follows symlinks, and writes to standard output and to devices', async () => {
-  const link = join(folder, 'latest.snap');
+  const link = join(tempDir, 'latest.snap');
   symlinkSync('backup.snap', link);
-  const before = statSync(file).ino;
+  const before = statSync(backupFile).ino;
   assert.equal((await eraft(['backup', link, ...endpoints()])).code, EXIT.usage, 'an existing target must be rejected');
   assert.equal((await eraft(['backup', '--force', link, ...endpoints()])).code, EXIT.ok);
   assert.ok(lstatSync(link).isSymbolicLink());
-  assert.notEqual(statSync(file).ino, before);
-  assert.equal((await inspected(link)).keys, 501);
-  assert.equal((await eraft(['restore', link, '--dir', join(folder, 'by-link')])).code, EXIT.ok);
-  const later = join(folder, 'later.snap');
-  symlinkSync('not-yet.snap', later);
-  assert.equal((await eraft(['backup', later, ...endpoints()])).code, EXIT.ok);
-  assert.ok(lstatSync(later).isSymbolicLink() && existsSync(join(folder, 'not-yet.snap')));
+  assert.notEqual(statSync(backupFile).ino, before);
+  assert.equal((await inspect(link)).keys, 501);
+  assert.equal((await eraft(['restore', link, '--dir', join(tempDir, 'by-link')])).code, EXIT.ok);
+  const danglingLink = join(tempDir, 'later.snap');
+  symlinkSync('not-yet.snap', danglingLink);
+  assert.equal((await eraft(['backup', danglingLink, ...endpoints()])).code, EXIT.ok);
+  assert.ok(lstatSync(danglingLink).isSymbolicLink() && existsSync(join(tempDir, 'not-yet.snap')));
   for (const output of ['-', '/dev/stdout']) {
-    const ran = await eraft(['backup', output, ...endpoints()]);
-    assert.equal(ran.code, EXIT.ok, ran.stderr);
-    writeFileSync(join(folder, 'piped.snap'), ran.bytes);
-    assert.equal((await inspected(join(folder, 'piped.snap'))).keys, 501);
+    const result = await eraft(['backup', output, ...endpoints()]);
+    assert.equal(result.code, EXIT.ok, result.stderr);
+    writeFileSync(join(tempDir, 'piped.snap'), result.stdoutBytes);
+    assert.equal((await inspect(join(tempDir, 'piped.snap'))).keys, 501);
   }
   assert.equal((await eraft(['backup', '/dev/null', ...endpoints()])).code, EXIT.ok);
   assert.ok(statSync('/dev/null').isCharacterDevice());
 });
 
 test('backup: fails and leaves no file when no node is reachable', async () => {
-  const ran = await eraft(['backup', join(folder, 'none.snap'), '--endpoints', '127.0.0.1:1', '--timeout', '500']);
-  assert.equal(ran.code, EXIT.failure);
-  assert.ok(!existsSync(join(folder, 'none.snap')) && !existsSync(join(folder, 'none.snap.part')));
+  const result = await eraft(['backup', join(tempDir, 'none.snap'), '--endpoints', '127.0.0.1:1', '--timeout', '500']);
+  assert.equal(result.code, EXIT.failure);
+  assert.ok(!existsSync(join(tempDir, 'none.snap')) && !existsSync(join(tempDir, 'none.snap.part')));
 });
 
 test("a copy of a stopped store's data directory opens with the same data", async () => {
-  const dir = join(folder, 'original');
+  const dir = join(tempDir, 'original');
   const store = await Store.open({ dir });
   const written = await store.put('a', 'x');
   await store.close();
-  const copied = join(folder, 'copied');
+  const copied = join(tempDir, 'copied');
   mkdirSync(copied, { mode: 0o700 });
   cpSync(dir, copied, { recursive: true });
   const copy = await Store.open({ dir: copied });
-  assert.equal(text(await copy.get('a')), 'x');
+  assert.equal(decodeText(await copy.get('a')), 'x');
   assert.ok((await copy.put('b', 'x')).revision > written.revision);
   await copy.close();
 });

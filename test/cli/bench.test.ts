@@ -45,8 +45,8 @@ test('generated keys are within bounds, deterministic for a seed, and of the req
     assert.deepEqual(draw(), drawn);
     assert.ok(new Set(drawn).size > 25, `${distribution} must produce many distinct keys`);
   }
-  const one = keyIndexGenerator('zipf', 1, seededRandom(1));
-  assert.ok(Array.from({ length: 100 }, one).every((index) => index === 0));
+  const singleKey = keyIndexGenerator('zipf', 1, seededRandom(1));
+  assert.ok(Array.from({ length: 100 }, singleKey).every((index) => index === 0));
   assert.equal(keyAt(42, 16), '0000000000000042');
 });
 
@@ -63,40 +63,40 @@ test('the zipf distribution draws the first keys most often', () => {
 });
 
 /** Returns a fake store whose puts stay pending until the test resolves them. */
-function heldStore(): {
+function manualStore(): {
   readonly store: KeyValue;
-  readonly waiting: (() => void)[];
-  readonly begun: () => Promise<void>;
+  readonly pending: (() => void)[];
+  readonly started: () => Promise<void>;
 } {
-  const waiting: (() => void)[] = [];
+  const pending: (() => void)[] = [];
   let wake: () => void = () => undefined;
   const put = (): Promise<{ revision: number }> =>
     new Promise((resolve) => {
-      waiting.push(() => resolve({ revision: 1 }));
+      pending.push(() => resolve({ revision: 1 }));
       wake();
     });
-  const begun = (): Promise<void> =>
-    waiting.length > 0 ? Promise.resolve() : new Promise((resolve) => (wake = resolve));
-  return { store: { put } as unknown as KeyValue, waiting, begun };
+  const started = (): Promise<void> =>
+    pending.length > 0 ? Promise.resolve() : new Promise((resolve) => (wake = resolve));
+  return { store: { put } as unknown as KeyValue, pending, started };
 }
 
 test('open loop: the latency of an operation that a stall delays is measured from its scheduled time', async () => {
-  const { store, waiting, begun } = heldStore();
+  const { store, pending, started } = manualStore();
   const recorder = new Recorder();
   const load = new LoadGenerator({ ...PLAN, rate: 1_000 }, [store], recorder);
   const running = load.run();
-  await begun();
-  const stalled = process.hrtime.bigint();
+  await started();
+  const stallStart = process.hrtime.bigint();
   // The only operation allowed in flight gets no response, so the scheduled operations queue up.
   while (load.backlogMax < 50) await new Promise((resolve) => setImmediate(resolve));
-  const stallUs = Number(process.hrtime.bigint() - stalled) / 1_000;
+  const stallUs = Number(process.hrtime.bigint() - stallStart) / 1_000;
   for (let i = 0; i < 20; i++) {
-    await begun();
-    waiting.shift()?.();
+    await started();
+    pending.shift()?.();
     await new Promise((resolve) => setImmediate(resolve));
   }
   load.stop();
-  while (waiting.length > 0) waiting.shift()?.();
+  while (pending.length > 0) pending.shift()?.();
   await running;
   const latency = recorder.summary(1).kinds.put?.latency;
   assert.ok(latency, 'no latency was recorded');
@@ -108,21 +108,21 @@ test('open loop: the latency of an operation that a stall delays is measured fro
 });
 
 test('closed loop: the number of operations in flight does not exceed the limit', async () => {
-  const { store, waiting, begun } = heldStore();
+  const { store, pending, started } = manualStore();
   const load = new LoadGenerator({ ...PLAN, inFlight: 3 }, [store], new Recorder());
   const running = load.run();
-  await begun();
-  assert.equal(waiting.length, 3);
+  await started();
+  assert.equal(pending.length, 3);
   load.stop();
-  while (waiting.length > 0) waiting.shift()?.();
+  while (pending.length > 0) pending.shift()?.();
   await running;
 });
 
 test('an interval reports its CPU time and its start and end times', () => {
-  const end = startInterval();
-  const until = process.hrtime.bigint() + 50_000_000n;
-  while (process.hrtime.bigint() < until);
-  const { seconds, startedAt, endedAt, cpuMicros } = end();
+  const endInterval = startInterval();
+  const deadline = process.hrtime.bigint() + 50_000_000n;
+  while (process.hrtime.bigint() < deadline);
+  const { seconds, startedAt, endedAt, cpuMicros } = endInterval();
   assert.ok(seconds >= 0.05 && cpuMicros > 1_000, `${seconds} s, ${cpuMicros} µs`);
   assert.ok(Date.parse(endedAt) - Date.parse(startedAt) >= 49, `${startedAt} to ${endedAt}`);
 });
@@ -165,8 +165,8 @@ test('histogram percentiles are within 0.1% of the exact values', () => {
   assert.ok(Math.abs(histogram.mean / (values.reduce((a, b) => a + b) / values.length) - 1) < 1e-9);
   for (const percent of [0.01, 1, 50, 90, 99, 99.9, 100]) {
     const exact = values[Math.ceil((values.length * percent) / 100) - 1] ?? Number.NaN;
-    const told = histogram.percentile(percent);
-    assert.ok(told >= exact && told <= exact * 1.001, `p${percent}: ${told} for ${exact}`);
+    const reported = histogram.percentile(percent);
+    assert.ok(reported >= exact && reported <= exact * 1.001, `p${percent}: ${reported} for ${exact}`);
   }
 });
 
@@ -186,27 +186,27 @@ test('the histogram reports boundary values exactly, and clamps values out of ra
 test('open loop: the generator never runs ahead of its schedule, and does not spin between operations', async () => {
   const turns = (): number => performance.nodeTiming.uvMetricsInfo.loopCount;
   for (const rate of [200, 5_000]) {
-    let begun = 0;
+    let started = 0;
     let done = (): void => {};
-    const enough = new Promise<void>((resolve) => {
+    const reachedTarget = new Promise<void>((resolve) => {
       done = resolve;
     });
     const put = async () => {
-      if (++begun === rate / 4) done();
-      return { revision: begun };
+      if (++started === rate / 4) done();
+      return { revision: started };
     };
     const recorder = new Recorder();
     const load = new LoadGenerator({ ...PLAN, rate, inFlight: 100 }, [{ put } as unknown as KeyValue], recorder);
-    const [started, turnsBefore] = [performance.now(), turns()];
+    const [startTime, turnsBefore] = [performance.now(), turns()];
     const running = load.run();
-    await enough;
-    const due = ((performance.now() - started) / 1_000 + 0.001) * rate + 1;
-    const begunThen = begun;
+    await reachedTarget;
+    const scheduled = ((performance.now() - startTime) / 1_000 + 0.001) * rate + 1;
+    const startedAtStop = started;
     load.stop();
     await running;
-    assert.ok(begunThen <= due, `${begunThen} of ${due}`);
-    assert.equal(recorder.operations, begun);
-    const taken = turns() - turnsBefore;
-    assert.ok(taken < 10 * begun, `${taken} turns of the event loop for ${begun} operations`);
+    assert.ok(startedAtStop <= scheduled, `${startedAtStop} of ${scheduled}`);
+    assert.equal(recorder.operations, started);
+    const turnsUsed = turns() - turnsBefore;
+    assert.ok(turnsUsed < 10 * started, `${turnsUsed} turns of the event loop for ${started} operations`);
   }
 });

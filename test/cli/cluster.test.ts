@@ -7,17 +7,17 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import type { ClusterStatus } from '../../ts/client.js';
-import { cleanEnvironment, eraft, MAIN, type Ran } from '../support/cli.js';
+import { cleanEnvironment, eraft, CLI_PATH, type CliResult } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const folder = mkdtempSync(join(tmpdir(), 'eraft-cli-'));
-const dataDir = join(folder, 'data');
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-cli-'));
+const dataDir = join(tempDir, 'data');
 
 /** Resolves when the process has exited. It is not a child of this process, so there is no exit event to wait for. */
-async function gone(pid: number): Promise<void> {
+async function waitForExit(pid: number): Promise<void> {
   for (;;) {
     try {
       process.kill(pid, 0);
@@ -28,11 +28,11 @@ async function gone(pid: number): Promise<void> {
   }
 }
 
-after(() => rmSync(folder, { recursive: true, force: true }));
+after(() => rmSync(tempDir, { recursive: true, force: true }));
 
 describe('a local cluster', () => {
   let supervisor: Supervisor;
-  const run = (...args: string[]): Promise<Ran> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const run = (...args: string[]): Promise<CliResult> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
 
   before(async () => {
     supervisor = new Supervisor(dataDir);
@@ -55,8 +55,8 @@ describe('a local cluster', () => {
     const put = await run('put', 'greeting', 'hello');
     assert.equal(put.code, 0, put.stderr);
     assertGolden('put', maskNumbers(put.stdout));
-    const got = await run('get', 'greeting');
-    assert.deepEqual([got.code, got.stdout], [0, 'hello']);
+    const getResult = await run('get', 'greeting');
+    assert.deepEqual([getResult.code, getResult.stdout], [0, 'hello']);
     assert.equal((await run('get', 'greeting', '--hex')).stdout, '68656c6c6f\n');
     assert.equal((await run('get', 'greeting', '--base64')).stdout, 'aGVsbG8=\n');
     const json = JSON.parse((await run('get', 'greeting', '--json')).stdout) as Record<string, unknown>;
@@ -65,22 +65,22 @@ describe('a local cluster', () => {
   });
 
   test('get of a missing key exits with 4 and prints nothing on standard output', async () => {
-    const got = await run('get', 'nothing');
-    assert.deepEqual([got.code, got.stdout], [4, '']);
-    assertMentions(got.stderr, 'nothing');
-    assertGolden('get of a missing key', got.stderr);
+    const getResult = await run('get', 'nothing');
+    assert.deepEqual([getResult.code, getResult.stdout], [4, '']);
+    assertMentions(getResult.stderr, 'nothing');
+    assertGolden('get of a missing key', getResult.stderr);
   });
 
   test('put reads a binary value unchanged from standard input or a file', async () => {
     const bytes = Buffer.from([0, 255, 10, 0, 128]);
     const env = { ERAFT_ENDPOINTS: supervisor.endpoints };
     assert.equal((await eraft(['put', 'binary', '-'], { env, input: bytes })).code, 0);
-    assert.deepEqual((await run('get', 'binary')).bytes, bytes);
+    assert.deepEqual((await run('get', 'binary')).stdoutBytes, bytes);
     assert.match((await run('get', 'binary', '--json')).stdout, /"value":\{"base64":"AP8KAIA="\}/);
-    const file = join(folder, 'value');
+    const file = join(tempDir, 'value');
     writeFileSync(file, bytes);
     assert.equal((await run('put', 'ff00', '--hex-key', '--file', file)).code, 0);
-    assert.deepEqual((await run('get', 'ff00', '--hex-key')).bytes, bytes);
+    assert.deepEqual((await run('get', 'ff00', '--hex-key')).stdoutBytes, bytes);
     assert.equal((await run('put', 'empty', '')).code, 0);
     assert.deepEqual([(await run('get', 'empty')).code, (await run('get', 'empty')).stdout], [0, '']);
   });
@@ -91,10 +91,10 @@ describe('a local cluster', () => {
     assert.equal((await run('increment', 'count')).stdout, '1\n');
     assert.equal((await run('increment', 'count', '41')).stdout, '42\n');
     assert.equal((await run('increment', 'count', '--', '-2')).stdout, '40\n');
-    const wrong = await run('increment', 'list');
-    assert.equal(wrong.code, 1);
-    assertMentions(wrong.stderr, 'ERAFT_NOT_A_NUMBER');
-    assertGolden('outcome of a refused increment', lastLine(wrong.stderr));
+    const notANumber = await run('increment', 'list');
+    assert.equal(notANumber.code, 1);
+    assertMentions(notANumber.stderr, 'ERAFT_NOT_A_NUMBER');
+    assertGolden('outcome of a refused increment', lastLine(notANumber.stderr));
     assert.equal((await run('delete', 'list')).code, 0);
     assert.equal((await run('get', 'list')).code, 4);
   });
@@ -186,10 +186,10 @@ describe('a local cluster', () => {
 
   test('a killed node is reported and restarted', async () => {
     const victim = supervisor.pid(2);
-    const from = supervisor.output.length;
+    const outputOffset = supervisor.output.length;
     process.kill(victim, 'SIGKILL');
-    await supervisor.said(/SIGKILL[\s\S]*node 2 \| .*event=serving.* pid=\d+\n/, from);
-    const notice = /^.*SIGKILL.*$/m.exec(supervisor.output.slice(from))?.[0] ?? '';
+    await supervisor.waitForOutput(/SIGKILL[\s\S]*node 2 \| .*event=serving.* pid=\d+\n/, outputOffset);
+    const notice = /^.*SIGKILL.*$/m.exec(supervisor.output.slice(outputOffset))?.[0] ?? '';
     assertMentions(notice, 2);
     assertGolden('restart of a killed node', maskNumbers(notice));
     assert.notEqual(supervisor.pid(2), victim);
@@ -207,7 +207,7 @@ describe('a local cluster', () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     const { endpoints } = supervisor;
     assert.equal(await supervisor.end('SIGINT', 'SIGINT'), 0, supervisor.output);
-    await Promise.all(pids.map(gone));
+    await Promise.all(pids.map(waitForExit));
     supervisor = new Supervisor(dataDir);
     await supervisor.ready();
     assert.equal(supervisor.endpoints, endpoints);
@@ -217,13 +217,13 @@ describe('a local cluster', () => {
   test('when the supervisor is killed, its nodes exit', async () => {
     const pids = [1, 2, 3].map((id) => supervisor.pid(id));
     await supervisor.end('SIGKILL');
-    await Promise.all(pids.map(gone));
+    await Promise.all(pids.map(waitForExit));
   });
 });
 
 test('serve without peers accepts writes, and exits with 0 on SIGTERM', async () => {
-  const args = ['serve', '--data-dir', join(folder, 'alone'), '--listen', '127.0.0.1:0', '--log-format', 'json'];
-  const child = spawn(process.execPath, [MAIN, ...args], {
+  const args = ['serve', '--data-dir', join(tempDir, 'alone'), '--listen', '127.0.0.1:0', '--log-format', 'json'];
+  const child = spawn(process.execPath, [CLI_PATH, ...args], {
     env: cleanEnvironment(),
     stdio: ['ignore', 'ignore', 'pipe'],
   });

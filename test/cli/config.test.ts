@@ -17,11 +17,11 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const folder = mkdtempSync(join(tmpdir(), 'eraft-config-'));
-after(() => rmSync(folder, { recursive: true, force: true }));
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-config-'));
+after(() => rmSync(tempDir, { recursive: true, force: true }));
 
 function file(name: string, text: string): string {
-  const path = join(folder, name);
+  const path = join(tempDir, name);
   writeFileSync(path, text);
   return path;
 }
@@ -30,19 +30,19 @@ function load(flags: Record<string, unknown> = {}, environment: Record<string, s
   return loadSettings({ flags, environment, file: path });
 }
 
-function refused(work: () => unknown): UsageError {
-  let found: unknown;
-  assert.throws(work, (error) => {
-    found = error;
+function usageErrorOf(action: () => unknown): UsageError {
+  let thrown: unknown;
+  assert.throws(action, (error) => {
+    thrown = error;
     return true;
   });
-  assert.ok(found instanceof UsageError, String(found));
-  assert.equal(exitCodeOf(found), EXIT.usage);
-  return found;
+  assert.ok(thrown instanceof UsageError, String(thrown));
+  assert.equal(exitCodeOf(thrown), EXIT.usage);
+  return thrown;
 }
 
 /** For `assert.throws`: expects ERAFT_CONFIG with a message that mentions `values`. */
-function misconfigured(...values: (string | number)[]): (error: unknown) => true {
+function configErrorMentioning(...values: (string | number)[]): (error: unknown) => true {
   return (error) => {
     assert.ok(EraftError.is(error), String(error));
     assert.equal(error.code, 'ERAFT_CONFIG');
@@ -54,11 +54,11 @@ function misconfigured(...values: (string | number)[]): (error: unknown) => true
 test('flags override the environment, which overrides the file, which overrides the defaults', () => {
   const toml = file('a.toml', 'id = 3\ndataDir = "file"\ncacheBytes = "32MiB"\nlogLevel = "warn"\n');
   const settings = load({ dataDir: 'flag' }, { ERAFT_DATA_DIR: 'variable', ERAFT_LOG_LEVEL: 'debug' }, toml);
-  const shown = (name: string) => [settings.get(name)?.value, settings.get(name)?.source];
-  assert.deepEqual(shown('dataDir'), ['flag', 'flag --data-dir']);
-  assert.deepEqual(shown('logLevel'), ['debug', 'environment ERAFT_LOG_LEVEL']);
-  assert.deepEqual(shown('cacheBytes'), [32 * 1024 * 1024, `file ${toml}`]);
-  assert.deepEqual(shown('listen'), ['127.0.0.1:2460', 'default']);
+  const valueAndSource = (name: string) => [settings.get(name)?.value, settings.get(name)?.source];
+  assert.deepEqual(valueAndSource('dataDir'), ['flag', 'flag --data-dir']);
+  assert.deepEqual(valueAndSource('logLevel'), ['debug', 'environment ERAFT_LOG_LEVEL']);
+  assert.deepEqual(valueAndSource('cacheBytes'), [32 * 1024 * 1024, `file ${toml}`]);
+  assert.deepEqual(valueAndSource('listen'), ['127.0.0.1:2460', 'default']);
 });
 
 test('equivalent JSON and TOML files produce the same settings', () => {
@@ -76,23 +76,23 @@ test('equivalent JSON and TOML files produce the same settings', () => {
 });
 
 test('an unknown key in the file is rejected, and the closest option is suggested', () => {
-  const error = refused(() => load({}, {}, file('b.toml', 'dataDri = "x"\n')));
+  const error = usageErrorOf(() => load({}, {}, file('b.toml', 'dataDri = "x"\n')));
   assertMentions(error.message, 'dataDri');
   assertMentions(error.advice, 'dataDir');
 });
 
 test('a missing or malformed file is rejected', () => {
-  assertGolden('missing file', refused(() => load({}, {}, join(folder, 'none.toml'))).message);
-  const toml = refused(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
+  assertGolden('missing file', usageErrorOf(() => load({}, {}, join(tempDir, 'none.toml'))).message);
+  const toml = usageErrorOf(() => load({}, {}, file('c.toml', 'id = 1\na = = 1'))).message;
   assertMentions(toml, 'TOML', 2);
   assert.equal(load({}, {}, file('marked.json', '\ufeff{"id": 7}')).get('id')?.value, 7);
-  assert.throws(() => buildServeConfig(load({ cacheBytes: '1000000GiB' })), misconfigured('cacheBytes', totalmem()));
-  assertGolden('malformed JSON', refused(() => load({}, {}, file('c.json', '{'))).message);
-  assertGolden('JSON that is not an object', refused(() => load({}, {}, file('d.json', '[1]'))).message);
+  assert.throws(() => buildServeConfig(load({ cacheBytes: '1000000GiB' })), configErrorMentioning('cacheBytes', totalmem()));
+  assertGolden('malformed JSON', usageErrorOf(() => load({}, {}, file('c.json', '{'))).message);
+  assertGolden('JSON that is not an object', usageErrorOf(() => load({}, {}, file('d.json', '[1]'))).message);
 });
 
 test('an invalid value is rejected with the name of its flag or variable', () => {
-  const bad: [string, string][] = [
+  const invalid: [string, string][] = [
     ['id', '0'],
     ['id', 'one'],
     ['listen', 'localhost'],
@@ -107,18 +107,18 @@ test('an invalid value is rejected with the name of its flag or variable', () =>
     ['electionTimeoutMs', '1.5'],
     ['dataDir', ''],
   ];
-  for (const [name, value] of bad) {
-    assertMentions(refused(() => load({ [name]: value })).message, name, flagName(name));
-    assert.match(refused(() => load({}, { [environmentVariableName(name)]: value })).message, new RegExp(environmentVariableName(name)));
+  for (const [name, value] of invalid) {
+    assertMentions(usageErrorOf(() => load({ [name]: value })).message, name, flagName(name));
+    assert.match(usageErrorOf(() => load({}, { [environmentVariableName(name)]: value })).message, new RegExp(environmentVariableName(name)));
   }
 });
 
 test('contradictory values are rejected', () => {
   const peers = '1=127.0.0.1:1,2=127.0.0.1:2';
-  assertGolden('id missing from peers', refused(() => buildServeConfig(load({ id: '3', peers }))).message);
-  assertGolden('join without peerListen', refused(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
+  assertGolden('id missing from peers', usageErrorOf(() => buildServeConfig(load({ id: '3', peers }))).message);
+  assertGolden('join without peerListen', usageErrorOf(() => buildServeConfig(load({ join: '127.0.0.1:1' }))).message);
   const joining = { join: '127.0.0.1:1', peerListen: '127.0.0.1:2' };
-  assertGolden('join with peers', refused(() => buildServeConfig(load({ ...joining, peers }))).message);
+  assertGolden('join with peers', usageErrorOf(() => buildServeConfig(load({ ...joining, peers }))).message);
   assert.throws(() => buildServeConfig(load({ electionTimeoutMs: '100' })), { code: 'ERAFT_CONFIG' });
   assert.throws(() => buildServeConfig(load({ idleSeconds: '9' })), { code: 'ERAFT_CONFIG' });
 });
@@ -126,12 +126,12 @@ test('contradictory values are rejected', () => {
 test('an unprotected non-loopback address is rejected without --insecure', () => {
   assert.throws(
     () => buildServeConfig(load({ listen: '10.0.0.1:2460' })),
-    misconfigured('10.0.0.1:2460', '--auth', '--insecure'),
+    configErrorMentioning('10.0.0.1:2460', '--auth', '--insecure'),
   );
   const peers = '1=10.0.0.1:2470,2=10.0.0.2:2470';
-  assert.throws(() => buildServeConfig(load({ peers })), misconfigured('10.0.0.1:2470', '--tls-cert', '--insecure'));
+  assert.throws(() => buildServeConfig(load({ peers })), configErrorMentioning('10.0.0.1:2470', '--tls-cert', '--insecure'));
   assert.equal(buildServeConfig(load({ peers, listen: '10.0.0.1:2460', insecure: true })).listen.host, '10.0.0.1');
-  assert.match(refused(() => buildServeConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
+  assert.match(usageErrorOf(() => buildServeConfig(load({ listen: '0.0.0.0:2460', insecure: 'true' }))).advice, /--advertise/);
   for (const host of ['localhost', '127.0.0.1', '127.8.8.8', '[::1]']) buildServeConfig(load({ listen: `${host}:1` }));
 });
 
@@ -169,11 +169,11 @@ test('every default is unchanged after it is formatted and parsed again', () => 
 test('docs/configuration.md lists every option with its default and description', () => {
   const lines = readFileSync(new URL('../../../docs/configuration.md', import.meta.url), 'utf8').split('\n');
   const documented = lines.filter((line) => /^\| `[a-z]\w*` \|/.test(line));
-  const known = OPTIONS.map(
+  const expected = OPTIONS.map(
     ({ name, type, default: value, description }) =>
       `| \`${name}\` | ${value === undefined ? 'none' : `\`${type.format(value)}\``} | ${description} |`,
   );
-  assert.deepEqual(documented, known);
+  assert.deepEqual(documented, expected);
 });
 
 test('the printed configuration shows every option with its value and source', () => {

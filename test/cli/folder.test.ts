@@ -10,21 +10,21 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine, lastLine } from '../support/messages.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const folder = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
-after(() => rmSync(folder, { recursive: true, force: true }));
+const tempDir = mkdtempSync(join(tmpdir(), 'eraft-folder-'));
+after(() => rmSync(tempDir, { recursive: true, force: true }));
 
-for (const [what, path] of [
+for (const [description, path] of [
   ['a path that cannot be created', '/proc/eraft'],
-  ['a file', join(folder, 'file')],
+  ['a file', join(tempDir, 'file')],
 ] as const) {
-  test(`serve exits with ERAFT_IO when the data directory is ${what}`, async () => {
-    if (path.startsWith(folder)) writeFileSync(path, '');
-    const ran = await eraft(['serve', '--data-dir', path, '--listen', '127.0.0.1:0', '--log-level', 'silent']);
-    assert.equal(ran.code, EXIT.environment);
-    assertMentions(firstLine(ran.stderr), path);
-    assertMentions(lastLine(ran.stderr), 'ERAFT_IO', EXIT.environment);
+  test(`serve exits with ERAFT_IO when the data directory is ${description}`, async () => {
+    if (path.startsWith(tempDir)) writeFileSync(path, '');
+    const result = await eraft(['serve', '--data-dir', path, '--listen', '127.0.0.1:0', '--log-level', 'silent']);
+    assert.equal(result.code, EXIT.environment);
+    assertMentions(firstLine(result.stderr), path);
+    assertMentions(lastLine(result.stderr), 'ERAFT_IO', EXIT.environment);
     // The cause quotes the operating system, so only the layout is checked: what failed, cause, advice, code and outcome.
-    assert.match(ran.stderr, /^eraft: .+\n( {2}\w+: +.+\n){3}$/);
-    assertGolden('outcome', lastLine(ran.stderr));
+    assert.match(result.stderr, /^eraft: .+\n( {2}\w+: +.+\n){3}$/);
+    assertGolden('outcome', lastLine(result.stderr));
   });
 }

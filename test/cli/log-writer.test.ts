@@ -11,11 +11,11 @@ const LOGGING = new URL('../../ts/cli/logging.js', import.meta.url).href;
 
 test('dropped lines are counted, and a notice marks the gap in the output', () => {
   const written: string[] = [];
-  const waiting: ((error?: Error) => void)[] = [];
+  const callbacks: ((error?: Error) => void)[] = [];
   const writer = new LogWriter(
     (text, done) => {
       written.push(text);
-      waiting.push(done);
+      callbacks.push(done);
     },
     (lines) => `${lines} lost\n`,
   );
@@ -23,18 +23,18 @@ test('dropped lines are counted, and a notice marks the gap in the output', () =
   writer.write('first\n');
   for (let i = 0; i < 1030; i++) writer.write(line);
   assert.equal(writer.dropped, 6);
-  waiting.shift()?.(); // The first write completes, as if the reader had resumed.
+  callbacks.shift()?.(); // The first write completes, as if the reader had resumed.
   assert.equal(written[1], `${line.repeat(1024)}6 lost\n`);
-  waiting.shift()?.(new Error('ENOSPC'));
+  callbacks.shift()?.(new Error('ENOSPC'));
   assert.equal(writer.dropped, 6 + 1024);
   writer.write('last\n');
   assert.equal(written[2], 'last\n1030 lost\n');
-  waiting.shift()?.();
+  callbacks.shift()?.();
   assert.equal(written.length, 3);
 });
 
 /** A script that logs more than a pipe can buffer, and prints the number of dropped lines on standard output. */
-const TALKER = `
+const FLOOD_SCRIPT = `
   const { openLogger } = await import(${JSON.stringify(LOGGING)});
   const logger = openLogger('info', 'json', {}, Infinity);
   for (let i = 0; i < 200; i++) {
@@ -44,25 +44,25 @@ const TALKER = `
   process.stdout.write(String(logger.dropped), () => process.exit());
 `;
 
-async function talk(stderr: 'pipe' | number): Promise<number> {
-  const args = ['--input-type=module', '-e', TALKER];
+async function countDroppedLines(stderr: 'pipe' | number): Promise<number> {
+  const args = ['--input-type=module', '-e', FLOOD_SCRIPT];
   const child = spawn(process.execPath, args, {
     stdio: ['ignore', 'pipe', stderr],
     cwd: fileURLToPath(new URL('.', import.meta.url)),
   });
-  let said = '';
+  let output = '';
   child.stdout?.on('data', (text) => {
-    said += text;
+    output += text;
   });
   const [code] = (await once(child, 'exit')) as [number];
   assert.equal(code, 0);
-  return Number(said);
+  return Number(output);
 }
 
-test('when standard error is a pipe that is not read, lines are dropped and the process exits normally', async () => assert.ok((await talk('pipe')) > 1_000));
+test('when standard error is a pipe that is not read, lines are dropped and the process exits normally', async () => assert.ok((await countDroppedLines('pipe')) > 1_000));
 
 test('when standard error is on a full disk, lines are dropped and the process exits normally', { skip: process.platform !== 'linux' && 'needs Linux' }, async () => {
   const full = openSync('/dev/full', 'w');
-  assert.ok((await talk(full)) > 10_000);
+  assert.ok((await countDroppedLines(full)) > 10_000);
   closeSync(full);
 });

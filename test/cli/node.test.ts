@@ -5,22 +5,22 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, type NodeInfo } from '../../ts/client.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
-import { Server } from '../support/server-process.js';
+import { ServerProcess } from '../support/server-process.js';
 
-const votersOf = (nodes: readonly NodeInfo[]): number[] => nodes.filter((n) => n.role === 'voter').map((n) => n.id);
+const votersOf = (nodes: readonly NodeInfo[]): number[] => nodes.filter((node) => node.role === 'voter').map((node) => node.id);
 
 test('a single node grows to three and a lost node is replaced, without losing a write', { timeout: 180_000 }, () =>
-  withFolder(async (folder) => {
+  withTempDir(async (dir) => {
     const ports = await Promise.all(Array.from({ length: 8 }, () => freePort()));
     const port = (i: number): number => ports[i] ?? 0;
     const endpoints = [0, 1, 2, 3].map((i) => `127.0.0.1:${port(i)}`);
-    const [first = ''] = endpoints;
-    const start = (i: number): Promise<Server> =>
-      Server.start(join(folder, `${i}`), port(i), port(4 + i), ...(i === 0 ? [] : ['--join', first]));
-    const one = await start(0);
-    const client = await Client.connect(first, { timeoutMs: 30_000 }); // The client discovers the other nodes later.
+    const [firstEndpoint = ''] = endpoints;
+    const start = (i: number): Promise<ServerProcess> =>
+      ServerProcess.start(join(dir, `${i}`), port(i), port(4 + i), ...(i === 0 ? [] : ['--join', firstEndpoint]));
+    const node1 = await start(0);
+    const client = await Client.connect(firstEndpoint, { timeoutMs: 30_000 }); // The client discovers the other nodes later.
     let written = 0;
     let isWriting = true;
     const writer = (async () => {
@@ -30,29 +30,29 @@ test('a single node grows to three and a lost node is replaced, without losing a
       }
     })();
 
-    const two = await start(1);
-    const three = await start(2);
-    await one.says(/"voters":\[1,2,3\]/);
+    const node2 = await start(1);
+    const node3 = await start(2);
+    await node1.waitForLog(/"voters":\[1,2,3\]/);
 
-    await three.stop('SIGKILL');
-    rmSync(join(folder, '2'), { recursive: true });
-    const four = await start(3);
-    const replaced = await eraft(['node', 'replace', '3', '4', '--endpoints', first, '--json']);
+    await node3.stop('SIGKILL');
+    rmSync(join(dir, '2'), { recursive: true });
+    const node4 = await start(3);
+    const replaced = await eraft(['node', 'replace', '3', '4', '--endpoints', firstEndpoint, '--json']);
     assert.equal(replaced.code, 0, replaced.stderr);
     assert.deepEqual(votersOf(JSON.parse(replaced.stdout) as NodeInfo[]), [1, 2, 4]);
 
     // A node that has joined can restart without --join, or with the current members in --peers.
-    await two.stop();
-    await Server.start(join(folder, '1'), port(1), port(5));
-    await four.stop();
+    await node2.stop();
+    await ServerProcess.start(join(dir, '1'), port(1), port(5));
+    await node4.stop();
     const peers = [0, 1, 3].map((i) => `${i + 1}=127.0.0.1:${port(4 + i)}`).join(',');
-    await Server.start(join(folder, '3'), port(3), port(7), '--id', '4', '--peers', peers);
+    await ServerProcess.start(join(dir, '3'), port(3), port(7), '--id', '4', '--peers', peers);
 
     // The node that bootstrapped the cluster can be removed too.
-    const answer = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1`, { method: 'POST' });
-    assert.equal(answer.status, 200);
-    assert.deepEqual(votersOf((await answer.json()) as NodeInfo[]), [2, 4]);
-    await one.stop();
+    const response = await fetch(`http://${endpoints[1]}/v1/cluster/nodes?op=remove&id=1`, { method: 'POST' });
+    assert.equal(response.status, 200);
+    assert.deepEqual(votersOf((await response.json()) as NodeInfo[]), [2, 4]);
+    await node1.stop();
 
     isWriting = false;
     await writer;

@@ -9,7 +9,7 @@ test('startup waits for an unresolvable host name until the node is asked to sto
   assert.equal(await waitUntilHostResolves('127.0.0.1', SILENT_LOGGER, never), true);
   assert.equal(await waitUntilHostResolves('localhost', SILENT_LOGGER, never), true);
   const warnings: string[] = [];
-  let stop: (how: string) => void = () => undefined;
+  let stop: (signal: string) => void = () => undefined;
   const stopped = new Promise<string>((resolve) => {
     stop = resolve;
   });

@@ -5,20 +5,20 @@ import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { loadOsScheduler } from '../../ts/storage/index.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { assertMentions } from '../support/messages.js';
 
 const NATIVE = new URL('../../ts/storage/native.js', import.meta.url).href;
 
 test('a process that is restricted to one CPU reports no spare CPUs', () => {
-  const [, first = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
+  const [, firstCpu = '0'] = /Cpus_allowed_list:\s*(\d+)/.exec(readFileSync('/proc/self/status', 'utf8')) ?? [];
   const script = `console.log((await import('${NATIVE}')).loadScheduler().hasProcessorsToSpare())`;
-  const said = execFileSync('taskset', ['-c', first, process.execPath, '--input-type=module', '-e', script]);
-  assert.equal(said.toString(), 'false\n');
+  const output = execFileSync('taskset', ['-c', firstCpu, process.execPath, '--input-type=module', '-e', script]);
+  assert.equal(output.toString(), 'false\n');
 });
 
 test('serve enables busy polling if there are spare CPUs, unless --poll-micros is 0', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const serve = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json', '--until-input-ends'];
     const pollMicrosOf = async (...flags: string[]): Promise<number> =>
       Number(/"pollMicros":(\d+)/.exec((await eraft([...serve, ...flags])).stderr)?.[1]);

@@ -8,16 +8,16 @@ import { test } from 'node:test';
 import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { cleanEnvironment, eraft, MAIN } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { cleanEnvironment, eraft, CLI_PATH } from '../support/cli.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, lastLine, maskNumbers, rejectionMessage } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { Server } from '../support/server-process.js';
+import { ServerProcess } from '../support/server-process.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-interface Found {
+interface RecoverySummary {
   readonly id: number;
   readonly cluster: string;
   readonly lastTerm: number;
@@ -28,14 +28,14 @@ interface Found {
   readonly kept: string | null;
 }
 
-async function surveyed(dir: string): Promise<Found> {
-  const ran = await eraft(['recover', '--data-dir', dir, '--dry-run', '--json']);
-  assert.equal(ran.code, EXIT.ok, ran.stderr);
-  return JSON.parse(ran.stdout) as Found;
+async function dryRun(dir: string): Promise<RecoverySummary> {
+  const result = await eraft(['recover', '--data-dir', dir, '--dry-run', '--json']);
+  assert.equal(result.code, EXIT.ok, result.stderr);
+  return JSON.parse(result.stdout) as RecoverySummary;
 }
 
 test('after two of three nodes are lost under load, the third recovers as a new cluster that other nodes can join', { timeout: 180_000 }, () =>
-  withFolder(async (folder) => {
+  withTempDir(async (tempDir) => {
     const ids = [1, 2, 3];
     const ports = new Map(
       await Promise.all(ids.map(async (id) => [id, [await freePort(), await freePort()]] as const)),
@@ -43,12 +43,12 @@ test('after two of three nodes are lost under load, the third recovers as a new 
     const portsOf = (id: number): [number, number] => (ports.get(id) ?? []) as unknown as [number, number];
     const endpoints = ids.map((id) => `127.0.0.1:${portsOf(id)[0]}`);
     const peers = ids.map((id) => `${id}=127.0.0.1:${portsOf(id)[1]}`).join(',');
-    const dir = (id: number): string => join(folder, `${id}`);
-    const member = (id: number, data = dir(id)): Promise<Server> =>
-      Server.start(data, ...portsOf(id), '--id', `${id}`, '--peers', peers);
-    const newcomer = (id: number): Promise<Server> =>
-      Server.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
-    const [one, two, three] = (await Promise.all(ids.map((id) => member(id)))) as [Server, Server, Server];
+    const dir = (id: number): string => join(tempDir, `${id}`);
+    const startMember = (id: number, data = dir(id)): Promise<ServerProcess> =>
+      ServerProcess.start(data, ...portsOf(id), '--id', `${id}`, '--peers', peers);
+    const startJoining = (id: number): Promise<ServerProcess> =>
+      ServerProcess.start(dir(id), ...portsOf(id), '--join', endpoints[0] ?? '');
+    const [node1, node2, node3] = (await Promise.all(ids.map((id) => startMember(id)))) as [ServerProcess, ServerProcess, ServerProcess];
 
     const client = (await Client.connect(endpoints, { timeoutMs: 3_000 })).as('utf8', 'utf8');
     let revision = 0;
@@ -61,45 +61,45 @@ test('after two of three nodes are lost under load, the third recovers as a new 
     const writer = (async () => {
       for (; ; next++) await client.put(`key-${next}`, `${next}`);
     })();
-    await Promise.all([two.stop('SIGKILL'), three.stop('SIGKILL')]);
+    await Promise.all([node2.stop('SIGKILL'), node3.stop('SIGKILL')]);
     await assert.rejects(writer, { code: /ERAFT_(TIMEOUT|UNAVAILABLE|OUTCOME_UNKNOWN)/ });
-    cpSync(dir(2), join(folder, 'old-disk'), { recursive: true });
+    cpSync(dir(2), join(tempDir, 'old-disk'), { recursive: true });
     for (const id of [2, 3]) rmSync(dir(id), { recursive: true });
 
     const running = await eraft(['recover', '--data-dir', dir(1), '--yes']);
     assert.equal(running.code, EXIT.environment, running.stderr);
     assert.match(running.stderr, /ERAFT_DATA_LOCKED/);
-    await one.stop();
+    await node1.stop();
 
-    const before = await surveyed(dir(1));
+    const before = await dryRun(dir(1));
     assert.ok(before.lastTerm > 0 && before.lastIndex > 200 && before.cluster !== '' && before.kept === null);
     assert.deepEqual([before.id, before.others.map(({ id }) => id)], [1, [2, 3]]);
     const unconfirmed = await eraft(['recover', '--data-dir', dir(1)]);
     assert.equal(unconfirmed.code, EXIT.usage, unconfirmed.stdout);
     assertGolden('consequences', unconfirmed.stdout.split('\n\n').at(-1) ?? '');
     assert.match(unconfirmed.stderr, /--yes/);
-    assert.deepEqual(await surveyed(dir(1)), before, 'an unconfirmed recovery must change nothing');
+    assert.deepEqual(await dryRun(dir(1)), before, 'an unconfirmed recovery must change nothing');
     const recovered = await eraft(['recover', '--data-dir', dir(1), '--yes']);
     assert.equal(recovered.code, EXIT.ok, recovered.stderr);
     assert.match(recovered.stdout, /before-recovery/);
 
-    const first = await member(1); // Started with the same flags as before the recovery.
-    const another = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
-    assert.notEqual(another.clusterId, before.cluster);
-    const later = another.as('utf8', 'utf8');
-    let held = 0;
-    while ((await later.get(`key-${held}`)) === `${held}`) held += 1;
-    assert.ok(held >= 200, `${held}`);
-    assert.equal(await later.get(`key-${held + 1}`), undefined);
-    assert.ok((await later.put('new', 'x')).revision > 2 ** 32);
+    const first = await startMember(1); // Started with the same flags as before the recovery.
+    const newClient = await Client.connect(endpoints[0] ?? '', { timeoutMs: 10_000 });
+    assert.notEqual(newClient.clusterId, before.cluster);
+    const newKv = newClient.as('utf8', 'utf8');
+    let recoveredKeys = 0;
+    while ((await newKv.get(`key-${recoveredKeys}`)) === `${recoveredKeys}`) recoveredKeys += 1;
+    assert.ok(recoveredKeys >= 200, `${recoveredKeys}`);
+    assert.equal(await newKv.get(`key-${recoveredKeys + 1}`), undefined);
+    assert.ok((await newKv.put('new', 'x')).revision > 2 ** 32);
 
-    const old = await member(2, join(folder, 'old-disk'));
-    await old.says(/ERAFT_WRONG_CLUSTER/);
-    await old.stop('SIGKILL');
-    await newcomer(2);
-    const last = await newcomer(3);
+    const oldMember = await startMember(2, join(tempDir, 'old-disk'));
+    await oldMember.waitForLog(/ERAFT_WRONG_CLUSTER/);
+    await oldMember.stop('SIGKILL');
+    await startJoining(2);
+    const last = await startJoining(3);
     for (;;) {
-      const nodes = await another.cluster.nodes();
+      const nodes = await newClient.cluster.nodes();
       assert.ok(
         nodes.every(({ id }) => id === 1 || id > 3),
         'node ids must not be reused',
@@ -109,8 +109,8 @@ test('after two of three nodes are lost under load, the third recovers as a new 
     await assert.rejects(client.put('late', 'x'), { code: 'ERAFT_WRONG_CLUSTER' });
 
     // Recovery is rejected where it would do harm: on a removed node, and while a quorum is alive.
-    await another.cluster.remove(5);
-    await last.says(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
+    await newClient.cluster.remove(5);
+    await last.waitForLog(/ERAFT_REPLICA_UNKNOWN|"event":"removed"/);
     await Promise.all([last.stop(), first.stop()]);
     for (const [id, label] of [
       [3, 'removed replica'],
@@ -118,53 +118,53 @@ test('after two of three nodes are lost under load, the third recovers as a new 
     ] as const) {
       const refused = await eraft(['recover', '--data-dir', dir(id), '--yes']);
       assert.equal(refused.code, EXIT.usage);
-      const [problem = ''] = (await surveyed(dir(id))).problems;
+      const [problem = ''] = (await dryRun(dir(id))).problems;
       assertGolden(label, maskNumbers(problem));
       assertMentions(refused.stderr, problem);
     }
     await client.close();
-    await later.close();
+    await newKv.close();
   }),
 );
 
 /** Creates a standalone store with 100 keys in `dir`. */
-async function filled(dir: string): Promise<void> {
+async function createFilledStore(dir: string): Promise<void> {
   const store = await Store.open({ dir });
   for (let i = 0; i < 100; i++) await store.put(`key-${i}`, 'x'.repeat(10_000));
   await store.close();
 }
 
-async function keysIn(dir: string): Promise<number> {
+async function countKeys(dir: string): Promise<number> {
   const store = await Store.open({ dir, mustExist: true });
-  let found = 0;
-  for await (const _ of store.scan()) found += 1;
+  let count = 0;
+  for await (const _ of store.scan()) count += 1;
   await store.close();
-  return found;
+  return count;
 }
 
 test('a recovery that is killed at any step can be repeated, and both the old and the new data are complete', { timeout: 180_000 }, () =>
-  withFolder(async (folder) => {
-    const origin = join(folder, 'origin');
-    await filled(origin);
-    for (const appearance of [
+  withTempDir(async (tempDir) => {
+    const origin = join(tempDir, 'origin');
+    await createFilledStore(origin);
+    for (const killAtPath of [
       'recovering',
       'recovering/restoring',
       'recovering/store',
       'recovering/identity',
       'recovered',
     ]) {
-      const dir = join(folder, appearance.replace('/', '-'));
+      const dir = join(tempDir, killAtPath.replace('/', '-'));
       mkdirSync(dir, { mode: 0o700 });
       cpSync(origin, dir, { recursive: true });
-      const child = spawn(process.execPath, [MAIN, 'recover', '--data-dir', dir, '--yes'], { env: cleanEnvironment() });
+      const child = spawn(process.execPath, [CLI_PATH, 'recover', '--data-dir', dir, '--yes'], { env: cleanEnvironment() });
       const ended = once(child, 'exit');
-      while (child.exitCode === null && !existsSync(join(dir, appearance))) await new Promise(setImmediate);
+      while (child.exitCode === null && !existsSync(join(dir, killAtPath))) await new Promise(setImmediate);
       child.kill('SIGKILL');
       await ended;
-      const again = await eraft(['recover', '--data-dir', dir, '--yes']);
-      assert.equal(again.code, EXIT.ok, `${appearance}: ${again.stderr}`);
-      assert.equal(await keysIn(dir), 100, appearance);
-      assert.equal(await keysIn(join(dir, 'before-recovery')), 100, 'the old data must be kept');
+      const retry = await eraft(['recover', '--data-dir', dir, '--yes']);
+      assert.equal(retry.code, EXIT.ok, `${killAtPath}: ${retry.stderr}`);
+      assert.equal(await countKeys(dir), 100, killAtPath);
+      assert.equal(await countKeys(join(dir, 'before-recovery')), 100, 'the old data must be kept');
       assert.deepEqual(
         readdirSync(dir).filter((name) => name.startsWith('recover')),
         [],
@@ -174,32 +174,32 @@ test('a recovery that is killed at any step can be repeated, and both the old an
 );
 
 test("recovery is rejected for a directory without data, and while an earlier recovery's old data is still there", () =>
-  withFolder(async (folder) => {
-    const empty = join(folder, 'empty');
+  withTempDir(async (tempDir) => {
+    const empty = join(tempDir, 'empty');
     mkdirSync(empty);
-    for (const dir of [empty, join(folder, 'absent')]) {
-      const ran = await eraft(['recover', '--data-dir', dir, '--yes']);
-      assert.equal(ran.code, EXIT.environment);
-      assertMentions(ran.stderr, 'ERAFT_DATA_MISSING', dir);
-      assertGolden('no data', ran.stderr.replaceAll(dir, '<dir>'));
+    for (const dir of [empty, join(tempDir, 'absent')]) {
+      const result = await eraft(['recover', '--data-dir', dir, '--yes']);
+      assert.equal(result.code, EXIT.environment);
+      assertMentions(result.stderr, 'ERAFT_DATA_MISSING', dir);
+      assertGolden('no data', result.stderr.replaceAll(dir, '<dir>'));
     }
-    assert.deepEqual([readdirSync(empty), readdirSync(folder)], [[], ['empty']]);
-    const dir = join(folder, 'data');
-    await filled(dir);
+    assert.deepEqual([readdirSync(empty), readdirSync(tempDir)], [[], ['empty']]);
+    const dir = join(tempDir, 'data');
+    await createFilledStore(dir);
     const recovered = await Store.recover({ dir, confirm: ({ peers }) => peers.length === 0 });
     assert.equal(recovered, join(dir, 'before-recovery'));
-    assert.equal(await keysIn(dir), 100);
-    const again = await rejectionMessage(Store.recover({ dir, confirm: () => true }), 'ERAFT_CONFIG');
-    assertMentions(again, 'before-recovery');
-    assertGolden('second recovery', again);
+    assert.equal(await countKeys(dir), 100);
+    const retry = await rejectionMessage(Store.recover({ dir, confirm: () => true }), 'ERAFT_CONFIG');
+    assertMentions(retry, 'before-recovery');
+    assertGolden('second recovery', retry);
     rmSync(join(dir, 'before-recovery'), { recursive: true });
     assert.equal(await Store.recover({ dir, confirm: () => false }), null);
     assert.ok(await Store.recover({ dir, confirm: () => true }));
   }));
 
 test('a corrupt log is recovered only with --force', () =>
-  withFolder(async (dir) => {
-    await filled(dir);
+  withTempDir(async (dir) => {
+    await createFilledStore(dir);
     const [segment = ''] = readdirSync(join(dir, 'log')).filter((name) => name.endsWith('.log'));
     const file = openSync(join(dir, 'log', segment), 'r+');
     writeSync(file, 'damaged', 300_000);
@@ -213,5 +213,5 @@ test('a corrupt log is recovered only with --force', () =>
     // corruption.
     const problem = lastLine(forced.stdout.split('\n\n')[0] ?? '');
     assertGolden('forced recovery of a damaged log', problem.replace(/: .*/, ': <damage>'));
-    assert.equal(await keysIn(dir), 100, 'the store must still have all keys');
+    assert.equal(await countKeys(dir), 100, 'the store must still have all keys');
   }));

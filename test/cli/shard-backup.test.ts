@@ -9,10 +9,10 @@ import type { Survivor } from '../../ts/embed/survivor.js';
 import { Store } from '../../ts/index.js';
 import type { InspectedBackup } from '../../ts/storage/files.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, cellsOf, maskNumbers } from '../support/messages.js';
-import { Server } from '../support/server-process.js';
+import { ServerProcess } from '../support/server-process.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -39,27 +39,27 @@ async function withShards(dir: string, nodes: number, body: (endpoints: string) 
 }
 
 /** Starts only node 1 of a stopped cluster, with the ports that the supervisor chose, and connects a client to it. */
-async function alone(dir: string): Promise<[Server, Client]> {
+async function startFirstNode(dir: string): Promise<[ServerProcess, Client]> {
   const ports = JSON.parse(readFileSync(join(dir, 'ports.json'), 'utf8')) as Record<'client' | 'peer', number[]>;
   const [client = 0] = ports.client;
   const [peer = 0] = ports.peer;
   const peers = ports.peer.map((port, i) => `${i + 1}=127.0.0.1:${port}`).join(',');
-  const server = await Server.start(join(dir, 'replica-1'), client, peer, '--id', '1', '--peers', peers);
+  const server = await ServerProcess.start(join(dir, 'replica-1'), client, peer, '--id', '1', '--peers', peers);
   return [server, await Client.connect(`127.0.0.1:${client}`)];
 }
 
 test('a cluster with four shards keeps all keys through backup and restore, and through recovery from one node', { timeout: 180_000 }, () =>
-  withFolder(async (folder) => {
-    const [dir, file, cut] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(folder, name)) as [
+  withTempDir(async (directory) => {
+    const [dir, file, truncated] = ['cluster', 'all.snap', 'cut.snap'].map((name) => join(directory, name)) as [
       string,
       string,
       string,
     ];
     await withShards(dir, 3, async (endpoints) => {
-      const ran = await eraft(['backup', file, '--endpoints', endpoints]);
-      assert.equal(ran.code, EXIT.ok, ran.stderr);
-      assertMentions(ran.stdout, 4, KEYS.length);
-      assertGolden('backup', maskNumbers(ran.stdout));
+      const result = await eraft(['backup', file, '--endpoints', endpoints]);
+      assert.equal(result.code, EXIT.ok, result.stderr);
+      assertMentions(result.stdout, 4, KEYS.length);
+      assertGolden('backup', maskNumbers(result.stdout));
     });
     const { snapshots } = JSON.parse((await eraft(['inspect', file, '--json'])).stdout) as InspectedBackup;
     assert.deepEqual(
@@ -68,16 +68,16 @@ test('a cluster with four shards keeps all keys through backup and restore, and 
     );
 
     const [first, second] = snapshots.map(({ bytes }) => bytes);
-    writeFileSync(cut, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
-    const refused = await eraft(['restore', cut, '--data-dir', join(folder, 'never')]);
+    writeFileSync(truncated, readFileSync(file).subarray(0, (first ?? 0) + (second ?? 0)));
+    const refused = await eraft(['restore', truncated, '--data-dir', join(directory, 'never')]);
     assert.equal(refused.code, EXIT.environment, refused.stdout);
     assertMentions(refused.stderr, '"i"');
     assertGolden('restore of an incomplete backup', refused.stderr);
-    assertGolden('inspect of an incomplete backup', cellsOf((await eraft(['inspect', cut])).stdout, /"i"/).join(' | '));
+    assertGolden('inspect of an incomplete backup', cellsOf((await eraft(['inspect', truncated])).stdout, /"i"/).join(' | '));
 
-    const restored = await eraft(['restore', file, '--data-dir', join(folder, 'restored')]);
+    const restored = await eraft(['restore', file, '--data-dir', join(directory, 'restored')]);
     assert.equal(restored.code, EXIT.ok, restored.stderr);
-    const store = await Store.open({ dir: join(folder, 'restored') });
+    const store = await Store.open({ dir: join(directory, 'restored') });
     assert.equal(await keysOf(store), KEYS.join(''));
     assert.ok((await store.put('new', 'x')).revision > 2 ** 32);
     await store.close();
@@ -85,7 +85,7 @@ test('a cluster with four shards keeps all keys through backup and restore, and 
     const recovered = await eraft(['recover', '--data-dir', join(dir, 'replica-1'), '--yes']);
     assert.equal(recovered.code, EXIT.ok, recovered.stderr);
     assertGolden('shard in the summary of recover', maskNumbers(cellsOf(recovered.stdout, /(?<=\s)i\b/).join(' | ')));
-    const [server, client] = await alone(dir);
+    const [server, client] = await startFirstNode(dir);
     assert.equal(await keysOf(client), KEYS.join(''));
     const { shards } = await client.cluster.split('k'); // The recovered store has one shard, and can be split again.
     assert.equal(shards.length, 2);
@@ -96,45 +96,45 @@ test('a cluster with four shards keeps all keys through backup and restore, and 
 );
 
 test('recovery names the shards that the node has no replica of, and drops them only with --force', { timeout: 180_000 }, () =>
-  withFolder(async (dir) => {
-    let lacks = '';
+  withTempDir(async (dir) => {
+    let missingStart = '';
     await withShards(dir, 4, async (endpoints) => {
       const client = await Client.connect(endpoints.split(','));
       for (;;) {
         const { shards } = await client.cluster.shards();
-        const lacking = shards.filter(({ nodes }) => !nodes.includes(1));
+        const missingShards = shards.filter(({ nodes }) => !nodes.includes(1));
         const { nodes } = await client.status();
         // Node 1 learns of the removal of its replica slightly later.
-        const held = nodes.find(({ id }) => id === 1)?.shardsHeld;
+        const replicaCount = nodes.find(({ id }) => id === 1)?.shardsHeld;
         const areSettled = shards.every(({ nodes, learners }) => nodes.length === 3 && learners.length === 0);
-        const isSettled = areSettled && held === 4 - lacking.length;
-        if (isSettled && lacking.length === 1) lacks = Buffer.from(lacking[0]?.start ?? '').toString();
-        if (isSettled && lacking.length === 1) break;
+        const isSettled = areSettled && replicaCount === 4 - missingShards.length;
+        if (isSettled && missingShards.length === 1) missingStart = Buffer.from(missingShards[0]?.start ?? '').toString();
+        if (isSettled && missingShards.length === 1) break;
         await new Promise((resolve) => setTimeout(resolve, 100));
       }
       await client.close();
     });
-    const folder = join(dir, 'replica-1');
-    const refused = await eraft(['recover', '--data-dir', folder, '--yes']);
+    const directory = join(dir, 'replica-1');
+    const refused = await eraft(['recover', '--data-dir', directory, '--yes']);
     assert.equal(refused.code, EXIT.usage, refused.stdout);
-    assertMentions(refused.stderr, '--force', ...(lacks === '' ? [] : [lacks]));
+    assertMentions(refused.stderr, '--force', ...(missingStart === '' ? [] : [missingStart]));
     // The missing shard differs between runs, and the first and the last one are described differently.
-    const survey = await eraft(['recover', '--data-dir', folder, '--dry-run', '--json']);
-    const { problems, shards } = JSON.parse(survey.stdout) as Survivor;
-    assert.deepEqual([problems.length, shards.length], [1, 3], survey.stdout);
+    const dryRun = await eraft(['recover', '--data-dir', directory, '--dry-run', '--json']);
+    const { problems, shards } = JSON.parse(dryRun.stdout) as Survivor;
+    assert.deepEqual([problems.length, shards.length], [1, 3], dryRun.stdout);
     assertMentions(refused.stderr, ...problems);
-    const forced = await eraft(['recover', '--data-dir', folder, '--yes', '--force']);
+    const forced = await eraft(['recover', '--data-dir', directory, '--yes', '--force']);
     assert.equal(forced.code, EXIT.ok, forced.stderr);
-    const [server, client] = await alone(dir);
-    const rest = KEYS.filter((key) => !isIn(lacks, key));
-    assert.equal(await keysOf(client), rest.join(''));
+    const [server, client] = await startFirstNode(dir);
+    const remainingKeys = KEYS.filter((key) => !isInShard(missingStart, key));
+    assert.equal(await keysOf(client), remainingKeys.join(''));
     await client.close();
     await server.stop();
   }),
 );
 
 /** Returns true if `key` belongs to the shard that starts at `start`. */
-function isIn(start: string, key: string): boolean {
+function isInShard(start: string, key: string): boolean {
   const starts = ['', '9', 'i', 'r'];
-  return starts.findLast((each) => each <= key) === start;
+  return starts.findLast((shardStart) => shardStart <= key) === start;
 }

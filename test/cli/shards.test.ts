@@ -8,14 +8,14 @@ import { splitPoints } from '../../ts/cli/cluster/split.js';
 import { formatKey } from '../../ts/cli/shard-table.js';
 import type { ClusterStatus } from '../../ts/client.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
-import { eraft, type Ran } from '../support/cli.js';
+import { eraft, type CliResult } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, cellsOf, firstLine, lastLine, maskNumbers, numbersIn } from '../support/messages.js';
 import { Supervisor } from './supervisor.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-interface Told {
+interface ShardList {
   readonly number: number;
   readonly shards: readonly ShardStatus[];
 }
@@ -36,23 +36,23 @@ test('a key is shown as text, quoted, in hex or truncated, depending on its cont
 });
 
 describe('five nodes with four shards', { timeout: 180_000 }, () => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
+  const dir = mkdtempSync(join(tmpdir(), 'eraft-shards-'));
   let supervisor: Supervisor;
-  const run = (...args: string[]): Promise<Ran> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
+  const run = (...args: string[]): Promise<CliResult> => eraft(args, { env: { ERAFT_ENDPOINTS: supervisor.endpoints } });
   const json = async <T>(...args: string[]): Promise<T> => {
-    const ran = await run(...args, '--json');
-    assert.equal(ran.code, 0, ran.stderr);
-    return JSON.parse(ran.stdout) as T;
+    const result = await run(...args, '--json');
+    assert.equal(result.code, 0, result.stderr);
+    return JSON.parse(result.stdout) as T;
   };
 
   before(async () => {
-    supervisor = new Supervisor(folder, '--nodes', '5', '--shards', '4');
+    supervisor = new Supervisor(dir, '--nodes', '5', '--shards', '4');
     await supervisor.ready();
     assert.deepEqual(numbersIn(firstLine(supervisor.stdout)).slice(0, 2), [5, 4]);
   });
   after(async () => {
     assert.equal(await supervisor.end('SIGTERM'), 0, supervisor.output);
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(dir, { recursive: true, force: true });
   });
 
   test('status shows the shard count, and the start key and nodes of each shard', async () => {
@@ -72,60 +72,60 @@ describe('five nodes with four shards', { timeout: 180_000 }, () => {
   });
 
   test('a shard can be split, moved and released, and a move to a single node needs --force', async () => {
-    const split = await json<Told>('shard', 'split', 'm');
+    const split = await json<ShardList>('shard', 'split', 'm');
     const shard = split.shards.find(({ start }) => start === 'm');
     assert.ok(shard !== undefined);
     const id = String(shard.id);
     const moved = await run('shard', 'move', id, '5', '1', '4');
     assert.equal(moved.code, 0, moved.stderr);
     assertGolden('pinned shard', cellsOf(moved.stdout, new RegExp(`^${id} +m +1, 4, 5 `)).at(-1) ?? '');
-    const slip = await run('shard', 'move', id, '4', '4');
-    assert.equal(slip.code, 2);
-    assertMentions(firstLine(slip.stderr), 3);
-    assertGolden('move to one node', maskNumbers(slip.stderr));
+    const duplicateNodes = await run('shard', 'move', id, '4', '4');
+    assert.equal(duplicateNodes.code, 2);
+    assertMentions(firstLine(duplicateNodes.stderr), 3);
+    assertGolden('move to one node', maskNumbers(duplicateNodes.stderr));
     const [endpoint = ''] = supervisor.endpoints.split(',');
     const overHttp = async (query: string) => {
       const url = `http://${endpoint}/v1/cluster/shards?op=move&id=${id}&${query}`;
-      const answer = await fetch(url, { method: 'POST' });
-      return [answer.status, await answer.text()] as const;
+      const response = await fetch(url, { method: 'POST' });
+      return [response.status, await response.text()] as const;
     };
-    const [status, why] = await overHttp('nodes=4,4');
-    assert.equal(status, 400, why);
-    assertMentions(why, 3, 'force=true');
-    assertGolden('move to one node over HTTP', maskNumbers(why));
+    const [status, errorBody] = await overHttp('nodes=4,4');
+    assert.equal(status, 400, errorBody);
+    assertMentions(errorBody, 3, 'force=true');
+    assertGolden('move to one node over HTTP', maskNumbers(errorBody));
     assert.equal((await overHttp('nodes=4&force=true&timeout=60000'))[0], 200);
-    const alone = await run('shard', 'move', id, '4', '--force');
-    assertMentions(lastLine(alone.stderr), id, 4);
-    assertGolden('forced move to one node', maskNumbers(lastLine(alone.stderr)));
-    const led = await run('shard', 'lead', id, '4');
-    assertGolden('pinned shard with a chosen leader', cellsOf(led.stdout, new RegExp(`^${id} +m `)).at(-1) ?? '');
-    const released = await json<Told>('shard', 'release', id);
-    assert.equal(released.shards.find((each) => each.id === shard.id)?.pinned, false);
-    const before = await json<Told>('shard', 'list', '--at', String(split.number));
+    const forcedMove = await run('shard', 'move', id, '4', '--force');
+    assertMentions(lastLine(forcedMove.stderr), id, 4);
+    assertGolden('forced move to one node', maskNumbers(lastLine(forcedMove.stderr)));
+    const leadResult = await run('shard', 'lead', id, '4');
+    assertGolden('pinned shard with a chosen leader', cellsOf(leadResult.stdout, new RegExp(`^${id} +m `)).at(-1) ?? '');
+    const released = await json<ShardList>('shard', 'release', id);
+    assert.equal(released.shards.find((candidate) => candidate.id === shard.id)?.pinned, false);
+    const before = await json<ShardList>('shard', 'list', '--at', String(split.number));
     assert.equal(before.number, split.number);
   });
 
   test('moving a shard to an unknown node, or releasing an unknown shard, fails with exit code 1', async () => {
-    const nowhere = await run('shard', 'move', '2', '9', '--force');
-    assert.equal(nowhere.code, 1);
-    assertMentions(nowhere.stderr, 9);
-    assertGolden('move to an unknown node', nowhere.stderr);
+    const unknownNode = await run('shard', 'move', '2', '9', '--force');
+    assert.equal(unknownNode.code, 1);
+    assertMentions(unknownNode.stderr, 9);
+    assertGolden('move to an unknown node', unknownNode.stderr);
     assert.equal((await run('shard', 'release', '99')).code, 1);
   });
 
   test('the replica count can be raised and lowered', async () => {
-    const set = await run('cluster', 'set', 'replicas', '5');
-    assert.equal(set.code, 0, set.stderr);
-    assertMentions(firstLine(set.stdout), 5);
-    assertGolden('configuration heading', maskNumbers(firstLine(set.stdout)));
-    const back = await run('cluster', 'set', 'replicas', '3');
-    assert.equal(back.code, 0, back.stderr);
+    const raised = await run('cluster', 'set', 'replicas', '5');
+    assert.equal(raised.code, 0, raised.stderr);
+    assertMentions(firstLine(raised.stdout), 5);
+    assertGolden('configuration heading', maskNumbers(firstLine(raised.stdout)));
+    const lowered = await run('cluster', 'set', 'replicas', '3');
+    assert.equal(lowered.code, 0, lowered.stderr);
   });
 
   test('after a node is removed, no shard has a replica on it', async () => {
     const removed = await run('node', 'remove', '5');
     assert.equal(removed.code, 0, removed.stderr);
-    const { shards } = await json<Told>('shard', 'list');
+    const { shards } = await json<ShardList>('shard', 'list');
     assert.equal(shards.length, 5);
     for (const { nodes, learners } of shards) assert.ok(![...nodes, ...learners].includes(5));
   });

@@ -13,11 +13,11 @@ import { Supervisor } from './supervisor.js';
 const assertGolden = goldenFile(import.meta.url);
 
 test('a shard that exceeds the size limit splits without failing concurrent writes', { timeout: 120_000 }, async (t) => {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
-  const supervisor = new Supervisor(folder);
+  const dir = mkdtempSync(join(tmpdir(), 'eraft-splitting-'));
+  const supervisor = new Supervisor(dir);
   t.after(async () => {
     await supervisor.end('SIGTERM');
-    rmSync(folder, { recursive: true, force: true });
+    rmSync(dir, { recursive: true, force: true });
   });
   await supervisor.ready();
   const endpoints = supervisor.endpoints.split(',');
@@ -41,8 +41,8 @@ test('a shard that exceeds the size limit splits without failing concurrent writ
   for (const value of await Promise.all(keys.map((key) => client.get(key)))) assert.equal(value?.length, 8_192);
 
   await client.cluster.split('zürich');
-  await supervisor.said(/shards\.split.*zürich/);
-  await supervisor.said(/shards\.limits.*1048576/);
+  await supervisor.waitForOutput(/shards\.split.*zürich/);
+  await supervisor.waitForOutput(/shards\.limits.*1048576/);
   const { stdout } = await run('status');
   assertGolden('split by size', cellsOf(stdout, /^\d+ +p +1, 2, 3 /).at(-1) ?? '');
   assertGolden('manual split', maskNumbers(cellsOf(stdout, /^\d+ +zürich /).at(-1) ?? ''));

@@ -9,15 +9,15 @@ import { KvNode } from '../../ts/kv/replica.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
 import { Server } from '../../ts/server/server.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-function peer(id: number, more: Partial<PeerStatus> = {}): PeerStatus {
-  return { id, address: `h${id}:1`, connected: true, uid: '0', ...more };
+function peer(id: number, overrides: Partial<PeerStatus> = {}): PeerStatus {
+  return { id, address: `h${id}:1`, connected: true, uid: '0', ...overrides };
 }
 
 test('the table marks the leader and unreachable nodes, and lists warnings below', () => {
@@ -48,22 +48,22 @@ test('the table marks the leader and unreachable nodes, and lists warnings below
 });
 
 test('the node that still has the data is shown, even if most other nodes were wiped', () => {
-  const away = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
-  const emptied = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
+  const unreachable = (id: number) => ({ id, address: '', reachable: false, role: 'unreachable' }) as const;
+  const wiped = (id: number) => ({ id, address: `h${id}:1`, reachable: true, role: 'unknown' }) as const;
   const survivor = { id: 3, address: 'h3:1', reachable: true, role: 'preCandidate' } as const;
-  const blank: ClusterStatus = { clusterId: '', leader: null, nodes: [emptied(1), emptied(2), away(3)] };
-  const whole: ClusterStatus = { clusterId: 'c', leader: null, nodes: [away(1), away(2), survivor] };
-  const best = { clusterId: 'c', leader: null, nodes: [emptied(1), emptied(2), survivor] };
-  assert.deepEqual(mergeStatuses([blank, whole, blank]), best);
-  const other: ClusterStatus = { clusterId: 'd', leader: 1, nodes: [{ ...emptied(1), role: 'leader' }, away(3)] };
-  assert.deepEqual(mergeStatuses([whole, other]), other);
+  const uninitializedView: ClusterStatus = { clusterId: '', leader: null, nodes: [wiped(1), wiped(2), unreachable(3)] };
+  const survivorView: ClusterStatus = { clusterId: 'c', leader: null, nodes: [unreachable(1), unreachable(2), survivor] };
+  const best = { clusterId: 'c', leader: null, nodes: [wiped(1), wiped(2), survivor] };
+  assert.deepEqual(mergeStatuses([uninitializedView, survivorView, uninitializedView]), best);
+  const otherCluster: ClusterStatus = { clusterId: 'd', leader: 1, nodes: [{ ...wiped(1), role: 'leader' }, unreachable(3)] };
+  assert.deepEqual(mergeStatuses([survivorView, otherCluster]), otherCluster);
 });
 
 test('status shows an uninitialized node while the cluster has not formed', { timeout: 60_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const server = await Server.listen();
-    const [own, other] = [await freePort(), await freePort()];
-    const peers = { 1: `127.0.0.1:${own}`, 2: `127.0.0.1:${other}` };
+    const [ownPort, otherCluster] = [await freePort(), await freePort()];
+    const peers = { 1: `127.0.0.1:${ownPort}`, 2: `127.0.0.1:${otherCluster}` };
     const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
     try {
       server.serve(replica);
@@ -79,14 +79,14 @@ test('status shows an uninitialized node while the cluster has not formed', { ti
 );
 
 test('an endpoint that closes every connection causes ERAFT_UNAVAILABLE', async () => {
-  const closing = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
-  await once(closing, 'listening');
-  const { port } = closing.address() as AddressInfo;
+  const closingServer = createServer((socket) => socket.destroy()).listen(0, '127.0.0.1');
+  await once(closingServer, 'listening');
+  const { port } = closingServer.address() as AddressInfo;
   try {
     const { code, stderr } = await eraft(['status', '--timeout', '1000', '--endpoints', `127.0.0.1:${port}`]);
     assert.equal(code, EXIT.failure);
     assertMentions(stderr, 'ERAFT_UNAVAILABLE', '--endpoints');
   } finally {
-    closing.close();
+    closingServer.close();
   }
 });

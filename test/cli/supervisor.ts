@@ -3,7 +3,7 @@ import { type ChildProcess, spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { cleanEnvironment, MAIN } from '../support/cli.js';
+import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
 
 /** Runs `eraft cluster` as a child process and collects its output. */
 export class Supervisor {
@@ -11,11 +11,11 @@ export class Supervisor {
   /** Standard output and standard error, interleaved. */
   output = '';
   stdout = '';
-  readonly #waiting: { readonly pattern: RegExp; readonly from: number; readonly done: () => void }[] = [];
-  readonly #ended: Promise<unknown>;
+  readonly #waiters: { readonly pattern: RegExp; readonly offset: number; readonly done: () => void }[] = [];
+  readonly #closed: Promise<unknown>;
   readonly #dir: string;
 
-  constructor(dir: string, ...more: string[]) {
+  constructor(dir: string, ...extraArgs: string[]) {
     this.#dir = dir;
     const args = [
       'cluster',
@@ -27,41 +27,41 @@ export class Supervisor {
       '0',
       '--log-level',
       'info',
-      ...more,
+      ...extraArgs,
     ];
-    this.child = spawn(process.execPath, [MAIN, ...args], {
+    this.child = spawn(process.execPath, [CLI_PATH, ...args], {
       env: cleanEnvironment(),
       stdio: ['ignore', 'pipe', 'pipe'],
     });
-    this.#ended = once(this.child, 'close');
+    this.#closed = once(this.child, 'close');
     this.child.stdout?.on('data', (chunk: Buffer) => {
       this.stdout += chunk.toString();
     });
     for (const stream of [this.child.stdout, this.child.stderr])
-      stream?.on('data', (chunk: Buffer) => this.#heard(chunk));
+      stream?.on('data', (chunk: Buffer) => this.#onOutput(chunk));
   }
 
-  #heard(chunk: Buffer): void {
+  #onOutput(chunk: Buffer): void {
     this.output += chunk.toString();
-    for (const { pattern, from, done } of this.#waiting) if (pattern.test(this.output.slice(from))) done();
+    for (const { pattern, offset, done } of this.#waiters) if (pattern.test(this.output.slice(offset))) done();
   }
 
   /**
    * Resolves when the output from `offset` onwards matches `pattern`. Rejects with the whole output if the supervisor
    * exits first.
    */
-  async said(pattern: RegExp, from = 0): Promise<void> {
-    if (pattern.test(this.output.slice(from))) return;
+  async waitForOutput(pattern: RegExp, offset = 0): Promise<void> {
+    if (pattern.test(this.output.slice(offset))) return;
     const found = new Promise<'found'>((resolve) =>
-      this.#waiting.push({ pattern, from, done: () => resolve('found') }),
+      this.#waiters.push({ pattern, offset, done: () => resolve('found') }),
     );
-    if ((await Promise.race([found, this.#ended])) !== 'found')
+    if ((await Promise.race([found, this.#closed])) !== 'found')
       assert.fail(`the supervisor exited before printing ${pattern}:\n${this.output}`);
   }
 
   /** Resolves when the cluster has a leader and all its shards, which is when the supervisor prints commands to try. */
   ready(): Promise<void> {
-    return this.said(/npx eraft status/);
+    return this.waitForOutput(/npx eraft status/);
   }
 
   get endpoints(): string {
@@ -78,7 +78,7 @@ export class Supervisor {
   /** Sends `signals` to the supervisor, waits for it to exit, and returns its exit code. */
   async end(...signals: readonly NodeJS.Signals[]): Promise<number | null> {
     for (const signal of signals) this.child.kill(signal);
-    await this.#ended;
+    await this.#closed;
     return this.child.exitCode;
   }
 }

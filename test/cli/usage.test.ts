@@ -31,23 +31,23 @@ test('--version prints the version of the package', async () => {
   const { version } = JSON.parse(readFileSync(new URL('../../../package.json', import.meta.url), 'utf8')) as {
     version: string;
   };
-  const ran = await eraft(['--version']);
-  assert.deepEqual([ran.code, ran.stdout], [0, `${version}\n`]);
+  const result = await eraft(['--version']);
+  assert.deepEqual([result.code, result.stdout], [0, `${version}\n`]);
 });
 
 test('--help works at the top level and for every command', async () => {
   const top = await eraft(['--help']);
   assert.equal(top.code, 0);
   for (const command of COMMANDS) assert.match(top.stdout, new RegExp(`^  ${command} `, 'm'));
-  const each = await Promise.all(COMMANDS.map((command) => eraft([command, '--help'])));
-  for (const [i, ran] of each.entries()) {
-    assert.equal(ran.code, 0, COMMANDS[i]);
-    assert.match(ran.stdout, new RegExp(`^Usage: eraft ${COMMANDS[i]} `));
+  const results = await Promise.all(COMMANDS.map((command) => eraft([command, '--help'])));
+  for (const [i, result] of results.entries()) {
+    assert.equal(result.code, 0, COMMANDS[i]);
+    assert.match(result.stdout, new RegExp(`^Usage: eraft ${COMMANDS[i]} `));
   }
 });
 
 test('invalid usage exits with 2, explains the error and prints nothing on standard output', async () => {
-  const wrong = [
+  const invalidArgs = [
     [],
     ['gte', 'a'],
     ['get'],
@@ -81,35 +81,35 @@ test('invalid usage exits with 2, explains the error and prints nothing on stand
     ['status', '--endpoints', ','],
     ['completion', 'tcsh'],
   ];
-  const all = await Promise.all(wrong.map((args) => eraft(args)));
-  for (const [i, ran] of all.entries()) {
-    const command = ['eraft', ...(wrong[i] ?? [])].join(' ');
-    assert.equal(ran.code, EXIT.usage, `${command}: ${ran.stderr}`);
-    assertGolden(command, ran.stderr);
-    assert.equal(ran.stdout, '');
+  const results = await Promise.all(invalidArgs.map((args) => eraft(args)));
+  for (const [i, result] of results.entries()) {
+    const command = ['eraft', ...(invalidArgs[i] ?? [])].join(' ');
+    assert.equal(result.code, EXIT.usage, `${command}: ${result.stderr}`);
+    assertGolden(command, result.stderr);
+    assert.equal(result.stdout, '');
   }
 });
 
 test('a write with no reachable node exits with 1 and is reported as not applied', async () => {
-  const ran = await eraft(['put', 'a', 'b', '--endpoints', '127.0.0.1:1', '--timeout', '300']);
-  assert.equal(ran.code, EXIT.failure, ran.stderr);
-  assert.match(ran.stderr, /^eraft: /);
-  assertMentions(lastLine(ran.stderr), 'ERAFT_UNAVAILABLE', EXIT.failure);
-  assertGolden('outcome of a write that reached no node', lastLine(ran.stderr));
+  const result = await eraft(['put', 'a', 'b', '--endpoints', '127.0.0.1:1', '--timeout', '300']);
+  assert.equal(result.code, EXIT.failure, result.stderr);
+  assert.match(result.stderr, /^eraft: /);
+  assertMentions(lastLine(result.stderr), 'ERAFT_UNAVAILABLE', EXIT.failure);
+  assertGolden('outcome of a write that reached no node', lastLine(result.stderr));
 });
 
 test('--print-config prints the settings without starting a node', async () => {
-  const ran = await eraft(['serve', '--print-config', '--cache-bytes', '1GiB'], { env: { ERAFT_ID: '4' } });
-  assert.equal(ran.code, 0, ran.stderr);
-  assert.match(ran.stdout, /^cacheBytes +1GiB +flag --cache-bytes$/m);
-  assert.match(ran.stdout, /^id +4 +environment ERAFT_ID$/m);
+  const result = await eraft(['serve', '--print-config', '--cache-bytes', '1GiB'], { env: { ERAFT_ID: '4' } });
+  assert.equal(result.code, 0, result.stderr);
+  assert.match(result.stdout, /^cacheBytes +1GiB +flag --cache-bytes$/m);
+  assert.match(result.stdout, /^id +4 +environment ERAFT_ID$/m);
 });
 
 test('every error code is rendered with advice, an outcome and an exit code', () => {
   for (const code of Object.keys(ERRORS) as ErrorCode[]) {
     const error = new EraftError(code, 'something happened', { outcome: 'unknown' });
-    const [what, advice = '', outcome = ''] = renderError(error).split('\n');
-    assert.equal(what, 'eraft: something happened');
+    const [summary, advice = '', outcome = ''] = renderError(error).split('\n');
+    assert.equal(summary, 'eraft: something happened');
     assert.ok(ADVICE[code] !== '' && advice.endsWith(ADVICE[code]), code);
     assertMentions(outcome, code, exitCodeOf(error));
   }
@@ -124,9 +124,9 @@ test('every error code is rendered with advice, an outcome and an exit code', ()
 
 test('completion scripts list every command, and both names of an aliased flag', async () => {
   const scripts = await Promise.all(['bash', 'zsh', 'fish'].map((shell) => eraft(['completion', shell])));
-  for (const ran of scripts) {
-    assert.equal(ran.code, 0);
-    for (const command of COMMANDS) assert.ok(ran.stdout.includes(command), command);
-    for (const name of ['dir', 'data-dir']) assert.match(ran.stdout, new RegExp(`restore.*(--|-l )${name}\\b`));
+  for (const result of scripts) {
+    assert.equal(result.code, 0);
+    for (const command of COMMANDS) assert.ok(result.stdout.includes(command), command);
+    for (const name of ['dir', 'data-dir']) assert.match(result.stdout, new RegExp(`restore.*(--|-l )${name}\\b`));
   }
 });

@@ -2,11 +2,11 @@
 // request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { bench } from './fake-link.js';
+import { createFixture } from './fake-link.js';
 
-type Loose = Record<string, (...args: unknown[]) => Promise<unknown>>;
+type UntypedMethods = Record<string, (...args: unknown[]) => Promise<unknown>>;
 
-const WRONG: readonly [method: string, args: unknown[], error: string][] = [
+const INVALID_CALLS: readonly [method: string, args: unknown[], error: string][] = [
   ['get', [1], 'TypeError'],
   ['get', [null], 'TypeError'],
   ['get', ['a\ud800'], 'TypeError'],
@@ -68,21 +68,21 @@ const WRONG: readonly [method: string, args: unknown[], error: string][] = [
   ['close', [{ timeoutMs: -1 }], 'RangeError'],
 ];
 
-for (const [method, args, expected] of WRONG) {
-  test(`${method}(${describe(args)}) rejects with ${expected}`, async () => {
-    const { kv, link, clock } = bench();
-    const promise = (kv as unknown as Loose)[method]?.call(kv, ...args);
+for (const [method, args, expected] of INVALID_CALLS) {
+  test(`${method}(${formatArgs(args)}) rejects with ${expected}`, async () => {
+    const { kv, transport, clock } = createFixture();
+    const promise = (kv as unknown as UntypedMethods)[method]?.call(kv, ...args);
     assert.ok(promise instanceof Promise, 'the call must return a promise for any argument');
     await assert.rejects(promise, (error: Error & { code?: string }) => (error.code ?? error.name) === expected);
-    await clock.settle();
-    assert.equal(link.sent.length, 0);
+    await clock.runUntilIdle();
+    assert.equal(transport.sent.length, 0);
   });
 }
 
 test('a scan with invalid options rejects when iteration starts', async () => {
-  const { kv } = bench();
-  for (const o of [5, { limit: -1 }, { pageBytes: 0 }, { gt: 1 }, { reverse: 'yes' }, { consistency: 1 }]) {
-    const scan = kv.scan(o as never);
+  const { kv } = createFixture();
+  for (const options of [5, { limit: -1 }, { pageBytes: 0 }, { gt: 1 }, { reverse: 'yes' }, { consistency: 1 }]) {
+    const scan = kv.scan(options as never);
     await assert.rejects(async () => {
       for await (const _ of scan);
     });
@@ -93,19 +93,19 @@ test('a scan with invalid options rejects when iteration starts', async () => {
 });
 
 test('as() with an unknown encoding throws a TypeError', () => {
-  const { kv } = bench();
+  const { kv } = createFixture();
   assert.throws(() => kv.as('latin1' as never, 'utf8'), TypeError);
 });
 
 test('an invalid call adds no commands to the current batch', async () => {
-  const { kv, clock, model } = bench();
+  const { kv, clock, model } = createFixture();
   const bad = kv.transact([
     { put: 'a', value: '1' },
     { put: '', value: '2' },
   ]);
   const good = kv.put('b', '3');
   await assert.rejects(bad, { code: 'ERAFT_KEY_EMPTY', outcome: 'not-applied' });
-  await clock.settle();
+  await clock.runUntilIdle();
   await good;
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -113,7 +113,7 @@ test('an invalid call adds no commands to the current batch', async () => {
   );
 });
 
-function describe(args: unknown[]): string {
+function formatArgs(args: unknown[]): string {
   const text = JSON.stringify(args)?.slice(1, -1) ?? '';
   return text.length > 40 ? `${text.slice(0, 40)}…` : text;
 }

@@ -8,21 +8,21 @@ import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from '../support/client/model.js';
+import { GroupModel } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, maskNumbers } from '../support/messages.js';
-import { CLUSTER, FakeReplica, welcomeOf } from './fake-replica.js';
-import { connect, open, replica } from './over-sockets.js';
+import { CLUSTER_ID, FakeNode, welcomeFrom } from './fake-replica.js';
+import { connect, toClose, startFakeNode } from './over-sockets.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
 test('a new client sends a hello and can then write, read and scan', async () => {
-  const server = await replica();
-  const client = await connect(server.address, { name: 'test 1.0', cluster: CLUSTER });
+  const server = await startFakeNode();
+  const client = await connect(server.address, { name: 'test 1.0', cluster: CLUSTER_ID });
   assert.equal(client.state, 'connected');
-  assert.equal(client.clusterId, CLUSTER);
+  assert.equal(client.clusterId, CLUSTER_ID);
   assert.deepEqual(server.hellos, [
-    { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER, client: 'test 1.0' },
+    { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test 1.0' },
   ]);
   const text = client.as('utf8', 'utf8');
   await Promise.all(Array.from({ length: 100 }, (_, i) => text.put(`k${i}`, `v${i}`)));
@@ -34,7 +34,7 @@ test('a new client sends a hello and can then write, read and scan', async () =>
 });
 
 test('a value of the maximum size can be written and read back', async () => {
-  const client = await connect((await replica()).address);
+  const client = await connect((await startFakeNode()).address);
   const value = new Uint8Array(1024 * 1024).map((_, i) => i * 7);
   await client.put('big', value);
   assert.deepEqual(await client.get('big'), value);
@@ -47,13 +47,13 @@ test('after a malformed response the client reconnects and the pending call comp
     Buffer.from(encodeFrame(FRAME.writeReply, 1, 1, 0, Buffer.alloc(9, 7))),
     'text',
   ];
-  const server = await replica();
+  const server = await startFakeNode();
   const client = await connect(server.address, { timeoutMs: 20_000 });
   server.intercept = (frame, socket) => {
-    const bad = garbage.pop();
-    if (bad === undefined) return false;
-    if (Buffer.isBuffer(bad) && bad.length === 25) bad.writeUInt32LE(readFrameHeader(frame).request, 8);
-    socket.send(bad);
+    const invalid = garbage.pop();
+    if (invalid === undefined) return false;
+    if (Buffer.isBuffer(invalid) && invalid.length === 25) invalid.writeUInt32LE(readFrameHeader(frame).request, 8);
+    socket.send(invalid);
     return true;
   };
   await client.put('k', 'v');
@@ -62,7 +62,7 @@ test('after a malformed response the client reconnects and the pending call comp
 });
 
 test('an oversized frame closes the connection before it is read', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   const client = await connect(server.address, { timeoutMs: 20_000 });
   let first = true;
   server.intercept = (_frame, socket) => {
@@ -76,24 +76,24 @@ test('an oversized frame closes the connection before it is read', async () => {
 });
 
 test('connecting to a node with an unsupported protocol version fails with ERAFT_VERSION', async () => {
-  const server = await replica();
-  server.greeting = (id) => encodeWelcome({ ...welcomeOf(id), version: 7 });
+  const server = await startFakeNode();
+  server.helloResponse = (id) => encodeWelcome({ ...welcomeFrom(id), version: 7 });
   await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION' });
-  server.greeting = () => encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), 1, 0);
+  server.helloResponse = () => encodeError(new EraftError('ERAFT_VERSION', 'versions 2 to 3'), 1, 0);
   await assert.rejects(connect(server.address), { code: 'ERAFT_VERSION', message: 'versions 2 to 3' });
 });
 
 test('connecting to a node of another cluster fails with ERAFT_WRONG_CLUSTER', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   await assert.rejects(connect(server.address, { cluster: 'f'.repeat(32) }), { code: 'ERAFT_WRONG_CLUSTER' });
 });
 
 test('a client that reconnects to a different cluster closes with ERAFT_WRONG_CLUSTER', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   const client = await connect(server.address);
   await client.put('k', '1');
-  server.greeting = (id) => encodeWelcome(welcomeOf(id, 'e'.repeat(32)));
-  server.cut();
+  server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
+  server.dropConnections();
   await new Promise<void>((resolve) => client.once('state', () => resolve()));
   for (const value of ['2', '3']) {
     await assert.rejects(client.put('k', value), (error: EraftError) => {
@@ -103,17 +103,17 @@ test('a client that reconnects to a different cluster closes with ERAFT_WRONG_CL
     });
   }
   assert.equal(client.state, 'closed');
-  assert.ok(server.hellos.slice(1).every((hello) => hello.cluster === CLUSTER));
+  assert.ok(server.hellos.slice(1).every((hello) => hello.cluster === CLUSTER_ID));
   await (await connect(server.address)).put('k', '4');
 });
 
 test('a write in flight when the cluster is replaced has an unknown outcome', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   const client = await connect(server.address);
   await client.put('k', '1');
   server.intercept = (frame, socket) => {
     if (readFrameHeader(frame).kind !== FRAME.write) return false;
-    server.greeting = (id) => encodeWelcome(welcomeOf(id, 'e'.repeat(32)));
+    server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
     socket.terminate();
     return true;
   };
@@ -121,11 +121,11 @@ test('a write in flight when the cluster is replaced has an unknown outcome', as
 });
 
 test('with one endpoint in another cluster and the rest down, a call times out and the error names that cluster', async () => {
-  const [first, other] = [await replica(1), await replica(2)];
+  const [first, other] = [await startFakeNode(1), await startFakeNode(2)];
   const client = await connect([first.address, other.address]);
-  for (const server of [first, other]) server.greeting = (id) => encodeWelcome(welcomeOf(id, 'e'.repeat(32)));
+  for (const server of [first, other]) server.helloResponse = (id) => encodeWelcome(welcomeFrom(id, 'e'.repeat(32)));
   await other.close();
-  first.cut();
+  first.dropConnections();
   await assert.rejects(client.put('k', '2', { timeoutMs: 300 }), (error: EraftError) => {
     assert.deepEqual([error.code, error.outcome], ['ERAFT_UNAVAILABLE', 'not-applied']);
     assertMentions(`${error.message} ${String(error.cause)}`, 'e'.repeat(32));
@@ -134,9 +134,9 @@ test('with one endpoint in another cluster and the rest down, a call times out a
 });
 
 test('if no node is listening, the error names the address and the cause', async () => {
-  const dead = await FakeReplica.listen(1);
-  const { address } = dead;
-  await dead.close();
+  const stoppedNode = await FakeNode.listen(1);
+  const { address } = stoppedNode;
+  await stoppedNode.close();
   await assert.rejects(connect(address, { timeoutMs: 200 }), (error: EraftError) => {
     assert.equal(error.code, 'ERAFT_UNAVAILABLE');
     assert.match(error.message, new RegExp(`${address}.*ECONNREFUSED`));
@@ -145,19 +145,19 @@ test('if no node is listening, the error names the address and the cause', async
 });
 
 test('an endpoint that accepts connections but never responds times out, and the next one is tried', async () => {
-  const mute = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1');
-  await once(mute, 'listening');
-  open.push({ close: () => new Promise((resolve) => mute.close(resolve)) });
-  const { port } = mute.address() as { port: number };
-  const server = await replica();
+  const silentServer = createServer((socket) => socket.on('error', () => undefined).resume()).listen(0, '127.0.0.1');
+  await once(silentServer, 'listening');
+  toClose.push({ close: () => new Promise((resolve) => silentServer.close(resolve)) });
+  const { port } = silentServer.address() as { port: number };
+  const server = await startFakeNode();
   await assert.rejects(connect(`127.0.0.1:${port}`, { timeoutMs: 150 }), { code: 'ERAFT_UNAVAILABLE' });
   const client = await connect(`127.0.0.1:${port},${server.address}`, { connectTimeoutMs: 50 });
   await client.put('k', 'v');
 });
 
 test('the client switches to another node when its node stops responding', async () => {
-  const model = new Model();
-  const [one, two] = [await replica(1, model), await replica(2, model)];
+  const model = new GroupModel();
+  const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect([one.address, two.address], { silenceMs: 50, timeoutMs: 20_000 });
   const silent = one.sockets.size > 0 ? one : two;
   silent.intercept = () => true;
@@ -167,8 +167,8 @@ test('the client switches to another node when its node stops responding', async
 });
 
 test('connect() rejects invalid endpoints and options', async () => {
-  for (const bad of ['', 'host', 'host:0', 'host:70000', 'http://host:1', '::1:2460', 'a:1,,b:2']) {
-    await assert.rejects(connect(bad), { code: 'ERAFT_CONFIG' }, bad);
+  for (const invalid of ['', 'host', 'host:0', 'host:70000', 'http://host:1', '::1:2460', 'a:1,,b:2']) {
+    await assert.rejects(connect(invalid), { code: 'ERAFT_CONFIG' }, invalid);
   }
   await assert.rejects(connect([]), { code: 'ERAFT_CONFIG' });
   await assert.rejects(Client.connect(5 as never), TypeError);
@@ -178,7 +178,7 @@ test('connect() rejects invalid endpoints and options', async () => {
 });
 
 test('a client keeps the process alive only while a call is pending, and loads no native code', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   const script = `
     import { Client } from ${JSON.stringify(new URL('../../ts/client.js', import.meta.url).href)};
     const client = await Client.connect('${server.address}');
@@ -199,7 +199,7 @@ test('a client keeps the process alive only while a call is pending, and loads n
 });
 
 test('calls with the same signal share one abort listener, which is removed when they settle', async () => {
-  const client = await connect((await replica()).address);
+  const client = await connect((await startFakeNode()).address);
   const { signal } = new AbortController();
   const calls = Array.from({ length: 50 }, (_, i) => client.put(`k${i}`, 'v', { signal }));
   assert.equal(getEventListeners(signal, 'abort').length, 1);
@@ -222,7 +222,7 @@ test('an HTTP 403 response fails connect() immediately with the reason from the 
   });
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
-  open.push({ close: async () => server.close() });
+  toClose.push({ close: async () => server.close() });
   const address = `127.0.0.1:${(server.address() as AddressInfo).port}`;
   const error = { code: 'ERAFT_CONFIG', message: `${address}: ${reason}` };
   await assert.rejects(Client.connect(address, { timeoutMs: 1_000_000 }), error);

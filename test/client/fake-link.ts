@@ -5,7 +5,7 @@ import type { ClientTransport, TransportEvents, TransportLimits } from '../../ts
 import { KeyValueClient, type KeyValueClientOptions } from '../../ts/client/linked-key-value.js';
 import { encodeError } from '../../ts/proto/control-frames.js';
 import { readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from '../support/client/model.js';
+import { GroupModel } from '../support/client/model.js';
 import { VirtualClock } from '../support/client/virtual-clock.js';
 
 export const TEST_LIMITS: TransportLimits = {
@@ -25,26 +25,26 @@ export const TEST_LIMITS: TransportLimits = {
  * - `hold`: nothing happens until the test delivers the request itself.
  * - An error: the request is rejected with that error.
  */
-export type Fate = 'respond' | 'drop request' | 'drop response' | 'hold' | EraftError;
+export type FrameAction = 'respond' | 'drop request' | 'drop response' | 'hold' | EraftError;
 
 /** The server side of the transport, which returns a response for each request frame. */
-export interface Answerer {
+export interface FrameHandler {
   handle(frame: Uint8Array): Uint8Array;
 }
 
-export class FakeLink<M extends Answerer = Model> implements ClientTransport {
+export class FakeTransport<M extends FrameHandler = GroupModel> implements ClientTransport {
   readonly model: M;
   limits: TransportLimits = TEST_LIMITS;
   /** Copies of all frames that the client has sent. */
   readonly sent: Buffer[] = [];
-  readonly followed: { id: number; address: string }[] = [];
+  readonly followedLeaders: { id: number; address: string }[] = [];
   readonly failures: EraftError[] = [];
   closed = false;
   isUp = false;
-  stays = 0;
-  fate: (frame: Buffer, index: number) => Fate = () => 'respond';
+  pinCount = 0;
+  actionFor: (frame: Buffer, index: number) => FrameAction = () => 'respond';
   #events: TransportEvents | undefined;
-  #epoch = 0;
+  #connectionEpoch = 0;
 
   constructor(model: M) {
     this.model = model;
@@ -55,8 +55,8 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
   }
 
   pinConnection(): () => void {
-    this.stays++;
-    return () => void this.stays--;
+    this.pinCount++;
+    return () => void this.pinCount--;
   }
 
   open(events: TransportEvents): void {
@@ -65,7 +65,7 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
 
   up(limits = this.limits): void {
     this.isUp = true;
-    this.#epoch++;
+    this.#connectionEpoch++;
     this.#events?.onUp(limits);
   }
 
@@ -83,20 +83,20 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
     if (!this.isUp) throw new Error('the client sent a frame while the transport was down');
     const copy = Buffer.from(frame);
     const index = this.sent.push(copy) - 1;
-    const fate = this.fate(copy, index);
-    if (fate === 'respond') this.answerSoon(copy);
-    else if (fate === 'drop response') this.model.handle(copy);
-    else if (typeof fate === 'object') this.refuse(copy, fate);
+    const action = this.actionFor(copy, index);
+    if (action === 'respond') this.respondAsync(copy);
+    else if (action === 'drop response') this.model.handle(copy);
+    else if (typeof action === 'object') this.respondWithError(copy, action);
   }
 
   /** Lets the model handle `frame` now, and delivers the response asynchronously, as a network would. */
-  answerSoon(frame: Buffer): void {
+  respondAsync(frame: Buffer): void {
     const reply = this.model.handle(frame);
-    this.#later(reply);
+    this.#deliverAsync(reply);
   }
 
-  refuse(frame: Buffer, error: EraftError): void {
-    this.#later(encodeError(error, 1, readFrameHeader(frame).request));
+  respondWithError(frame: Buffer, error: EraftError): void {
+    this.#deliverAsync(encodeError(error, 1, readFrameHeader(frame).request));
   }
 
   /** Delivers `frame` to the client synchronously, as if the server had sent it. */
@@ -104,15 +104,15 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
     this.#events?.onFrame(frame);
   }
 
-  #later(reply: Uint8Array): void {
-    const epoch = this.#epoch;
+  #deliverAsync(reply: Uint8Array): void {
+    const epoch = this.#connectionEpoch;
     setImmediate(() => {
-      if (this.isUp && epoch === this.#epoch && !this.closed) this.#events?.onFrame(reply);
+      if (this.isUp && epoch === this.#connectionEpoch && !this.closed) this.#events?.onFrame(reply);
     });
   }
 
   followLeader(leader: { readonly id: number; readonly address: string }): void {
-    this.followed.push(leader);
+    this.followedLeaders.push(leader);
   }
 
   setShardLeader(): void {
@@ -120,7 +120,7 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
   }
 
   reportNoLeader(): void {
-    this.followed.push({ id: 0, address: '' });
+    this.followedLeaders.push({ id: 0, address: '' });
   }
 
   fail(reason: EraftError): void {
@@ -134,37 +134,37 @@ export class FakeLink<M extends Answerer = Model> implements ClientTransport {
   }
 }
 
-export interface Bench<M extends Answerer = Model> {
+export interface Fixture<M extends FrameHandler = GroupModel> {
   readonly model: M;
-  readonly link: FakeLink<M>;
+  readonly transport: FakeTransport<M>;
   readonly clock: VirtualClock;
   readonly kv: KeyValueClient;
 }
 
 /** Creates a client on a connected fake transport, in virtual time. */
-export function bench(options: Partial<KeyValueClientOptions> = {}): Bench {
-  return benchOf(new Model(), options);
+export function createFixture(options: Partial<KeyValueClientOptions> = {}): Fixture {
+  return createFixtureFor(new GroupModel(), options);
 }
 
-export function benchOf<M extends Answerer>(model: M, options: Partial<KeyValueClientOptions> = {}): Bench<M> {
-  const link = new FakeLink(model);
+export function createFixtureFor<M extends FrameHandler>(model: M, options: Partial<KeyValueClientOptions> = {}): Fixture<M> {
+  const transport = new FakeTransport(model);
   const clock = new VirtualClock();
-  const kv = new KeyValueClient({ transport: link, clock, keepAliveClock: clock, random: () => 0.5, ...options });
-  link.up();
-  return { model, link, clock, kv };
+  const kv = new KeyValueClient({ transport, clock, keepAliveClock: clock, random: () => 0.5, ...options });
+  transport.up();
+  return { model, transport, clock, kv };
 }
 
 /** Returns an object that reflects the current state of `promise`. Also marks a rejection as handled. */
-export function watch<T>(promise: Promise<T>): Watched<T> {
-  const watched: Watched<T> = { state: 'pending', value: undefined, error: undefined };
+export function track<T>(promise: Promise<T>): Tracked<T> {
+  const tracked: Tracked<T> = { state: 'pending', value: undefined, error: undefined };
   promise.then(
-    (value) => Object.assign(watched, { state: 'fulfilled', value }),
-    (error: unknown) => Object.assign(watched, { state: 'rejected', error }),
+    (value) => Object.assign(tracked, { state: 'fulfilled', value }),
+    (error: unknown) => Object.assign(tracked, { state: 'rejected', error }),
   );
-  return watched;
+  return tracked;
 }
 
-export interface Watched<T> {
+export interface Tracked<T> {
   state: 'pending' | 'fulfilled' | 'rejected';
   value: T | undefined;
   error: unknown;

@@ -6,11 +6,11 @@ import { LIMITS } from '../../ts/base/limits.js';
 import { SOCKET_PATH } from '../../ts/client/network/endpoints.js';
 import { decodeHello, encodeLeader, encodeWelcome, type Hello, type Welcome } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from '../support/client/model.js';
+import { GroupModel } from '../support/client/model.js';
 
-export const CLUSTER = '0123456789abcdef0123456789abcdef';
+export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
-export function welcomeOf(node: number, cluster = CLUSTER): Welcome {
+export function welcomeFrom(node: number, cluster = CLUSTER_ID): Welcome {
   return {
     version: 1,
     features: 0n,
@@ -25,19 +25,19 @@ export function welcomeOf(node: number, cluster = CLUSTER): Welcome {
   };
 }
 
-export class FakeReplica {
-  readonly model: Model;
+export class FakeNode {
+  readonly model: GroupModel;
   readonly sockets = new Set<WebSocket>();
   readonly hellos: Hello[] = [];
-  readonly kinds: number[] = [];
+  readonly receivedKinds: number[] = [];
   /** Builds the response to a hello. The default is a valid welcome. */
-  greeting: (id: number) => Uint8Array = (id) => encodeWelcome(welcomeOf(id));
+  helloResponse: (id: number) => Uint8Array = (id) => encodeWelcome(welcomeFrom(id));
   /** Called for each frame other than a hello. If it returns true, the frame is not passed to the model. */
   intercept: (frame: Buffer, socket: WebSocket) => boolean = () => false;
   readonly id: number;
   readonly #server: WebSocketServer;
 
-  private constructor(id: number, model: Model, server: WebSocketServer) {
+  private constructor(id: number, model: GroupModel, server: WebSocketServer) {
     this.id = id;
     this.model = model;
     this.#server = server;
@@ -49,10 +49,10 @@ export class FakeReplica {
     });
   }
 
-  static async listen(id: number, model = new Model(), port = 0): Promise<FakeReplica> {
+  static async listen(id: number, model = new GroupModel(), port = 0): Promise<FakeNode> {
     const server = new WebSocketServer({ host: '127.0.0.1', port, path: SOCKET_PATH, perMessageDeflate: false });
     await once(server, 'listening');
-    return new FakeReplica(id, model, server);
+    return new FakeNode(id, model, server);
   }
 
   get port(): number {
@@ -65,26 +65,26 @@ export class FakeReplica {
 
   #onFrame(frame: Buffer, socket: WebSocket): void {
     const { kind } = readFrameHeader(frame);
-    this.kinds.push(kind);
+    this.receivedKinds.push(kind);
     if (kind === FRAME.hello) {
       this.hellos.push(decodeHello(frameBody(frame)));
-      socket.send(this.greeting(this.id));
+      socket.send(this.helloResponse(this.id));
     } else if (!this.intercept(frame, socket)) {
       socket.send(this.model.handle(frame));
     }
   }
 
-  announce(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {
+  announceLeader(leader: { readonly id: number; readonly address: string }, endpoints = ''): void {
     for (const socket of this.sockets)
       socket.send(encodeLeader({ id: leader.id, address: leader.address }, endpoints, 1));
   }
 
-  cut(): void {
+  dropConnections(): void {
     for (const socket of this.sockets) socket.terminate();
   }
 
   async close(): Promise<void> {
-    this.cut();
+    this.dropConnections();
     await new Promise((resolve) => this.#server.close(resolve));
   }
 }

@@ -8,10 +8,10 @@ import { readFrameHeader } from '../../ts/proto/frame.js';
 
 for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
   test(`after an in-process node returns ${code}, later calls fail without another request`, async () => {
-    let asked = 0;
+    let requestCount = 0;
     const transport = new LocalTransport({
       handle: (frame, from) => {
-        asked++;
+        requestCount++;
         const { group, request } = readFrameHeader(frame);
         const error = new EraftError(code, 'the node has stopped', { outcome: 'not-applied' });
         from.reply(encodeError(error, group, request));
@@ -21,7 +21,7 @@ for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
     const key = Buffer.from('key');
     await assert.rejects(kv.get(key, { timeoutMs: 60_000 }), { code });
     await assert.rejects(kv.put(key, key, { timeoutMs: 60_000 }), { code });
-    assert.equal(asked, 1);
+    assert.equal(requestCount, 1);
     await kv.close();
   });
 }

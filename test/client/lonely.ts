@@ -3,17 +3,17 @@ import dns from 'node:dns';
 import { mock } from 'node:test';
 import { Client } from '../../ts/client.js';
 
-const [part = '', address = ''] = process.argv.slice(2);
+const [scenario = '', address = ''] = process.argv.slice(2);
 
-const parts: Readonly<Record<string, () => Promise<void>>> = {
+const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   /** The first address of the host name refuses the connection. The idle client must still let the process exit. */
   async dualStack() {
     const addresses = [
       { address: '::1', family: 6 },
       { address: '127.0.0.1', family: 4 },
     ];
-    type Answer = (error: null, found: typeof addresses) => void;
-    dns.lookup = ((_name: string, _options: unknown, answer: Answer) => answer(null, addresses)) as typeof dns.lookup;
+    type LookupCallback = (error: null, found: typeof addresses) => void;
+    dns.lookup = ((_name: string, _options: unknown, callback: LookupCallback) => callback(null, addresses)) as typeof dns.lookup;
     const client = await Client.connect(address.replace('127.0.0.1', 'two.localhost'));
     await client.put('a', '1');
   },
@@ -40,5 +40,5 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
   },
 };
 
-await parts[part]?.();
-process.stdout.write(`${part} done\n`);
+await scenarios[scenario]?.();
+process.stdout.write(`${scenario} done\n`);

@@ -7,41 +7,41 @@ import { runInNewContext } from 'node:vm';
 import { MessageReader, OPCODE, WebSocketProtocolError } from '../../ts/client/network/message-reader.js';
 import { fc } from '../support/fast-check.js';
 
-type Told = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
+type ReaderEvent = ['text' | 'binary', Buffer] | ['ping' | 'pong', Buffer] | ['goodbye', number | undefined];
 
 const BYTES_MAX = 300_000;
 
 /** Encodes a server frame. A `lengthBytes` of 2 or 8 forces a length field of at least that size. */
 function frame(opcode: number, payload: Uint8Array, final = true, lengthBytes = 0): Buffer {
   const length = payload.length;
-  const form = Math.max(lengthBytes, length < 126 ? 0 : length < 0x1_0000 ? 2 : 8);
-  const head = Buffer.alloc(2 + form);
-  head[0] = (final ? 0x80 : 0) | opcode;
-  head[1] = form === 0 ? length : form === 2 ? 126 : 127;
-  if (form === 2) head.writeUInt16BE(length, 2);
-  if (form === 8) head.writeBigUInt64BE(BigInt(length), 2);
-  return Buffer.concat([head, payload]);
+  const extendedLengthBytes = Math.max(lengthBytes, length < 126 ? 0 : length < 0x1_0000 ? 2 : 8);
+  const header = Buffer.alloc(2 + extendedLengthBytes);
+  header[0] = (final ? 0x80 : 0) | opcode;
+  header[1] = extendedLengthBytes === 0 ? length : extendedLengthBytes === 2 ? 126 : 127;
+  if (extendedLengthBytes === 2) header.writeUInt16BE(length, 2);
+  if (extendedLengthBytes === 8) header.writeBigUInt64BE(BigInt(length), 2);
+  return Buffer.concat([header, payload]);
 }
 
-function listener(): { readonly told: Told[]; readonly reader: MessageReader } {
-  const told: Told[] = [];
+function recordingReader(): { readonly events: ReaderEvent[]; readonly reader: MessageReader } {
+  const events: ReaderEvent[] = [];
   const reader = new MessageReader(BYTES_MAX, {
-    onMessage: (payload, binary) => told.push([binary ? 'binary' : 'text', Buffer.from(payload)]),
-    onControlFrame: (opcode, payload) => told.push([opcode === OPCODE.ping ? 'ping' : 'pong', Buffer.from(payload)]),
-    onCloseFrame: (code) => told.push(['goodbye', code]),
+    onMessage: (payload, binary) => events.push([binary ? 'binary' : 'text', Buffer.from(payload)]),
+    onControlFrame: (opcode, payload) => events.push([opcode === OPCODE.ping ? 'ping' : 'pong', Buffer.from(payload)]),
+    onCloseFrame: (code) => events.push(['goodbye', code]),
   });
-  return { told, reader };
+  return { events, reader };
 }
 
 /** Copies `bytes` into the reader's receive buffer as a socket would, in as many steps as the buffer requires. */
 function feed(reader: MessageReader, bytes: Uint8Array): void {
-  for (let at = 0; at < bytes.length; ) {
-    const room = reader.freeSpace();
-    assert.ok(room.length > 0, 'the receive buffer must have space for at least one byte');
-    const count = Math.min(room.length, bytes.length - at);
-    room.set(bytes.subarray(at, at + count));
+  for (let offset = 0; offset < bytes.length; ) {
+    const buffer = reader.freeSpace();
+    assert.ok(buffer.length > 0, 'the receive buffer must have space for at least one byte');
+    const count = Math.min(buffer.length, bytes.length - offset);
+    buffer.set(bytes.subarray(offset, offset + count));
     reader.onReceived(count);
-    at += count;
+    offset += count;
   }
 }
 
@@ -54,7 +54,7 @@ const payloads = fc.oneof(
 const messages = fc.record({
   binary: fc.boolean(),
   payload: payloads,
-  cuts: fc.array(fc.nat({ max: BYTES_MAX }), { maxLength: 4 }),
+  splitPoints: fc.array(fc.nat({ max: BYTES_MAX }), { maxLength: 4 }),
   ping: fc.option(fc.uint8Array({ maxLength: 125 }), { nil: undefined }),
   lengthBytes: fc.constantFrom(0, 2, 8),
 });
@@ -62,11 +62,11 @@ const messages = fc.record({
 test('any chunking of the stream yields the sent messages in order', () => {
   const chunkBytes = fc.array(fc.integer({ min: 1, max: 100_000 }), { minLength: 1, maxLength: 20 });
   fc.assert(
-    fc.property(fc.array(messages, { maxLength: 8 }), chunkBytes, fc.boolean(), (sent, chunks, pushed) => {
+    fc.property(fc.array(messages, { maxLength: 8 }), chunkBytes, fc.boolean(), (sent, chunks, usePush) => {
       const frames: Buffer[] = [];
-      const expected: Told[] = [];
-      for (const { binary, payload, cuts, ping, lengthBytes } of sent) {
-        const ends = [...cuts.map((cut) => cut % (payload.length + 1)), payload.length].sort((a, b) => a - b);
+      const expected: ReaderEvent[] = [];
+      for (const { binary, payload, splitPoints, ping, lengthBytes } of sent) {
+        const ends = [...splitPoints.map((splitPoint) => splitPoint % (payload.length + 1)), payload.length].sort((a, b) => a - b);
         ends.forEach((end, i) => {
           const opcode = i > 0 ? OPCODE.continuation : binary ? OPCODE.binary : OPCODE.text;
           frames.push(frame(opcode, payload.subarray(ends[i - 1] ?? 0, end), i === ends.length - 1, lengthBytes));
@@ -78,14 +78,14 @@ test('any chunking of the stream yields the sent messages in order', () => {
         if (ping !== undefined) expected.push(['ping', Buffer.from(ping)]);
       }
       const stream = Buffer.concat(frames);
-      const { told, reader } = listener();
-      for (let at = 0, i = 0; at < stream.length; i++) {
-        const chunk = stream.subarray(at, at + (chunks[i % chunks.length] ?? 1));
-        if (pushed) reader.push(chunk);
+      const { events, reader } = recordingReader();
+      for (let offset = 0, i = 0; offset < stream.length; i++) {
+        const chunk = stream.subarray(offset, offset + (chunks[i % chunks.length] ?? 1));
+        if (usePush) reader.push(chunk);
         else feed(reader, chunk);
-        at += chunk.length;
+        offset += chunk.length;
       }
-      assert.deepEqual(told, expected);
+      assert.deepEqual(events, expected);
     }),
     { numRuns: 150 },
   );
@@ -93,16 +93,16 @@ test('any chunking of the stream yields the sent messages in order', () => {
 
 test('a stream that arrives one byte at a time yields the sent messages', () => {
   const sent = [new Uint8Array(0), new Uint8Array(126).fill(1), new Uint8Array(65_536).fill(2)];
-  const { told, reader } = listener();
+  const { events, reader } = recordingReader();
   for (const byte of Buffer.concat(sent.map((payload) => frame(OPCODE.binary, payload)))) feed(reader, Buffer.of(byte));
   assert.deepEqual(
-    told,
+    events,
     sent.map((payload) => ['binary', Buffer.from(payload)]),
   );
 });
 
-const part = (bytes: number): Buffer => frame(OPCODE.binary, new Uint8Array(bytes), false);
-const rest = (bytes: number, final = true): Buffer => frame(OPCODE.continuation, new Uint8Array(bytes), final);
+const firstFragment = (bytes: number): Buffer => frame(OPCODE.binary, new Uint8Array(bytes), false);
+const continuation = (bytes: number, final = true): Buffer => frame(OPCODE.continuation, new Uint8Array(bytes), final);
 
 const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masked', Buffer.of(0x82, 0x81, 1, 2, 3, 4, 5), 1002],
@@ -114,11 +114,11 @@ const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
   ['opcode 11', Buffer.of(0x8b, 0), 1002],
   ['ping longer than 125 bytes', frame(OPCODE.ping, new Uint8Array(126)), 1002],
   ['fragmented ping', frame(OPCODE.ping, new Uint8Array(1), false), 1002],
-  ['continuation without a first fragment', rest(1), 1002],
-  ['new message inside a fragmented message', Buffer.concat([part(1), frame(OPCODE.binary, new Uint8Array(1))]), 1002],
+  ['continuation without a first fragment', continuation(1), 1002],
+  ['new message inside a fragmented message', Buffer.concat([firstFragment(1), frame(OPCODE.binary, new Uint8Array(1))]), 1002],
   ['message one byte over the limit', frame(OPCODE.binary, new Uint8Array(BYTES_MAX + 1)).subarray(0, 10), 1009],
   ['length above 2^53', Buffer.of(0x82, 127, 255, 255, 255, 255, 255, 255, 255, 255), 1009],
-  ['two fragments that together exceed the limit', Buffer.concat([part(BYTES_MAX), rest(1).subarray(0, 2)]), 1009],
+  ['two fragments that together exceed the limit', Buffer.concat([firstFragment(BYTES_MAX), continuation(1).subarray(0, 2)]), 1009],
   ['close frame with a one-byte payload', frame(OPCODE.close, Buffer.of(3)), 1002],
   ['close frame with a reserved code', frame(OPCODE.close, Buffer.of(0x03, 0xed)), 1002],
   ['close frame whose reason is not UTF-8', frame(OPCODE.close, Buffer.of(0x03, 0xe8, 0xff)), 1007],
@@ -126,25 +126,25 @@ const VIOLATIONS: readonly [name: string, bytes: Buffer, code: number][] = [
 
 for (const [name, bytes, code] of VIOLATIONS) {
   test(`an invalid frame is rejected as soon as it is detectable: ${name}`, () => {
-    for (const whole of [true, false]) {
-      const { told, reader } = listener();
-      const good = frame(OPCODE.binary, Buffer.of(7));
+    for (const inOneChunk of [true, false]) {
+      const { events, reader } = recordingReader();
+      const validFrame = frame(OPCODE.binary, Buffer.of(7));
       const run = (): void => {
-        if (whole) feed(reader, Buffer.concat([good, bytes]));
-        else for (const byte of [...good, ...bytes]) feed(reader, Buffer.of(byte));
+        if (inOneChunk) feed(reader, Buffer.concat([validFrame, bytes]));
+        else for (const byte of [...validFrame, ...bytes]) feed(reader, Buffer.of(byte));
       };
       assert.throws(run, (error: unknown) => error instanceof WebSocketProtocolError && error.code === code);
-      assert.deepEqual(told, [['binary', Buffer.of(7)]], 'the preceding valid message must be delivered');
+      assert.deepEqual(events, [['binary', Buffer.of(7)]], 'the preceding valid message must be delivered');
     }
   });
 }
 
 test('a message of the maximum size is accepted, whole or fragmented', () => {
-  const { told, reader } = listener();
+  const { events, reader } = recordingReader();
   feed(reader, frame(OPCODE.binary, new Uint8Array(BYTES_MAX)));
-  feed(reader, Buffer.concat([part(BYTES_MAX - 1), rest(1)]));
+  feed(reader, Buffer.concat([firstFragment(BYTES_MAX - 1), continuation(1)]));
   assert.deepEqual(
-    told.map(([, payload]) => (Buffer.isBuffer(payload) ? payload.length : -1)),
+    events.map(([, payload]) => (Buffer.isBuffer(payload) ? payload.length : -1)),
     [BYTES_MAX, BYTES_MAX],
   );
 });
@@ -157,25 +157,25 @@ function liveHeapBytes(): number {
 }
 
 test('an unbounded number of empty fragments uses no memory', () => {
-  const { told, reader } = listener();
-  feed(reader, part(1));
-  const empty = Buffer.concat(Array.from({ length: 1_000 }, () => rest(0, false)));
+  const { events, reader } = recordingReader();
+  feed(reader, firstFragment(1));
+  const empty = Buffer.concat(Array.from({ length: 1_000 }, () => continuation(0, false)));
   const before = liveHeapBytes();
   for (let i = 0; i < 1_000; i++) feed(reader, empty);
   // Keeping even one pointer for each of the million fragments would take 8 MB.
   assert.ok(liveHeapBytes() - before < 4 * 1024 * 1024);
-  feed(reader, rest(1));
-  assert.deepEqual(told, [['binary', Buffer.alloc(2)]]);
+  feed(reader, continuation(1));
+  assert.deepEqual(events, [['binary', Buffer.alloc(2)]]);
 });
 
 test('a close frame reports its code, and a stopped reader reports no more events', () => {
-  const { told, reader } = listener();
+  const { events, reader } = recordingReader();
   feed(reader, Buffer.concat([frame(OPCODE.close, Buffer.of(0x03, 0xe9)), frame(OPCODE.close, Buffer.alloc(0))]));
-  assert.deepEqual(told, [
+  assert.deepEqual(events, [
     ['goodbye', 1001],
     ['goodbye', undefined],
   ]);
   reader.stop();
   feed(reader, frame(OPCODE.binary, Buffer.of(1)));
-  assert.equal(told.length, 2);
+  assert.equal(events.length, 2);
 });

@@ -6,45 +6,45 @@ import { EraftError } from '../../ts/base/errors.js';
 import { decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { assertMentions } from '../support/messages.js';
-import { watch } from './fake-link.js';
-import { ready, told } from './outcome.js';
+import { track } from './fake-link.js';
+import { fixtureWithSession, errorSummary } from './outcome.js';
 
 const NOT_LEADER = new EraftError('ERAFT_NOT_LEADER', 'ask 2', { leader: { id: 2, address: '127.0.0.1:2461' } });
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 const DISK_FULL = new EraftError('ERAFT_DISK_FULL', 'the disk of the leader is full');
-const IN_DOUBT = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader was lost');
+const OUTCOME_UNKNOWN = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'the leader was lost');
 
 test('a write that was sent and then timed out has an unknown outcome', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = () => 'hold';
-  const put = watch(kv.put('k', 'v', { timeoutMs: 100 }));
-  await clock.pass(100);
-  assert.deepEqual(told(put), ['ERAFT_TIMEOUT', 'unknown', false]);
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'hold';
+  const put = track(kv.put('k', 'v', { timeoutMs: 100 }));
+  await clock.advance(100);
+  assert.deepEqual(errorSummary(put), ['ERAFT_TIMEOUT', 'unknown', false]);
 });
 
 test('a write that times out before it is sent is reported as not applied', async () => {
-  const { kv, link, clock } = await ready();
-  link.down(UNAVAILABLE);
-  const put = watch(kv.put('k', 'v'));
-  await clock.pass(4_999);
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.down(UNAVAILABLE);
+  const put = track(kv.put('k', 'v'));
+  await clock.advance(4_999);
   assert.equal(put.state, 'pending');
-  await clock.pass(1);
-  assert.deepEqual(told(put), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
-  link.up();
-  await clock.pass(10_000);
-  assert.equal(link.sent.length, 0, 'the write must not be sent after its timeout');
+  await clock.advance(1);
+  assert.deepEqual(errorSummary(put), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
+  transport.up();
+  await clock.advance(10_000);
+  assert.equal(transport.sent.length, 0, 'the write must not be sent after its timeout');
 });
 
 test('a write that was reported as not applied is left out when its batch is retried', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = () => UNAVAILABLE;
-  const short = watch(kv.put('short', 'v', { timeoutMs: 50 }));
-  const long = watch(kv.put('long', 'v'));
-  await clock.pass(60);
-  assert.deepEqual(told(short), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => UNAVAILABLE;
+  const short = track(kv.put('short', 'v', { timeoutMs: 50 }));
+  const long = track(kv.put('long', 'v'));
+  await clock.advance(60);
+  assert.deepEqual(errorSummary(short), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
   assert.equal(long.state, 'pending');
-  link.fate = () => 'respond';
-  await clock.pass(2_000);
+  transport.actionFor = () => 'respond';
+  await clock.advance(2_000);
   assert.equal(long.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -53,18 +53,18 @@ test('a write that was reported as not applied is left out when its batch is ret
 });
 
 test('writes after an abandoned sequence number move to a new session and are applied once', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? UNAVAILABLE : 'hold');
-  const first = watch(kv.put('a', '1', { timeoutMs: 5 }));
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? UNAVAILABLE : 'hold');
+  const first = track(kv.put('a', '1', { timeoutMs: 5 }));
   await clock.endTurn();
-  const second = watch(kv.put('b', '2'));
+  const second = track(kv.put('b', '2'));
   await clock.endTurn();
-  assert.equal(link.sent.length, 2, 'both batches must be in flight');
-  const [, late] = link.sent;
-  await clock.pass(5);
-  assert.deepEqual(told(first), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
-  link.fate = () => 'respond';
-  await clock.pass(100);
+  assert.equal(transport.sent.length, 2, 'both batches must be in flight');
+  const [, late] = transport.sent;
+  await clock.advance(5);
+  assert.deepEqual(errorSummary(first), ['ERAFT_UNAVAILABLE', 'not-applied', true]);
+  transport.actionFor = () => 'respond';
+  await clock.advance(100);
   assert.equal(second.state, 'fulfilled');
   assert.ok(late);
   model.handle(late); // The request from the old session arrives late.
@@ -75,50 +75,50 @@ test('writes after an abandoned sequence number move to a new session and are ap
 });
 
 test('a write to a full disk is retried until its timeout and then fails with ERAFT_DISK_FULL', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = () => DISK_FULL;
-  const put = watch(kv.put('k', 'v', { timeoutMs: 500 }));
-  await clock.pass(500);
-  assert.deepEqual(told(put), ['ERAFT_DISK_FULL', 'not-applied', true]);
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => DISK_FULL;
+  const put = track(kv.put('k', 'v', { timeoutMs: 500 }));
+  await clock.advance(500);
+  assert.deepEqual(errorSummary(put), ['ERAFT_DISK_FULL', 'not-applied', true]);
 });
 
 test('after one attempt with an unknown outcome, later rejections do not make the write not-applied', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? IN_DOUBT : UNAVAILABLE);
-  const put = watch(kv.put('k', 'v', { timeoutMs: 500 }));
-  await clock.pass(500);
-  assert.ok(link.sent.length > 2);
-  assert.deepEqual(told(put), ['ERAFT_TIMEOUT', 'unknown', false]);
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? OUTCOME_UNKNOWN : UNAVAILABLE);
+  const put = track(kv.put('k', 'v', { timeoutMs: 500 }));
+  await clock.advance(500);
+  assert.ok(transport.sent.length > 2);
+  assert.deepEqual(errorSummary(put), ['ERAFT_TIMEOUT', 'unknown', false]);
 });
 
 test('every retry of a batch has the same body', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = (_f, index) =>
-    index < 4 ? ([NOT_LEADER, IN_DOUBT, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request') : 'respond';
-  const put = watch(kv.increment('k'));
-  await clock.pass(300);
-  link.down(UNAVAILABLE);
-  link.up();
-  await clock.settle();
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) =>
+    index < 4 ? ([NOT_LEADER, OUTCOME_UNKNOWN, UNAVAILABLE, 'drop response' as const][index] ?? 'drop request') : 'respond';
+  const put = track(kv.increment('k'));
+  await clock.advance(300);
+  transport.down(UNAVAILABLE);
+  transport.up();
+  await clock.runUntilIdle();
   assert.equal(put.value?.value, 1);
-  assert.equal(link.sent.length, 5);
-  const bodies = new Set(link.sent.map((frame) => Buffer.from(frameBody(frame)).toString('hex')));
+  assert.equal(transport.sent.length, 5);
+  const bodies = new Set(transport.sent.map((frame) => Buffer.from(frameBody(frame)).toString('hex')));
   assert.equal(bodies.size, 1);
-  assert.deepEqual(link.followed[0], { id: 2, address: '127.0.0.1:2461' });
+  assert.deepEqual(transport.followedLeaders[0], { id: 2, address: '127.0.0.1:2461' });
 });
 
 test('a batch whose calls timed out is completed in the background, so later batches are applied', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = () => 'drop request';
-  const lost = watch(kv.put('a', '1', { timeoutMs: 100 }));
-  await clock.pass(150);
-  assert.deepEqual(told(lost), ['ERAFT_TIMEOUT', 'unknown', false]);
-  const next = watch(kv.put('b', '2'));
-  await clock.settle();
-  link.fate = () => 'respond';
-  link.down(UNAVAILABLE);
-  link.up();
-  await clock.settle();
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'drop request';
+  const lost = track(kv.put('a', '1', { timeoutMs: 100 }));
+  await clock.advance(150);
+  assert.deepEqual(errorSummary(lost), ['ERAFT_TIMEOUT', 'unknown', false]);
+  const next = track(kv.put('b', '2'));
+  await clock.runUntilIdle();
+  transport.actionFor = () => 'respond';
+  transport.down(UNAVAILABLE);
+  transport.up();
+  await clock.runUntilIdle();
   assert.equal(next.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -127,42 +127,42 @@ test('a batch whose calls timed out is completed in the background, so later bat
 });
 
 test('after a sequence gap, the missing batch is resent before the later ones', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? UNAVAILABLE : 'respond');
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? UNAVAILABLE : 'respond');
   const calls = [];
   for (const key of ['a', 'b', 'c']) {
-    calls.push(watch(kv.put(key, '')));
+    calls.push(track(kv.put(key, '')));
     await clock.endTurn();
   }
-  await clock.pass(200);
+  await clock.advance(200);
   assert.ok(calls.every((call) => call.state === 'fulfilled'));
   assert.deepEqual(
     model.applied.map((a) => a.key),
     ['a', 'b', 'c'],
   );
-  const sequences = link.sent.map((frame) => decodeBatchSummary(frameBody(frame)).sequence);
+  const sequences = transport.sent.map((frame) => decodeBatchSummary(frameBody(frame)).sequence);
   assert.deepEqual(sequences, [2, 3, 4, 2, 3, 4]);
 });
 
 test('only received responses are acknowledged, so a retry recovers a lost result', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? 'drop response' : 'respond');
-  const first = watch(kv.increment('n', 5));
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? 'drop response' : 'respond');
+  const first = track(kv.increment('n', 5));
   await clock.endTurn();
-  const second = watch(kv.increment('n', 1));
-  await clock.settle();
+  const second = track(kv.increment('n', 1));
+  await clock.runUntilIdle();
   assert.equal(second.value?.value, 6);
-  link.down(UNAVAILABLE);
-  link.up();
-  await clock.settle();
+  transport.down(UNAVAILABLE);
+  transport.up();
+  await clock.runUntilIdle();
   assert.equal(first.value?.value, 5);
 });
 
 test('when a session expires, a write that cannot have been applied is retried in a new session', async () => {
-  const { kv, model, clock } = await ready();
+  const { kv, model, clock } = await fixtureWithSession();
   model.sessions.clear();
-  const put = watch(kv.put('k', 'v'));
-  await clock.settle();
+  const put = track(kv.put('k', 'v'));
+  await clock.runUntilIdle();
   assert.equal(put.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -171,18 +171,18 @@ test('when a session expires, a write that cannot have been applied is retried i
 });
 
 test('when a session expires, a write that may have been applied has an unknown outcome', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = () => 'drop response';
-  const first = watch(kv.put('a', ''));
-  const never = () => watch(kv.put('b', ''));
-  await clock.settle();
-  link.down(UNAVAILABLE);
-  const second = never();
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'drop response';
+  const first = track(kv.put('a', ''));
+  const putUnsent = () => track(kv.put('b', ''));
+  await clock.runUntilIdle();
+  transport.down(UNAVAILABLE);
+  const second = putUnsent();
   model.sessions.clear();
-  link.fate = () => 'respond';
-  link.up();
-  await clock.settle();
-  assert.deepEqual(told(first), ['ERAFT_SESSION_EXPIRED', 'unknown', false]);
+  transport.actionFor = () => 'respond';
+  transport.up();
+  await clock.runUntilIdle();
+  assert.deepEqual(errorSummary(first), ['ERAFT_SESSION_EXPIRED', 'unknown', false]);
   assert.equal(second.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -191,31 +191,31 @@ test('when a session expires, a write that may have been applied has an unknown 
 });
 
 test('if stored results were discarded, a put returns its revision and other writes have an unknown outcome', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = () => 'hold';
-  const put = watch(kv.put('a', ''));
-  const increment = watch(kv.increment('n'));
-  await clock.settle();
-  const { resultBatch } = await import('../support/read-results.js');
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'hold';
+  const put = track(kv.put('a', ''));
+  const increment = track(kv.increment('n'));
+  await clock.runUntilIdle();
+  const { buildResultBatch } = await import('../support/read-results.js');
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
-  const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
-  link.deliver(
-    encodeFrame(FRAME.writeReply, 1, request, 0, resultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 })),
+  const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
+  transport.deliver(
+    encodeFrame(FRAME.writeReply, 1, request, 0, buildResultBatch({ status: 3, firstRevision: 40, count: 2, lastSequence: 2 })),
   );
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.deepEqual(put.value, { revision: 40 });
-  assert.deepEqual(told(increment), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
+  assert.deepEqual(errorSummary(increment), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
   assertMentions(String(increment.error), 41);
 });
 
 test('a non-retryable error rejects only its own batch, and later batches succeed', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = (_f, index) => (index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'respond');
-  const bad = watch(kv.put('bad', ''));
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = (_frame, index) => (index === 0 ? new EraftError('ERAFT_BAD_REQUEST', 'unknown kind') : 'respond');
+  const bad = track(kv.put('bad', ''));
   await clock.endTurn();
-  const good = watch(kv.put('good', ''));
-  await clock.pass(100);
-  assert.deepEqual(told(bad), ['ERAFT_BAD_REQUEST', 'not-applied', false]);
+  const good = track(kv.put('good', ''));
+  await clock.advance(100);
+  assert.deepEqual(errorSummary(bad), ['ERAFT_BAD_REQUEST', 'not-applied', false]);
   assert.equal(good.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
@@ -224,63 +224,63 @@ test('a non-retryable error rejects only its own batch, and later batches succee
 });
 
 test('an aborted write is not applied if it was still queued, and has an unknown outcome if it was sent', async () => {
-  const { kv, model, link, clock } = await ready();
-  link.fate = () => 'hold';
+  const { kv, model, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'hold';
   const controller = new AbortController();
-  const sent = watch(kv.put('sent', '', { signal: controller.signal }));
-  await clock.settle();
-  const queued = watch(kv.put('queued', '', { signal: controller.signal }));
-  const neighbour = watch(kv.put('neighbour', ''));
+  const sent = track(kv.put('sent', '', { signal: controller.signal }));
+  await clock.runUntilIdle();
+  const queued = track(kv.put('queued', '', { signal: controller.signal }));
+  const neighbour = track(kv.put('neighbour', ''));
   controller.abort(new Error('enough'));
-  await clock.settle();
-  assert.deepEqual(told(sent), ['ERAFT_ABORTED', 'unknown', false]);
-  assert.deepEqual(told(queued), ['ERAFT_ABORTED', 'not-applied', false]);
+  await clock.runUntilIdle();
+  assert.deepEqual(errorSummary(sent), ['ERAFT_ABORTED', 'unknown', false]);
+  assert.deepEqual(errorSummary(queued), ['ERAFT_ABORTED', 'not-applied', false]);
   assert.equal((queued.error as Error).name, 'AbortError');
   assert.equal(((queued.error as Error).cause as Error).message, 'enough');
-  link.fate = () => 'respond';
-  for (const frame of link.sent) link.answerSoon(frame);
-  await clock.settle();
+  transport.actionFor = () => 'respond';
+  for (const frame of transport.sent) transport.respondAsync(frame);
+  await clock.runUntilIdle();
   assert.equal(neighbour.state, 'fulfilled');
   assert.deepEqual(
     model.applied.map((a) => a.key),
     ['sent', 'neighbour'],
   );
-  const late = watch(kv.put('late', '', { signal: controller.signal }));
-  const read = watch(kv.get('late', { signal: controller.signal }));
-  await clock.settle();
-  assert.deepEqual(told(late), ['ERAFT_ABORTED', 'not-applied', false]);
+  const late = track(kv.put('late', '', { signal: controller.signal }));
+  const read = track(kv.get('late', { signal: controller.signal }));
+  await clock.runUntilIdle();
+  assert.deepEqual(errorSummary(late), ['ERAFT_ABORTED', 'not-applied', false]);
   assert.equal((read.error as Error).name, 'AbortError');
 });
 
 test('the abort listener is removed when the call settles', async () => {
-  const { kv, clock } = await ready();
+  const { kv, clock } = await fixtureWithSession();
   const controller = new AbortController();
   const put = kv.put('k', '', { signal: controller.signal });
   assert.equal(getEventListeners(controller.signal, 'abort').length, 1);
-  await clock.settle();
+  await clock.runUntilIdle();
   await put;
   assert.equal(getEventListeners(controller.signal, 'abort').length, 0);
 });
 
 test('a failed transaction whose entries did not fit in the response is retried in its own batch', async () => {
-  const { kv, link, clock } = await ready();
-  const { resultBatch } = await import('../support/read-results.js');
+  const { kv, transport, clock } = await fixtureWithSession();
+  const { buildResultBatch } = await import('../support/read-results.js');
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
-  link.fate = (_f, index) => (index === 0 ? 'hold' : 'respond');
-  const put = watch(kv.put('a', '1'));
-  const swap = watch(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
-  await clock.settle();
-  const request = readFrameHeader(link.sent[0] ?? Buffer.alloc(16)).request;
+  transport.actionFor = (_frame, index) => (index === 0 ? 'hold' : 'respond');
+  const put = track(kv.put('a', '1'));
+  const swap = track(kv.as('utf8', 'utf8').compareAndSwap({ key: 'k', revision: 7 }, 'v'));
+  await clock.runUntilIdle();
+  const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   const results = [{}, { status: 1, count: 1 }, { status: 1, flags: 1 | 2 | 4, valueLength: 1 << 20, revision: 3 }];
-  link.deliver(
-    encodeFrame(FRAME.writeReply, 1, request, 0, resultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results })),
+  transport.deliver(
+    encodeFrame(FRAME.writeReply, 1, request, 0, buildResultBatch({ firstRevision: 9, count: 2, lastSequence: 2, results })),
   );
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.deepEqual(put.value, { revision: 9 });
-  const again = link.sent[1];
-  assert.ok(again);
+  const retryFrame = transport.sent[1];
+  assert.ok(retryFrame);
   assert.deepEqual(
-    decodeCommands(frameBody(again)).map((c) => [c.kind, c.number]),
+    decodeCommands(frameBody(retryFrame)).map((c) => [c.kind, c.number]),
     [
       [6, 0],
       [16, 7],
@@ -291,11 +291,11 @@ test('a failed transaction whose entries did not fit in the response is retried 
 });
 
 test('an admin request pins the connection to its node until it times out', async () => {
-  const { kv, link, clock } = await ready();
-  link.fate = () => 'hold';
-  const split = watch(kv.cluster.split('m', { timeoutMs: 100 }));
-  await clock.pass(50);
-  assert.equal(link.stays, 1);
-  await clock.pass(50);
-  assert.deepEqual([told(split)[0], link.stays], ['ERAFT_TIMEOUT', 0]);
+  const { kv, transport, clock } = await fixtureWithSession();
+  transport.actionFor = () => 'hold';
+  const split = track(kv.cluster.split('m', { timeoutMs: 100 }));
+  await clock.advance(50);
+  assert.equal(transport.pinCount, 1);
+  await clock.advance(50);
+  assert.deepEqual([errorSummary(split)[0], transport.pinCount], ['ERAFT_TIMEOUT', 0]);
 });

@@ -5,43 +5,43 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { FakeReplica } from './fake-replica.js';
+import { FakeNode } from './fake-replica.js';
 
 /** Runs a scenario of lonely.ts in a child process until it exits, and returns its stdout. */
-async function alone(part: string, prepare: (server: FakeReplica) => void = () => undefined): Promise<string> {
-  const server = await FakeReplica.listen(1);
+async function runInChild(scenario: string, prepare: (server: FakeNode) => void = () => undefined): Promise<string> {
+  const server = await FakeNode.listen(1);
   prepare(server);
   try {
     const program = fileURLToPath(new URL('./lonely.js', import.meta.url));
-    const child = spawn(process.execPath, [program, part, server.address], { stdio: ['ignore', 'pipe', 'inherit'] });
-    let said = '';
+    const child = spawn(process.execPath, [program, scenario, server.address], { stdio: ['ignore', 'pipe', 'inherit'] });
+    let stdout = '';
     child.stdout.on('data', (text) => {
-      said += text;
+      stdout += text;
     });
     assert.deepEqual(await once(child, 'exit'), [0, null]);
-    return said;
+    return stdout;
   } finally {
     await server.close();
   }
 }
 
 test('an idle client lets the process exit even if the first address of a host name refused the connection', { timeout: 60_000 }, async () => {
-  assert.equal(await alone('dualStack'), 'dualStack done\n');
+  assert.equal(await runInChild('dualStack'), 'dualStack done\n');
 });
 
 test('an event listener that throws does not stop the client', { timeout: 60_000 }, async () => {
-  let cut = false;
-  const said = await alone('throwing', (server) => {
+  let disconnected = false;
+  const stdout = await runInChild('throwing', (server) => {
     server.intercept = (frame, socket) => {
-      if (cut || readFrameHeader(frame).kind !== FRAME.write) return false;
-      cut = true;
+      if (disconnected || readFrameHeader(frame).kind !== FRAME.write) return false;
+      disconnected = true;
       socket.terminate();
       return true;
     };
   });
-  assert.equal(said, 'mine\nthrowing done\n');
+  assert.equal(stdout, 'mine\nthrowing done\n');
 });
 
 test('calls complete while timers are mocked', { timeout: 60_000 }, async () => {
-  assert.equal(await alone('mocked'), 'mocked done\n');
+  assert.equal(await runInChild('mocked'), 'mocked done\n');
 });

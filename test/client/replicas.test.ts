@@ -6,12 +6,12 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { Model } from '../support/client/model.js';
-import { FakeReplica, welcomeOf } from './fake-replica.js';
-import { connect, open, replica } from './over-sockets.js';
+import { GroupModel } from '../support/client/model.js';
+import { FakeNode, welcomeFrom } from './fake-replica.js';
+import { connect, toClose, startFakeNode } from './over-sockets.js';
 
 test('after a connection breaks, the client reconnects and each write is applied once', async () => {
-  const server = await replica();
+  const server = await startFakeNode();
   const client = await connect(server.address);
   let frames = 0;
   server.intercept = (frame, socket) => {
@@ -26,8 +26,8 @@ test('after a connection breaks, the client reconnects and each write is applied
 });
 
 test('the client reconnects to a node that restarts on the same port', async () => {
-  const model = new Model();
-  const first = await FakeReplica.listen(1, model);
+  const model = new GroupModel();
+  const first = await FakeNode.listen(1, model);
   const client = await connect(first.address, { timeoutMs: 20_000 });
   await client.put('k', '1');
   const states: string[] = [];
@@ -38,16 +38,16 @@ test('the client reconnects to a node that restarts on the same port', async () 
     client.state === 'connecting' ? resolve() : client.once('state', () => resolve()),
   );
   const put = client.put('k', '2');
-  open.push(await FakeReplica.listen(1, model, port));
+  toClose.push(await FakeNode.listen(1, model, port));
   await put;
   assert.deepEqual(states, ['connecting', 'connected']);
 });
 
 test('the next endpoint is tried when one refuses the connection', async () => {
-  const dead = await FakeReplica.listen(9);
-  const { address } = dead;
-  await dead.close();
-  const server = await replica();
+  const stoppedNode = await FakeNode.listen(9);
+  const { address } = stoppedNode;
+  await stoppedNode.close();
+  const server = await startFakeNode();
   for (let i = 0; i < 4; i++) {
     const client = await connect([address, server.address]);
     await client.put('k', String(i));
@@ -55,36 +55,36 @@ test('the next endpoint is tried when one refuses the connection', async () => {
 });
 
 test('when a connection breaks, the client immediately tries a different node first', async () => {
-  const model = new Model();
-  const [one, two] = [await replica(1, model), await replica(2, model)];
+  const model = new GroupModel();
+  const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
   for (let i = 0; i < 4; i++) {
     const client = await connect([one.address, two.address]);
-    const [left, found] = one.sockets.size > 0 ? [one, two] : [two, one];
-    left.greeting = () => assert.fail('the client reconnected to the node that dropped it');
-    left.cut();
+    const [current, other] = one.sockets.size > 0 ? [one, two] : [two, one];
+    current.helloResponse = () => assert.fail('the client reconnected to the node that dropped it');
+    current.dropConnections();
     await client.put('k', String(i));
-    assert.equal(found.sockets.size, 1);
-    left.greeting = (id) => encodeWelcome(welcomeOf(id));
+    assert.equal(other.sockets.size, 1);
+    current.helloResponse = (id) => encodeWelcome(welcomeFrom(id));
     await client.close();
-    await once([...found.sockets][0] ?? assert.fail(), 'close');
+    await once([...other.sockets][0] ?? assert.fail(), 'close');
   }
 });
 
 test('when all configured endpoints are down, the client uses the endpoints that it discovered', async () => {
-  const model = new Model();
-  const one = await FakeReplica.listen(1, model);
-  const two = await replica(2, model);
+  const model = new GroupModel();
+  const one = await FakeNode.listen(1, model);
+  const two = await startFakeNode(2, model);
   const client = await connect(one.address, { timeoutMs: 20_000 });
-  one.announce({ id: 1, address: one.address }, `${one.address},${two.address}`);
+  one.announceLeader({ id: 1, address: one.address }, `${one.address},${two.address}`);
   await client.put('a', '1');
   await one.close();
   await client.put('b', '2');
-  assert.equal(two.kinds.includes(FRAME.write), true);
+  assert.equal(two.receivedKinds.includes(FRAME.write), true);
 });
 
 test('the client moves to an announced leader and resends its pending requests there', async () => {
-  const model = new Model();
-  const [one, two] = [await replica(1, model), await replica(2, model)];
+  const model = new GroupModel();
+  const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect(one.address, { timeoutMs: 20_000 });
   await client.put('k', '1');
   one.intercept = () => true; // The node stops responding.
@@ -92,15 +92,15 @@ test('the client moves to an announced leader and resends its pending requests t
   const [socket] = one.sockets;
   assert.ok(socket);
   await once(socket, 'message'); // Waits until the write has arrived.
-  one.announce(two);
+  one.announceLeader(two);
   assert.deepEqual(await put, { revision: 3 });
   assert.deepEqual(client.leader, { id: 2, address: two.address });
-  assert.ok(two.kinds.includes(FRAME.write));
+  assert.ok(two.receivedKinds.includes(FRAME.write));
 });
 
 test('the client moves to the leader named in ERAFT_NOT_LEADER', async () => {
-  const model = new Model();
-  const [one, two] = [await replica(1, model), await replica(2, model)];
+  const model = new GroupModel();
+  const [one, two] = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect(one.address, { timeoutMs: 20_000 });
   const leaders: unknown[] = [];
   client.on('leader', (leader) => leaders.push(leader));
@@ -114,40 +114,40 @@ test('the client moves to the leader named in ERAFT_NOT_LEADER', async () => {
 });
 
 test('the client moves to another node when its node has no leader', async () => {
-  const model = new Model();
-  const replicas = [await replica(1, model), await replica(2, model)];
+  const model = new GroupModel();
+  const nodes = [await startFakeNode(1, model), await startFakeNode(2, model)];
   const client = await connect(
-    replicas.map((one) => one.address),
+    nodes.map((one) => one.address),
     { timeoutMs: 20_000 },
   );
-  const [cutOff, healthy] = replicas.sort((a, b) => b.sockets.size - a.sockets.size);
-  assert.ok(cutOff && healthy);
+  const [partitioned, healthy] = nodes.sort((a, b) => b.sockets.size - a.sockets.size);
+  assert.ok(partitioned && healthy);
   // The node holds writes while it waits for a leader.
-  cutOff.intercept = (frame) => readFrameHeader(frame).kind === FRAME.write;
-  cutOff.announce({ id: 0, address: '' });
+  partitioned.intercept = (frame) => readFrameHeader(frame).kind === FRAME.write;
+  partitioned.announceLeader({ id: 0, address: '' });
   await client.put('k', 'v');
   assert.equal(healthy.sockets.size, 1);
 });
 
 test('if the announced leader is unreachable, the client keeps using its current node', async () => {
-  const gone = await FakeReplica.listen(2);
-  const server = await replica();
+  const stoppedNode = await FakeNode.listen(2);
+  const server = await startFakeNode();
   const client = await connect(server.address);
-  server.announce(gone);
-  await gone.close();
+  server.announceLeader(stoppedNode);
+  await stoppedNode.close();
   for (let i = 0; i < 5; i++) await client.put('k', String(i));
   assert.equal(client.state, 'connected');
 });
 
 test('a leader that is announced while the previous one is being dialled is connected to afterwards', async () => {
-  const model = new Model();
-  const [one, three] = [await replica(1, model), await replica(3, model)];
+  const model = new GroupModel();
+  const [one, three] = [await startFakeNode(1, model), await startFakeNode(3, model)];
   const silent = createServer().listen(0, '127.0.0.1');
   await once(silent, 'listening');
   const client = await connect(one.address, { connectTimeoutMs: 200 });
-  one.announce({ id: 2, address: `127.0.0.1:${(silent.address() as AddressInfo).port}` });
+  one.announceLeader({ id: 2, address: `127.0.0.1:${(silent.address() as AddressInfo).port}` });
   await once(silent, 'connection');
-  one.announce(three);
+  one.announceLeader(three);
   while (three.sockets.size === 0) await client.put('k', 'v');
   silent.close();
 });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { INFLIGHT_BYTES_MAX, SendWindow } from '../../ts/client/writes/send-window.js';
-import { bench, TEST_LIMITS, watch } from './fake-link.js';
+import { createFixture, TEST_LIMITS, track } from './fake-link.js';
 
 const WRITES = 30;
 
@@ -11,34 +11,34 @@ const WRITES = 30;
  * Writes large values to a cluster that responds in order and takes `msPerWrite` for each. Returns the largest number
  * of batches in flight.
  */
-async function putMany(eachMs: number): Promise<number> {
-  const { kv, link, clock } = bench({ timeoutMs: 600_000, queueBytesMax: 2 * WRITES * MiB });
-  link.up({ ...TEST_LIMITS, inflightBatchesMax: LIMITS.sessionWindow });
-  const first = watch(kv.put('session', ''));
-  await clock.settle();
+async function peakBatchesInFlight(msPerWrite: number): Promise<number> {
+  const { kv, transport, clock } = createFixture({ timeoutMs: 600_000, queueBytesMax: 2 * WRITES * MiB });
+  transport.up({ ...TEST_LIMITS, inflightBatchesMax: LIMITS.sessionWindow });
+  const first = track(kv.put('session', ''));
+  await clock.runUntilIdle();
   assert.equal(first.state, 'fulfilled');
-  link.sent.length = 0;
-  link.fate = () => 'hold';
-  const puts = Array.from({ length: WRITES }, (_, i) => watch(kv.put(`k${i}`, new Uint8Array(MiB - 1))));
-  await clock.settle();
-  let most = 0;
-  for (let answered = 0; answered < WRITES; answered++) {
-    most = Math.max(most, link.sent.length - answered);
-    await clock.pass(eachMs);
-    link.answerSoon(link.sent[answered] as Buffer);
-    await clock.settle();
+  transport.sent.length = 0;
+  transport.actionFor = () => 'hold';
+  const puts = Array.from({ length: WRITES }, (_, i) => track(kv.put(`k${i}`, new Uint8Array(MiB - 1))));
+  await clock.runUntilIdle();
+  let peak = 0;
+  for (let completed = 0; completed < WRITES; completed++) {
+    peak = Math.max(peak, transport.sent.length - completed);
+    await clock.advance(msPerWrite);
+    transport.respondAsync(transport.sent[completed] as Buffer);
+    await clock.runUntilIdle();
   }
   assert.ok(puts.every(({ state }) => state === 'fulfilled'));
-  assert.equal(link.sent.length, WRITES, 'no batch may be sent twice');
-  return most;
+  assert.equal(transport.sent.length, WRITES, 'no batch may be sent twice');
+  return peak;
 }
 
 test('when the cluster is slow, large writes queue in the client instead of on the server', async () => {
-  const quick = await putMany(1);
-  assert.ok(quick >= 8, `only ${quick} batches were in flight to a fast cluster`);
-  const slow = await putMany(200);
+  const fast = await peakBatchesInFlight(1);
+  assert.ok(fast >= 8, `only ${fast} batches were in flight to a fast cluster`);
+  const slow = await peakBatchesInFlight(200);
   assert.ok(slow <= 5, `${slow} batches were in flight to a cluster that takes 200 ms per write`);
-  const stalled = await putMany(2_000);
+  const stalled = await peakBatchesInFlight(2_000);
   assert.ok(stalled <= 3, `${stalled} batches were in flight to a cluster that takes 2 s per write`);
 });
 

@@ -7,35 +7,35 @@ import { decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
-import { watch } from './fake-link.js';
-import { told } from './outcome.js';
-import { collected, groupsAsked, type Sharded, settled, sharded } from './sharded.js';
+import { track } from './fake-link.js';
+import { errorSummary } from './outcome.js';
+import { collectAll, groupsSentTo, type ShardedFixture, runUntilSettled, createShardedFixture } from './sharded.js';
 
 const KEYS = ['a', 'b', 'f', 'g', 'm', 'n', 't', 'u'];
 const SPLITS = ['f', 'm', 't'];
 
-async function keysOf(b: Sharded, o?: ScanOptions): Promise<string[] | undefined> {
-  const { value, error } = await collected(b, b.text.scan(o));
+async function scanKeys(fixture: ShardedFixture, options?: ScanOptions): Promise<string[] | undefined> {
+  const { value, error } = await collectAll(fixture, fixture.text.scan(options));
   assert.equal(error, undefined);
   return value?.map(({ key }) => key);
 }
 
-function limitPages({ model }: Sharded, entries: number): void {
+function limitPages({ model }: ShardedFixture, entries: number): void {
   for (const group of model.groups.values()) group.pageEntriesMax = entries;
 }
 
 test('a scan across shards respects direction, limit and bounds', async () => {
-  const b = await sharded(KEYS, ...SPLITS);
-  assert.deepEqual(await keysOf(b), KEYS);
-  assert.deepEqual(await keysOf(b, { reverse: true }), [...KEYS].reverse());
-  assert.deepEqual(await keysOf(b, { limit: 3 }), ['a', 'b', 'f']);
-  assert.deepEqual(await keysOf(b, { reverse: true, limit: 3 }), ['u', 't', 'n']);
-  assert.deepEqual(await keysOf(b, { gte: 'b', lt: 'm' }), ['b', 'f', 'g']);
-  assert.deepEqual(await keysOf(b, { gte: 'b', lt: 'm', reverse: true }), ['g', 'f', 'b']);
-  b.link.sent.length = 0;
-  assert.deepEqual(await keysOf(b, { prefix: 'm' }), ['m']);
-  assert.deepEqual(groupsAsked(b, 'scan'), [b.model.groupOf('m')], 'only shards that overlap the range may be queried');
-  const pages = await collected(b, b.text.scan({ gt: 'a' }).pages());
+  const fixture = await createShardedFixture(KEYS, ...SPLITS);
+  assert.deepEqual(await scanKeys(fixture), KEYS);
+  assert.deepEqual(await scanKeys(fixture, { reverse: true }), [...KEYS].reverse());
+  assert.deepEqual(await scanKeys(fixture, { limit: 3 }), ['a', 'b', 'f']);
+  assert.deepEqual(await scanKeys(fixture, { reverse: true, limit: 3 }), ['u', 't', 'n']);
+  assert.deepEqual(await scanKeys(fixture, { gte: 'b', lt: 'm' }), ['b', 'f', 'g']);
+  assert.deepEqual(await scanKeys(fixture, { gte: 'b', lt: 'm', reverse: true }), ['g', 'f', 'b']);
+  fixture.transport.sent.length = 0;
+  assert.deepEqual(await scanKeys(fixture, { prefix: 'm' }), ['m']);
+  assert.deepEqual(groupsSentTo(fixture, 'scan'), [fixture.model.groupOf('m')], 'only shards that overlap the range may be queried');
+  const pages = await collectAll(fixture, fixture.text.scan({ gt: 'a' }).pages());
   assert.deepEqual(
     pages.value?.map((page) => page.map(({ key }) => key)),
     [['b'], ['f', 'g'], ['m', 'n'], ['t', 'u']],
@@ -44,49 +44,49 @@ test('a scan across shards respects direction, limit and bounds', async () => {
 
 for (const reverse of [false, true]) {
   test(`a split between two pages neither skips nor repeats a key${reverse ? ', in reverse' : ''}`, async () => {
-    const b = await sharded(KEYS);
-    limitPages(b, 1);
+    const fixture = await createShardedFixture(KEYS);
+    limitPages(fixture, 1);
     const found: string[] = [];
-    const scan = b.text.scan({ reverse })[Symbol.asyncIterator]();
+    const scan = fixture.text.scan({ reverse })[Symbol.asyncIterator]();
     for (const key of ['none', 'b', 'g', 'n', 'm', 'u', 'a', 'f']) {
-      const { value, error } = await settled(b, scan.next());
+      const { value, error } = await runUntilSettled(fixture, scan.next());
       assert.equal(error, undefined);
       found.push(value?.value?.key);
-      if (key !== 'none') b.model.split(key);
+      if (key !== 'none') fixture.model.split(key);
     }
     assert.deepEqual(found, reverse ? [...KEYS].reverse() : KEYS);
-    assert.equal((await settled(b, scan.next())).value?.done, true);
+    assert.equal((await runUntilSettled(fixture, scan.next())).value?.done, true);
   });
 }
 
 test('the minimum revision carries over between the pages of a shard, but not to the next shard', async () => {
-  const b = await sharded(KEYS, 'm');
-  limitPages(b, 2);
-  await settled(b, b.kv.get('z')); // Loads the shard map.
-  b.link.sent.length = 0;
-  await keysOf(b, { minRevision: 3, consistency: 'stale' });
-  const asked = b.link.sent
+  const fixture = await createShardedFixture(KEYS, 'm');
+  limitPages(fixture, 2);
+  await runUntilSettled(fixture, fixture.kv.get('z')); // Loads the shard map.
+  fixture.transport.sent.length = 0;
+  await scanKeys(fixture, { minRevision: 3, consistency: 'stale' });
+  const minRevisions = fixture.transport.sent
     .filter((frame) => frame[0] === FRAME.scan)
     .map((f) => decodeScanRequest(frameBody(f)).minRevision);
-  assert.deepEqual(asked, [3, 9, 3, 9]);
+  assert.deepEqual(minRevisions, [3, 9, 3, 9]);
 });
 
 test('a snapshot scan within one shard keeps its snapshot when that shard splits', async () => {
-  const b = await sharded(KEYS, 'm');
-  limitPages(b, 1);
-  const scan = b.text.scan({ lt: 'm', snapshot: true })[Symbol.asyncIterator]();
-  assert.equal((await settled(b, scan.next())).value?.value?.key, 'a');
-  b.model.split('b', 'g');
-  await settled(b, b.kv.deleteRange({ gte: '' }));
-  const rest = await collected(b, { [Symbol.asyncIterator]: () => scan });
+  const fixture = await createShardedFixture(KEYS, 'm');
+  limitPages(fixture, 1);
+  const scan = fixture.text.scan({ lt: 'm', snapshot: true })[Symbol.asyncIterator]();
+  assert.equal((await runUntilSettled(fixture, scan.next())).value?.value?.key, 'a');
+  fixture.model.split('b', 'g');
+  await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: '' }));
+  const remaining = await collectAll(fixture, { [Symbol.asyncIterator]: () => scan });
   assert.deepEqual(
-    rest.value?.map(({ key }) => key),
+    remaining.value?.map(({ key }) => key),
     ['b', 'f', 'g'],
   );
 });
 
 test('deleteRange across shards returns the total count and the last revision', async () => {
-  for (const [o, left] of [
+  for (const [options, remainingKeys] of [
     [{ gte: '' }, ''],
     [{ gte: '', reverse: true }, ''],
     [{ gt: 'a', lt: 'u' }, 'au'],
@@ -95,62 +95,62 @@ test('deleteRange across shards returns the total count and the last revision', 
     [{ gte: 'b', limit: 0 }, 'abfgmntu'],
     [{ lt: '' }, 'abfgmntu'],
   ] as const) {
-    const b = await sharded(KEYS, ...SPLITS);
-    const { value, error } = await settled(b, b.kv.deleteRange(o));
+    const fixture = await createShardedFixture(KEYS, ...SPLITS);
+    const { value, error } = await runUntilSettled(fixture, fixture.kv.deleteRange(options));
     assert.equal(error, undefined);
-    assert.deepEqual([value?.count, value?.revision], [KEYS.length - left.length, b.model.applied.at(-1)?.revision]);
-    assert.equal((await keysOf(b))?.join(''), left, JSON.stringify(o));
+    assert.deepEqual([value?.count, value?.revision], [KEYS.length - remainingKeys.length, fixture.model.applied.at(-1)?.revision]);
+    assert.equal((await scanKeys(fixture))?.join(''), remainingKeys, JSON.stringify(options));
   }
 });
 
 test('writes that are called after a deleteRange wait for it, even in shards that it has not reached', async () => {
-  const b = await sharded(KEYS, ...SPLITS);
-  await settled(b, b.kv.get('z')); // Loads the shard map.
-  const earlier = b.kv.put('n', 'old');
-  const deletion = b.kv.deleteRange({ gt: 'a', limit: 100 });
-  const later = ['b', 'n', 'v'].map((key) => b.kv.put(key, 'new'));
-  assert.equal((await settled(b, Promise.all([earlier, deletion, ...later]))).error, undefined);
+  const fixture = await createShardedFixture(KEYS, ...SPLITS);
+  await runUntilSettled(fixture, fixture.kv.get('z')); // Loads the shard map.
+  const earlier = fixture.kv.put('n', 'old');
+  const deletion = fixture.kv.deleteRange({ gt: 'a', limit: 100 });
+  const later = ['b', 'n', 'v'].map((key) => fixture.kv.put(key, 'new'));
+  assert.equal((await runUntilSettled(fixture, Promise.all([earlier, deletion, ...later]))).error, undefined);
   assert.equal((await deletion).count, 7);
-  assert.deepEqual(await keysOf(b), ['a', 'b', 'n', 'v']);
+  assert.deepEqual(await scanKeys(fixture), ['a', 'b', 'n', 'v']);
 });
 
 test('writes that are queued after a deleteRange keep their order when their shard splits', async () => {
-  const b = await sharded(KEYS, 'm');
-  await settled(b, b.kv.get('z')); // Loads the shard map.
-  b.link.fate = (frame) => (frame[0] === FRAME.write ? 'hold' : 'respond');
-  const first = watch(b.kv.deleteRange({ gt: 'a', lt: 'p' }));
+  const fixture = await createShardedFixture(KEYS, 'm');
+  await runUntilSettled(fixture, fixture.kv.get('z')); // Loads the shard map.
+  fixture.transport.actionFor = (frame) => (frame[0] === FRAME.write ? 'hold' : 'respond');
+  const first = track(fixture.kv.deleteRange({ gt: 'a', lt: 'p' }));
   // This range is in the shard that the first deletion visits next.
-  const second = watch(b.kv.deleteRange({ gte: 't', lt: 'x' }));
-  await b.clock.settle();
-  b.model.split('r');
-  void watch(b.kv.get('t')); // This read gets a stale-route error, which refreshes the shard map.
-  while (groupsAsked(b, 'shards').length < 2) await b.clock.endTurn().then(() => new Promise(setImmediate));
+  const second = track(fixture.kv.deleteRange({ gte: 't', lt: 'x' }));
+  await fixture.clock.runUntilIdle();
+  fixture.model.split('r');
+  void track(fixture.kv.get('t')); // This read gets a stale-route error, which refreshes the shard map.
+  while (groupsSentTo(fixture, 'shards').length < 2) await fixture.clock.endTurn().then(() => new Promise(setImmediate));
   await new Promise(setImmediate);
   // After the split, the shard of this key no longer overlaps the first deletion.
-  const put = watch(b.kv.put('u', 'new'));
-  b.link.fate = () => 'respond';
-  for (const frame of b.link.sent.filter((each) => each[0] === FRAME.write)) b.link.answerSoon(frame);
-  await b.clock.pass(100);
+  const put = track(fixture.kv.put('u', 'new'));
+  fixture.transport.actionFor = () => 'respond';
+  for (const frame of fixture.transport.sent.filter((sent) => sent[0] === FRAME.write)) fixture.transport.respondAsync(frame);
+  await fixture.clock.advance(100);
   assert.deepEqual([first.value?.count, second.value?.count, put.state], [5, 2, 'fulfilled']);
-  assert.deepEqual(await keysOf(b), ['a', 'u']);
+  assert.deepEqual(await scanKeys(fixture), ['a', 'u']);
 });
 
 test('a deleteRange that fails after deleting from some shards has an unknown outcome', async () => {
-  const b = await sharded(KEYS, 'm');
-  await settled(b, b.kv.put('z', '')); // Loads the shard map and opens a session.
-  const last = b.model.groupOf('m');
-  b.link.fate = (frame) => {
+  const fixture = await createShardedFixture(KEYS, 'm');
+  await runUntilSettled(fixture, fixture.kv.put('z', '')); // Loads the shard map and opens a session.
+  const last = fixture.model.groupOf('m');
+  fixture.transport.actionFor = (frame) => {
     const isBatch = frame.readUInt32LE(4) === last && decodeBatchSummary(frameBody(frame)).session > 0;
     return isBatch ? new EraftError('ERAFT_OUT_OF_RANGE', 'too many') : 'respond';
   };
-  const refused = await settled(b, b.kv.deleteRange({ gte: 'b' }));
-  assert.deepEqual(told(refused), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
-  assertMentions(String(refused.error), 3, 'too many');
-  const nothing = await settled(b, b.kv.deleteRange({ gte: 'b' }));
-  assert.deepEqual(told(nothing), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had no keys left to delete');
-  b.link.fate = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond');
-  const late = await settled(b, b.kv.deleteRange({ gte: '' }));
-  assert.deepEqual(told(late), ['ERAFT_TIMEOUT', 'unknown', false]);
-  b.link.fate = () => 'respond';
-  assert.equal((await settled(b, b.kv.put('m', ''))).state, 'fulfilled', 'the failed deletion must not block later writes');
+  const partial = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
+  assert.deepEqual(errorSummary(partial), ['ERAFT_OUTCOME_UNKNOWN', 'unknown', false]);
+  assertMentions(String(partial.error), 3, 'too many');
+  const noneDeleted = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: 'b' }));
+  assert.deepEqual(errorSummary(noneDeleted), ['ERAFT_OUT_OF_RANGE', 'not-applied', false], 'the first shard had no keys left to delete');
+  fixture.transport.actionFor = (frame) => (frame.readUInt32LE(4) === last ? new EraftError('ERAFT_UNAVAILABLE', 'no') : 'respond');
+  const timedOut = await runUntilSettled(fixture, fixture.kv.deleteRange({ gte: '' }));
+  assert.deepEqual(errorSummary(timedOut), ['ERAFT_TIMEOUT', 'unknown', false]);
+  fixture.transport.actionFor = () => 'respond';
+  assert.equal((await runUntilSettled(fixture, fixture.kv.put('m', ''))).state, 'fulfilled', 'the failed deletion must not block later writes');
 });

@@ -7,27 +7,27 @@ import type { Client, Condition, TransactionResult, Entry, KeyValue, Operation, 
 type Raw = Uint8Array<ArrayBuffer>;
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
 
-function same<A, B>(_: Same<A, B>): void {}
+function assertSameType<A, B>(_: Same<A, B>): void {}
 
 /** This function is only type-checked, and never called. */
-export async function uses(kv: KeyValue, client: Client): Promise<void> {
+export async function typeChecks(kv: KeyValue, client: Client): Promise<void> {
   const bytes = await kv.get('k');
-  same<typeof bytes, Raw | undefined>(true);
+  assertSameType<typeof bytes, Raw | undefined>(true);
   const text = kv.as('utf8', 'utf8');
   const value = await text.get(new Uint8Array(1));
-  same<typeof value, string | undefined>(true);
+  assertSameType<typeof value, string | undefined>(true);
   const mixed = kv.as('utf8', 'bytes');
   const entry = await mixed.getEntry('k');
-  same<typeof entry, Entry<string, Raw> | undefined>(true);
+  assertSameType<typeof entry, Entry<string, Raw> | undefined>(true);
   const many = await text.getMany(['a', new Uint8Array(1)]);
-  same<typeof many, (Entry<string, string> | undefined)[]>(true);
-  const written = await text.put('k', 'v', { previous: true, timeoutMs: 5, signal: undefined });
-  same<typeof written, WriteResult<Entry<string, string>>>(true);
-  const decision: TransactionResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
-  if (decision.ok) same<typeof decision.revision, number>(true);
-  else same<(typeof decision.failed)[number]['current'], Entry<string, string> | undefined>(true);
-  for await (const e of text.scan({ prefix: 'a', snapshot: true })) same<typeof e, Entry<string, string>>(true);
-  for await (const page of text.scan().pages()) same<typeof page, readonly Entry<string, string>[]>(true);
+  assertSameType<typeof many, (Entry<string, string> | undefined)[]>(true);
+  const writeResult = await text.put('k', 'v', { previous: true, timeoutMs: 5, signal: undefined });
+  assertSameType<typeof writeResult, WriteResult<Entry<string, string>>>(true);
+  const result: TransactionResult<Entry<string, string>> = await text.compareAndSwap({ key: 'k', revision: 0 }, 'v');
+  if (result.ok) assertSameType<typeof result.revision, number>(true);
+  else assertSameType<(typeof result.failed)[number]['current'], Entry<string, string> | undefined>(true);
+  for await (const e of text.scan({ prefix: 'a', snapshot: true })) assertSameType<typeof e, Entry<string, string>>(true);
+  for await (const page of text.scan().pages()) assertSameType<typeof page, readonly Entry<string, string>[]>(true);
   const ops: Operation[] = [
     { put: 'k', value: 'v' },
     { append: 'k', value: 'v' },
@@ -42,10 +42,10 @@ export async function uses(kv: KeyValue, client: Client): Promise<void> {
   await kv.transact(ops, { when });
   const count: number = (await kv.deleteRange({ gte: 'a', lt: 'b', limit: 5, reverse: true })).count;
   client
-    .on('leader', (leader) => same<typeof leader, { readonly id: number; readonly address: string }>(true))
+    .on('leader', (leader) => assertSameType<typeof leader, { readonly id: number; readonly address: string }>(true))
     .off('state', () => count);
-  const anywhere: KeyValue = client;
-  await using _closed: KeyValue<string, string> = anywhere.as('utf8', 'utf8');
+  const asKeyValue: KeyValue = client;
+  await using _closed: KeyValue<string, string> = asKeyValue.as('utf8', 'utf8');
 
   // @ts-expect-error a key must be a string or bytes
   await kv.get(5);
@@ -68,5 +68,5 @@ export async function uses(kv: KeyValue, client: Client): Promise<void> {
 }
 
 test('the public types accept valid uses and reject invalid ones', () => {
-  assert.equal(typeof uses, 'function');
+  assert.equal(typeof typeChecks, 'function');
 });

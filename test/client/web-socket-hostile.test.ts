@@ -4,35 +4,35 @@ import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
 import { goldenFile } from '../support/golden.js';
-import { acceptOf, closeAll, closeLater, dial, dialOpen, rawServer, until, upgrade } from './web-sockets.js';
+import { acceptKeyFor, closeAll, closeLater, dial, dialOpen, rawServer, waitUntil, upgradeResponse } from './web-sockets.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
 afterEach(closeAll);
 
-const REFUSALS: readonly [name: string, answer: (request: string) => string][] = [
+const BAD_HANDSHAKES: readonly [name: string, answer: (request: string) => string][] = [
   ['status 404', () => 'HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n'],
   ['a redirect', () => 'HTTP/1.1 302 Found\r\nLocation: http://elsewhere/\r\n\r\n'],
   ['not HTTP', () => 'SSH-2.0-OpenSSH_9.6\r\n\r\n'],
-  ['HTTP 1.0', (request) => upgrade(request).replace('1.1', '1.0')],
+  ['HTTP 1.0', (request) => upgradeResponse(request).replace('1.1', '1.0')],
   ['oversized headers', () => `HTTP/1.1 101 Switching Protocols\r\n${'x: y\r\n'.repeat(4_000)}`],
-  ['missing Upgrade header', (request) => upgrade(request).replace('Upgrade: websocket\r\n', '')],
-  ['wrong Upgrade header', (request) => upgrade(request).replace(': websocket', ': h2c')],
-  ['missing Connection header', (request) => upgrade(request).replace('Connection: Upgrade\r\n', '')],
-  ['wrong accept key', () => upgrade('Sec-WebSocket-Key: AAAA')],
-  ['compression', (request) => upgrade(request, 'Sec-WebSocket-Extensions: permessage-deflate\r\n')],
-  ['a subprotocol', (request) => upgrade(request, 'Sec-WebSocket-Protocol: chat\r\n')],
+  ['missing Upgrade header', (request) => upgradeResponse(request).replace('Upgrade: websocket\r\n', '')],
+  ['wrong Upgrade header', (request) => upgradeResponse(request).replace(': websocket', ': h2c')],
+  ['missing Connection header', (request) => upgradeResponse(request).replace('Connection: Upgrade\r\n', '')],
+  ['wrong accept key', () => upgradeResponse('Sec-WebSocket-Key: AAAA')],
+  ['compression', (request) => upgradeResponse(request, 'Sec-WebSocket-Extensions: permessage-deflate\r\n')],
+  ['a subprotocol', (request) => upgradeResponse(request, 'Sec-WebSocket-Protocol: chat\r\n')],
 ];
 
-for (const [name, answer] of REFUSALS) {
+for (const [name, response] of BAD_HANDSHAKES) {
   test(`an invalid handshake response fails the connection: ${name}`, async () => {
-    const raw = await rawServer((socket, request) => socket.write(answer(request)));
+    const raw = await rawServer((socket, request) => socket.write(response(request)));
     const dialled = dial(raw.address);
-    await until('the connection to close', () => dialled.gone.length === 1);
-    assertGolden(`handshake: ${name}`, dialled.gone[0] ?? '');
+    await waitUntil('the connection to close', () => dialled.closeReasons.length === 1);
+    assertGolden(`handshake: ${name}`, dialled.closeReasons[0] ?? '');
     assert.equal(dialled.opened, false);
     dialled.client.terminate();
-    await until('the client to disconnect', () => raw.ended);
+    await waitUntil('the client to disconnect', () => raw.ended);
   });
 }
 
@@ -48,9 +48,9 @@ test('a handshake response and a first frame are parsed when they arrive byte by
   const raw = await rawServer(async (socket, request) => {
     const bytes = Buffer.concat([
       Buffer.from(
-        upgrade(request)
+        upgradeResponse(request)
           .toUpperCase()
-          .replace(/(ACCEPT: ).*/, `$1${acceptOf(request)}`),
+          .replace(/(ACCEPT: ).*/, `$1${acceptKeyFor(request)}`),
       ),
       Buffer.of(0x82, 2, 7, 8),
     ]);
@@ -60,11 +60,11 @@ test('a handshake response and a first frame are parsed when they arrive byte by
     }
   });
   const { messages } = await dialOpen(raw.address);
-  await until('the message', () => messages.length === 1);
+  await waitUntil('the message', () => messages.length === 1);
   assert.deepEqual(messages, [{ bytes: Buffer.of(7, 8), binary: true }]);
 });
 
-const HOSTILE: readonly [name: string, bytes: Buffer, code: number][] = [
+const INVALID_FRAMES: readonly [name: string, bytes: Buffer, code: number][] = [
   ['masks its frames', Buffer.of(0x82, 0x81, 0, 0, 0, 0, 5), 1002],
   ['sends an oversized frame', Buffer.of(0x82, 127, 0, 0, 0, 0, 0, 64, 0, 1), 1009],
   ['uses compression that was not negotiated', Buffer.of(0xc2, 1, 0), 1002],
@@ -73,15 +73,15 @@ const HOSTILE: readonly [name: string, bytes: Buffer, code: number][] = [
   ['closes with an invalid code', Buffer.of(0x88, 2, 0, 1), 1002],
 ];
 
-for (const [name, bytes, code] of HOSTILE) {
+for (const [name, bytes, code] of INVALID_FRAMES) {
   test(`a server that ${name} gets a close frame and is disconnected`, async () => {
     const raw = await rawServer((socket, request) => {
-      socket.write(upgrade(request));
+      socket.write(upgradeResponse(request));
       socket.write(Buffer.concat([Buffer.of(0x82, 1, 9), bytes, Buffer.of(0x82, 1, 10)]));
     });
-    const { gone, messages } = dial(raw.address);
-    await until('the connection to close', () => gone.length === 1 && raw.ended);
-    assertGolden(`server ${name}`, gone[0] ?? '');
+    const { closeReasons, messages } = dial(raw.address);
+    await waitUntil('the connection to close', () => closeReasons.length === 1 && raw.ended);
+    assertGolden(`server ${name}`, closeReasons[0] ?? '');
     assert.deepEqual(messages, [{ bytes: Buffer.of(9), binary: true }], 'only messages before the invalid frame may be delivered');
     const last = raw.received.subarray(-8);
     assert.deepEqual(last, Buffer.of(0x88, 0x82, 0, 0, 0, 0, code >> 8, code & 0xff), 'the client must send a masked close frame');
@@ -91,7 +91,7 @@ for (const [name, bytes, code] of HOSTILE) {
 test('if the server stops reading, queued messages stay intact and pongs do not accumulate', async () => {
   const raw = await rawServer((socket, request) => {
     socket.pause();
-    socket.write(upgrade(request));
+    socket.write(upgradeResponse(request));
   });
   const dialled = await dialOpen(raw.address);
   const { client } = dialled;
@@ -105,40 +105,40 @@ test('if the server stops reading, queued messages stay intact and pongs do not 
   }
   await new Promise((resolve) => setImmediate(resolve));
   raw.socket?.write(Buffer.concat(Array.from({ length: 10_000 }, () => Buffer.of(0x89, 1, 3))));
-  await until('the pings', () => dialled.heard === 10_000);
+  await waitUntil('the pings', () => dialled.controlFrames === 10_000);
   const before = raw.received.length;
   raw.socket?.resume();
   const expected = Buffer.concat(
     sent.map((message) => {
-      const head = message.length > 65_535 ? Buffer.alloc(14) : Buffer.alloc(8);
-      head[0] = 0x82;
-      head[1] = 0x80 | (head.length === 14 ? 127 : 126);
-      head.writeUIntBE(message.length, head.length === 14 ? 6 : 2, head.length === 14 ? 4 : 2);
-      return Buffer.concat([head, message]);
+      const header = message.length > 65_535 ? Buffer.alloc(14) : Buffer.alloc(8);
+      header[0] = 0x82;
+      header[1] = 0x80 | (header.length === 14 ? 127 : 126);
+      header.writeUIntBE(message.length, header.length === 14 ? 6 : 2, header.length === 14 ? 4 : 2);
+      return Buffer.concat([header, message]);
     }),
   );
   const request = raw.received.indexOf('\r\n\r\n') + 4;
   assert.equal(before, request);
-  await until('all queued messages', () => raw.received.length >= request + expected.length);
+  await waitUntil('all queued messages', () => raw.received.length >= request + expected.length);
   assert.ok(raw.received.subarray(request, request + expected.length).equals(expected));
   await new Promise((resolve) => setTimeout(resolve, 20));
   assert.equal(raw.received.length, request + expected.length);
 });
 
 test('a disconnect without a close frame is reported once', async () => {
-  const raw = await rawServer((socket, request) => socket.end(upgrade(request)));
-  const { gone } = dial(raw.address);
-  await until('the connection to close', () => gone.length > 0);
-  assert.equal(gone.length, 1);
-  assertGolden('server hangs up', gone[0] ?? '');
+  const raw = await rawServer((socket, request) => socket.end(upgradeResponse(request)));
+  const { closeReasons } = dial(raw.address);
+  await waitUntil('the connection to close', () => closeReasons.length > 0);
+  assert.equal(closeReasons.length, 1);
+  assertGolden('server hangs up', closeReasons[0] ?? '');
 });
 
 test('close() destroys the socket if the server never closes its side', async () => {
-  const raw = await rawServer((socket, request) => socket.write(upgrade(request)), true);
+  const raw = await rawServer((socket, request) => socket.write(upgradeResponse(request)), true);
   const { client } = await dialOpen(raw.address);
   client.close();
   // Writing to a destroyed socket causes a reset, which is how the server notices the disconnect.
-  const talk = setInterval(() => raw.socket?.write('\x89\x00', 'latin1'), 10);
-  closeLater(() => clearInterval(talk));
-  await until('the connection to close', () => raw.ended);
+  const pingTimer = setInterval(() => raw.socket?.write('\x89\x00', 'latin1'), 10);
+  closeLater(() => clearInterval(pingTimer));
+  await waitUntil('the connection to close', () => raw.ended);
 });

@@ -6,33 +6,33 @@ import { afterEach, describe, test } from 'node:test';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/fronts/uws-loader.js';
 import { assertMentions } from '../support/messages.js';
-import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, until } from './web-sockets.js';
+import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, waitUntil } from './web-sockets.js';
 
 afterEach(closeAll);
 
 /** An echo server. `pings` and `pongs` count the control frames that it has received. */
-interface Echo {
+interface EchoServer {
   readonly port: number;
-  readonly closed: number[];
+  readonly closeCodes: number[];
   pongs: number;
-  pinged: number;
+  pings: number;
   pingAll(): void;
-  leave(code: number): void;
+  closeWith(code: number): void;
 }
 
-async function wsEcho(): Promise<Echo> {
+async function startWsEchoServer(): Promise<EchoServer> {
   const server = new WebSocketServer({ host: '127.0.0.1', port: 0, path: PATH, perMessageDeflate: false });
   await once(server, 'listening');
   const sockets = new Set<WebSocket>();
-  const echo: Echo = {
+  const echo: EchoServer = {
     port: (server.address() as AddressInfo).port,
-    closed: [],
+    closeCodes: [],
     pongs: 0,
-    pinged: 0,
+    pings: 0,
     pingAll: () => {
       for (const socket of sockets) socket.ping('are you there?');
     },
-    leave: (code) => {
+    closeWith: (code) => {
       for (const socket of sockets) socket.close(code);
     },
   };
@@ -43,31 +43,31 @@ async function wsEcho(): Promise<Echo> {
       if (data.toString() === 'are you there?') echo.pongs += 1;
     });
     socket.on('ping', () => {
-      echo.pinged += 1;
+      echo.pings += 1;
     });
-    socket.on('close', (code) => echo.closed.push(code));
+    socket.on('close', (code) => echo.closeCodes.push(code));
   });
   closeLater(() => new Promise((resolve) => server.close(resolve)));
   return echo;
 }
 
 /** Adds `ping`, which `UwsSocket` omits because eraft's server does not use it. */
-interface Pinging extends UwsSocket<unknown> {
+interface SocketWithPing extends UwsSocket<unknown> {
   ping(message: string): number;
 }
 
-async function uwsEcho(): Promise<Echo> {
+async function startUwsEchoServer(): Promise<EchoServer> {
   const uws = await loadUws();
-  const sockets = new Set<Pinging>();
-  const echo: Echo = {
+  const sockets = new Set<SocketWithPing>();
+  const echo: EchoServer = {
     port: 0,
-    closed: [],
+    closeCodes: [],
     pongs: 0,
-    pinged: 0,
+    pings: 0,
     pingAll: () => {
       for (const socket of sockets) socket.ping('are you there?');
     },
-    leave: (code) => {
+    closeWith: (code) => {
       for (const socket of sockets) socket.end(code, '');
     },
   };
@@ -75,35 +75,35 @@ async function uwsEcho(): Promise<Echo> {
   app.ws(PATH, {
     maxPayloadLength: MESSAGE_BYTES_MAX,
     maxBackpressure: 64 * 1024 * 1024,
-    open: (socket: Pinging) => sockets.add(socket),
-    message: (socket: Pinging, message: ArrayBuffer, binary: boolean) => socket.send(new Uint8Array(message), binary),
+    open: (socket: SocketWithPing) => sockets.add(socket),
+    message: (socket: SocketWithPing, message: ArrayBuffer, binary: boolean) => socket.send(new Uint8Array(message), binary),
     ping: () => {
-      echo.pinged += 1;
+      echo.pings += 1;
     },
-    pong: (_socket: Pinging, message: ArrayBuffer) => {
+    pong: (_socket: SocketWithPing, message: ArrayBuffer) => {
       if (Buffer.from(message).toString() === 'are you there?') echo.pongs += 1;
     },
-    close: (socket: Pinging, code: number) => {
+    close: (socket: SocketWithPing, code: number) => {
       sockets.delete(socket);
-      echo.closed.push(code);
+      echo.closeCodes.push(code);
     },
   } as never);
-  const listening = await new Promise<unknown>((resolve) => app.listen('127.0.0.1', 0, LISTEN_EXCLUSIVELY, resolve));
+  const listenSocket = await new Promise<unknown>((resolve) => app.listen('127.0.0.1', 0, LISTEN_EXCLUSIVELY, resolve));
   closeLater(() => app.close());
-  return Object.assign(echo, { port: uws.us_socket_local_port(listening) });
+  return Object.assign(echo, { port: uws.us_socket_local_port(listenSocket) });
 }
 
-const PEERS = { ws: wsEcho, 'uWebSockets.js': uwsEcho };
+const SERVERS = { ws: startWsEchoServer, 'uWebSockets.js': startUwsEchoServer };
 
-for (const [name, listen] of Object.entries(PEERS)) {
+for (const [name, listen] of Object.entries(SERVERS)) {
   describe(`with ${name}`, () => {
     test('messages of all sizes are echoed in order', async () => {
       const echo = await listen();
-      const { client, messages, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
+      const { client, messages, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       const sizes = [0, 1, 125, 126, 127, 65_520, 65_535, 65_536, 65_537, 3, 1024 * 1024, 5, MESSAGE_BYTES_MAX, 0];
       const sent = sizes.map((bytes, i) => Buffer.alloc(bytes, i + 1));
       for (const message of sent) client.send(message);
-      await until('all echoes', () => messages.length === sent.length || gone.length > 0);
+      await waitUntil('all echoes', () => messages.length === sent.length || closeReasons.length > 0);
       for (const [i, message] of sent.entries()) {
         assert.ok(messages[i]?.binary);
         assert.ok(messages[i].bytes.equals(message), `message ${i}`);
@@ -112,7 +112,7 @@ for (const [name, listen] of Object.entries(PEERS)) {
 
     test('many small messages sent over many turns are echoed intact', async () => {
       const echo = await listen();
-      const { client, messages, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
+      const { client, messages, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       const scratch = Buffer.alloc(40);
       for (let i = 0; i < 20_000; i++) {
         scratch.fill(i);
@@ -120,7 +120,7 @@ for (const [name, listen] of Object.entries(PEERS)) {
         client.send(scratch); // The next iteration overwrites this buffer.
         if (i % 100 === 0) await new Promise((resolve) => setImmediate(resolve));
       }
-      await until('all echoes', () => messages.length === 20_000 || gone.length > 0);
+      await waitUntil('all echoes', () => messages.length === 20_000 || closeReasons.length > 0);
       for (const [i, { bytes }] of messages.entries()) {
         assert.equal(bytes.readUInt32LE(), i);
         assert.equal(bytes[39], i & 0xff);
@@ -131,45 +131,45 @@ for (const [name, listen] of Object.entries(PEERS)) {
       const echo = await listen();
       const dialled = await dialOpen(`127.0.0.1:${echo.port}`);
       echo.pingAll();
-      await until('a pong', () => echo.pongs === 1);
-      assert.equal(dialled.heard, 1);
+      await waitUntil('a pong', () => echo.pongs === 1);
+      assert.equal(dialled.controlFrames, 1);
       dialled.client.ping();
-      await until('a pong at the client', () => dialled.heard === 2);
-      assert.equal(echo.pinged, 1);
+      await waitUntil('a pong at the client', () => dialled.controlFrames === 2);
+      assert.equal(echo.pings, 1);
     });
 
     test('when the server closes, the client reports the close code', async () => {
       const echo = await listen();
-      const { gone } = await dialOpen(`127.0.0.1:${echo.port}`);
-      echo.leave(1001);
-      await until('the connection to close', () => gone.length === 1);
-      assertMentions(gone[0], 1001);
-      await until('the close frame of the client', () => echo.closed.length === 1);
+      const { closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
+      echo.closeWith(1001);
+      await waitUntil('the connection to close', () => closeReasons.length === 1);
+      assertMentions(closeReasons[0], 1001);
+      await waitUntil('the close frame of the client', () => echo.closeCodes.length === 1);
     });
 
     test('close() sends code 1000 and emits no local close event', async () => {
       const echo = await listen();
-      const { client, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
+      const { client, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.send(Buffer.from('the last word'));
       client.close();
-      await until('the close frame', () => echo.closed.length === 1);
-      assert.deepEqual(echo.closed, [1000]);
-      assert.deepEqual(gone, []);
+      await waitUntil('the close frame', () => echo.closeCodes.length === 1);
+      assert.deepEqual(echo.closeCodes, [1000]);
+      assert.deepEqual(closeReasons, []);
     });
 
     test('terminate() disconnects without a close frame', async () => {
       const echo = await listen();
-      const { client, gone } = await dialOpen(`127.0.0.1:${echo.port}`);
+      const { client, closeReasons } = await dialOpen(`127.0.0.1:${echo.port}`);
       client.terminate();
-      await until('the connection to close', () => echo.closed.length === 1);
-      assert.deepEqual([echo.closed, gone], [[1006], []]);
+      await waitUntil('the connection to close', () => echo.closeCodes.length === 1);
+      assert.deepEqual([echo.closeCodes, closeReasons], [[1006], []]);
     });
 
     test('the client connects to a host name with several addresses', async () => {
       const echo = await listen();
       const { client, messages } = await dialOpen(`localhost:${echo.port}`);
       client.send(Buffer.from('hello'));
-      await until('an echo', () => messages.length === 1);
+      await waitUntil('an echo', () => messages.length === 1);
     });
   });
 }
@@ -186,7 +186,7 @@ test('a fragmented message is delivered whole', async () => {
   });
   await once(server, 'listening');
   const dialled = await dialOpen(`127.0.0.1:${(server.address() as AddressInfo).port}`);
-  await until('both', () => dialled.messages.length === 2);
+  await waitUntil('both', () => dialled.messages.length === 2);
   assert.deepEqual(
     dialled.messages.map(({ bytes, binary }) => [bytes.toString(), binary]),
     [
@@ -194,11 +194,11 @@ test('a fragmented message is delivered whole', async () => {
       ['text', false],
     ],
   );
-  assert.equal(dialled.heard, 1);
+  assert.equal(dialled.controlFrames, 1);
 });
 
 test('messages that are sent synchronously share one socket write', async (t) => {
-  const echo = await wsEcho();
+  const echo = await startWsEchoServer();
   const { client, messages } = await dialOpen(`127.0.0.1:${echo.port}`);
   const write = t.mock.method(Socket.prototype, 'write');
   for (let i = 0; i < 100; i++) client.send(Buffer.alloc(100, i));
@@ -206,5 +206,5 @@ test('messages that are sent synchronously share one socket write', async (t) =>
   await new Promise((resolve) => process.nextTick(resolve));
   assert.equal(write.mock.callCount(), 1);
   write.mock.restore();
-  await until('all echoes', () => messages.length === 100);
+  await waitUntil('all echoes', () => messages.length === 100);
 });

@@ -21,22 +21,22 @@ export function closeLater(close: () => unknown): void {
 }
 
 /** Polls until `condition` is true. Fails after 60 seconds. */
-export async function until(what: string, holds: () => boolean): Promise<void> {
-  for (const started = Date.now(); !holds(); ) {
-    assert.ok(Date.now() - started < 60_000, `timed out waiting for: ${what}`);
+export async function waitUntil(description: string, condition: () => boolean): Promise<void> {
+  for (const started = Date.now(); !condition(); ) {
+    assert.ok(Date.now() - started < 60_000, `timed out waiting for: ${description}`);
     await new Promise((resolve) => setTimeout(resolve, 2));
   }
 }
 
-export interface Dialled {
+export interface RecordingClient {
   readonly client: WebSocketClient;
   readonly messages: { readonly bytes: Buffer; readonly binary: boolean }[];
-  readonly gone: string[];
-  heard: number;
+  readonly closeReasons: string[];
+  controlFrames: number;
   opened: boolean;
 }
 
-export function dial(address: string): Dialled {
+export function dial(address: string): RecordingClient {
   const client = new WebSocketClient(
     { address, path: PATH, messageBytesMax: MESSAGE_BYTES_MAX },
     {
@@ -45,37 +45,37 @@ export function dial(address: string): Dialled {
       },
       onMessage: (payload, binary) => dialled.messages.push({ bytes: Buffer.from(payload), binary }),
       onActivity: () => {
-        dialled.heard += 1;
+        dialled.controlFrames += 1;
       },
-      onClosed: (why) => dialled.gone.push(why),
+      onClosed: (reason) => dialled.closeReasons.push(reason),
     },
   );
-  const dialled: Dialled = { client, messages: [], gone: [], heard: 0, opened: false };
+  const dialled: RecordingClient = { client, messages: [], closeReasons: [], controlFrames: 0, opened: false };
   open.push(() => client.terminate());
   return dialled;
 }
 
-export async function dialOpen(address: string): Promise<Dialled> {
+export async function dialOpen(address: string): Promise<RecordingClient> {
   const dialled = dial(address);
-  await until('open', () => dialled.opened || dialled.gone.length > 0);
-  assert.deepEqual(dialled.gone, []);
+  await waitUntil('open', () => dialled.opened || dialled.closeReasons.length > 0);
+  assert.deepEqual(dialled.closeReasons, []);
   return dialled;
 }
 
 const ACCEPT_GUID = '258EAFA5-E914-47DA-95CA-C5AB0DC85B11';
 
-export function acceptOf(request: string): string {
+export function acceptKeyFor(request: string): string {
   const key = /Sec-WebSocket-Key: (\S+)/.exec(request)?.[1] ?? '';
   return createHash('sha1')
     .update(key + ACCEPT_GUID)
     .digest('base64');
 }
 
-export function upgrade(request: string, extra = ''): string {
-  return `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${acceptOf(request)}\r\n${extra}\r\n`;
+export function upgradeResponse(request: string, extraHeaders = ''): string {
+  return `HTTP/1.1 101 Switching Protocols\r\nUpgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Accept: ${acceptKeyFor(request)}\r\n${extraHeaders}\r\n`;
 }
 
-export interface Raw {
+export interface RawServer {
   readonly address: string;
   /** All bytes received from the client, including the HTTP request. */
   received: Buffer;
@@ -90,23 +90,23 @@ export interface Raw {
  * @param allowHalfOpen - Keeps the server's side of the connection open when the client closes its side.
  */
 export async function rawServer(
-  answer: (socket: Socket, request: string) => void,
+  respond: (socket: Socket, request: string) => void,
   allowHalfOpen = false,
-): Promise<Raw> {
+): Promise<RawServer> {
   const server = createServer({ allowHalfOpen }, (socket) => {
     raw.socket = socket;
-    let answered = false;
+    let responded = false;
     socket.on('error', () => undefined);
     socket.on('close', () => {
       raw.ended = true;
     });
     socket.on('data', (chunk) => {
       raw.received = Buffer.concat([raw.received, chunk]);
-      if (answered) return;
+      if (responded) return;
       const text = raw.received.toString('latin1');
       if (!text.includes('\r\n\r\n')) return;
-      answered = true;
-      answer(socket, text);
+      responded = true;
+      respond(socket, text);
     });
   }).listen(0, '127.0.0.1');
   await once(server, 'listening');
@@ -114,7 +114,7 @@ export async function rawServer(
     raw.socket?.destroy();
     server.close();
   });
-  const raw: Raw = {
+  const raw: RawServer = {
     address: `127.0.0.1:${(server.address() as AddressInfo).port}`,
     received: Buffer.alloc(0),
     ended: false,

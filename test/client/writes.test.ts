@@ -6,39 +6,39 @@ import { COMMAND, decodeBatchSummary, decodeCommands } from '../../ts/proto/comm
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
-import { bench, watch } from './fake-link.js';
+import { createFixture, track } from './fake-link.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('the writes of one turn are sent as one batch, after the session is registered', async () => {
-  const { kv, link, clock } = bench();
+  const { kv, transport, clock } = createFixture();
   const puts = [kv.put('a', '1'), kv.put(new Uint8Array([0, 255]), ''), kv.delete('a')];
-  assert.equal(link.sent.length, 0, 'no frame may be sent before the turn ends');
-  await clock.settle();
+  assert.equal(transport.sent.length, 0, 'no frame may be sent before the turn ends');
+  await clock.runUntilIdle();
   assert.deepEqual(
     (await Promise.all(puts)).map((w) => w.revision),
     [2, 3, 4],
   );
-  assert.equal(link.sent.length, 2);
-  const [register, batch] = link.sent.map((frame) => frameBody(frame));
+  assert.equal(transport.sent.length, 2);
+  const [register, batch] = transport.sent.map((frame) => frameBody(frame));
   assert.ok(register && batch);
   assert.deepEqual(decodeBatchSummary(register), { session: 0, sequence: 0, acknowledged: 0, headerCount: 1 });
   assert.deepEqual(decodeBatchSummary(batch), { session: 1, sequence: 1, acknowledged: 0, headerCount: 3 });
 });
 
 test('each batch has the next sequence number and acknowledges the responses received so far', async () => {
-  const { kv, link, clock } = bench();
+  const { kv, transport, clock } = createFixture();
   for (let i = 0; i < 3; i++) {
     void kv.put('k', String(i));
-    await clock.settle();
+    await clock.runUntilIdle();
   }
-  const last = link.sent.at(-1);
+  const last = transport.sent.at(-1);
   assert.ok(last);
   assert.deepEqual(decodeBatchSummary(frameBody(last)), { session: 1, sequence: 3, acknowledged: 2, headerCount: 1 });
 });
 
 test('each write method returns its revision and its own result fields', async () => {
-  const { kv, clock } = bench();
+  const { kv, clock } = createFixture();
   const text = kv.as('utf8', 'utf8');
   const all = Promise.all([
     kv.put('k', 'one'),
@@ -51,7 +51,7 @@ test('each write method returns its revision and its own result fields', async (
     text.delete('nothing', { previous: true }),
     kv.deleteRange({ prefix: 'f' }),
   ]);
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.deepEqual(await all, [
     { revision: 2 },
     { revision: 3, previous: { key: 'k', value: 'one', revision: 2 } },
@@ -66,10 +66,10 @@ test('each write method returns its revision and its own result fields', async (
 });
 
 test('a failed condition resolves with ok: false and the current entry', async () => {
-  const { kv, clock } = bench();
+  const { kv, clock } = createFixture();
   const text = kv.as('utf8', 'utf8');
   void kv.put('k', 'old');
-  await clock.settle();
+  await clock.runUntilIdle();
   const all = Promise.all([
     text.compareAndSwap({ key: 'k', value: 'other' }, 'new'),
     text.compareAndSwap({ key: 'k', revision: 2 }, 'new'),
@@ -88,7 +88,7 @@ test('a failed condition resolves with ok: false and the current entry', async (
       ],
     }),
   ]);
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.deepEqual(await all, [
     { ok: false, failed: [{ index: 0, current: { key: 'k', value: 'old', revision: 2 } }] },
     { ok: true, revision: 4 },
@@ -105,40 +105,40 @@ test('a failed condition resolves with ok: false and the current entry', async (
 });
 
 test('a failing command rejects without affecting the other commands of its batch', async () => {
-  const { kv, clock } = bench();
+  const { kv, clock } = createFixture();
   void kv.put('k', 'text');
-  await clock.settle();
-  const bad = watch(kv.increment('k'));
-  const worse = watch(
+  await clock.runUntilIdle();
+  const notANumber = track(kv.increment('k'));
+  const failedTransaction = track(
     kv.transact([
       { put: 'a', value: '1' },
       { increment: 'k', by: 1 },
     ]),
   );
-  const over = watch(kv.increment('m', Number.MAX_SAFE_INTEGER));
-  const good = watch(kv.put('k', 'still'));
-  const after = watch(kv.increment('m', 1));
-  await clock.settle();
-  assert.equal((bad.error as { code: string }).code, 'ERAFT_NOT_A_NUMBER');
-  goldenError('increment of text in a transaction', 'ERAFT_NOT_A_NUMBER', { mentions: [1] })(worse.error);
-  assert.equal((after.error as { code: string }).code, 'ERAFT_OUT_OF_RANGE');
-  assert.deepEqual(over.value, { revision: 5, value: Number.MAX_SAFE_INTEGER });
+  const atMaximum = track(kv.increment('m', Number.MAX_SAFE_INTEGER));
+  const good = track(kv.put('k', 'still'));
+  const overflow = track(kv.increment('m', 1));
+  await clock.runUntilIdle();
+  assert.equal((notANumber.error as { code: string }).code, 'ERAFT_NOT_A_NUMBER');
+  goldenError('increment of text in a transaction', 'ERAFT_NOT_A_NUMBER', { mentions: [1] })(failedTransaction.error);
+  assert.equal((overflow.error as { code: string }).code, 'ERAFT_OUT_OF_RANGE');
+  assert.deepEqual(atMaximum.value, { revision: 5, value: Number.MAX_SAFE_INTEGER });
   assert.deepEqual(good.value, { revision: 6 });
 });
 
 test('modifying a key or value buffer after the call does not affect the request', async () => {
-  const { kv, clock, model } = bench();
+  const { kv, clock, model } = createFixture();
   const key = new Uint8Array([107]);
   const value = new Uint8Array([1, 2, 3]);
   const put = kv.put(key, value);
   key.fill(0);
   value.fill(0);
-  await clock.settle();
+  await clock.runUntilIdle();
   await put;
   key.fill(107);
   const read = kv.getEntry(key);
   key.fill(0);
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.deepEqual(
     model.applied.map((a) => [a.key, a.value]),
     [['k', '\x01\x02\x03']],
@@ -148,72 +148,72 @@ test('modifying a key or value buffer after the call does not affect the request
 });
 
 test('writes of one turn that exceed the batch size are split into several batches, in order', async () => {
-  const { kv, link, clock, model } = bench();
+  const { kv, transport, clock, model } = createFixture();
   const value = new Uint8Array(900_000);
   const puts = Array.from({ length: 5 }, (_, i) => kv.put(`k${i}`, value));
-  await clock.settle();
+  await clock.runUntilIdle();
   await Promise.all(puts);
   assert.deepEqual(
-    link.sent.slice(1).map((frame) => decodeCommands(frameBody(frame)).length),
+    transport.sent.slice(1).map((frame) => decodeCommands(frameBody(frame)).length),
     [2, 2, 1],
   );
   assert.deepEqual(
     model.applied.map((a) => a.key),
     ['k0', 'k1', 'k2', 'k3', 'k4'],
   );
-  for (const frame of link.sent) assert.ok(frame.length <= LIMITS.batchBytesMax + 16);
+  for (const frame of transport.sent) assert.ok(frame.length <= LIMITS.batchBytesMax + 16);
 });
 
 test('a batch never exceeds the command limit of the server', async () => {
-  const { kv, link, clock } = bench();
-  link.up({ ...link.limits, batchCommandsMax: 3 });
+  const { kv, transport, clock } = createFixture();
+  transport.up({ ...transport.limits, batchCommandsMax: 3 });
   const puts = Array.from({ length: 7 }, (_, i) => kv.put(`k${i}`, ''));
-  const tooMany = watch(kv.transact([{ delete: 'a' }, { delete: 'b' }, { delete: 'c' }]));
-  await clock.settle();
+  const tooMany = track(kv.transact([{ delete: 'a' }, { delete: 'b' }, { delete: 'c' }]));
+  await clock.runUntilIdle();
   await Promise.all(puts);
   assert.deepEqual(
-    link.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount),
+    transport.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount),
     [3, 3, 1],
   );
   assert.equal((tooMany.error as { code: string }).code, 'ERAFT_BATCH_TOO_LARGE');
 });
 
 test('a batch holds at most 16 deleteRange commands', async () => {
-  const { kv, clock, link } = bench();
+  const { kv, clock, transport } = createFixture();
   const all = Promise.all(Array.from({ length: 40 }, (_, i) => kv.deleteRange({ prefix: `p${i}-` })));
-  await clock.settle();
+  await clock.runUntilIdle();
   assert.equal((await all).length, 40);
-  const heads = link.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount);
-  assert.deepEqual(heads, [16, 16, 8]);
+  const commandCounts = transport.sent.slice(1).map((frame) => decodeBatchSummary(frameBody(frame)).headerCount);
+  assert.deepEqual(commandCounts, [16, 16, 8]);
 });
 
 test('while the send window is full, new writes are merged into one batch', async () => {
-  const { kv, link, clock, model } = bench();
+  const { kv, transport, clock, model } = createFixture();
   void kv.put('first', '');
-  await clock.settle();
-  link.fate = () => 'hold';
+  await clock.runUntilIdle();
+  transport.actionFor = () => 'hold';
   const puts = [];
   for (let i = 0; i < 20; i++) {
     puts.push(kv.put(`k${i}`, ''));
-    await clock.settle();
+    await clock.runUntilIdle();
   }
-  assert.equal(link.sent.length, 2 + 8, 'eight batches must be in flight');
-  link.fate = () => 'respond';
-  for (const frame of link.sent.slice(2)) link.answerSoon(frame);
-  await clock.settle();
+  assert.equal(transport.sent.length, 2 + 8, 'eight batches must be in flight');
+  transport.actionFor = () => 'respond';
+  for (const frame of transport.sent.slice(2)) transport.respondAsync(frame);
+  await clock.runUntilIdle();
   await Promise.all(puts);
-  const last = link.sent.at(-1);
+  const last = transport.sent.at(-1);
   assert.ok(last);
   assert.equal(decodeCommands(frameBody(last)).length, 12, 'the remaining writes must share one batch');
   assert.equal(model.applied.length, 21);
 });
 
 test('negative numbers and numbers above 2^32 are encoded exactly', async () => {
-  const { kv, link, clock } = bench();
+  const { kv, transport, clock } = createFixture();
   const numbers = [0, 1, -1, 2 ** 32, -(2 ** 32) - 7, Number.MAX_SAFE_INTEGER, -Number.MAX_SAFE_INTEGER];
-  for (const by of numbers) void watch(kv.increment(`n${by}`, by));
-  await clock.settle();
-  const frame = link.sent[1];
+  for (const by of numbers) void track(kv.increment(`n${by}`, by));
+  await clock.runUntilIdle();
+  const frame = transport.sent[1];
   assert.ok(frame);
   assert.equal(frame[0], FRAME.write);
   const commands = decodeCommands(frameBody(frame));
@@ -224,8 +224,8 @@ test('negative numbers and numbers above 2^32 are encoded exactly', async () => 
 });
 
 test('deleteRange rejects a missing, empty or misspelled range with a TypeError', async () => {
-  const { kv, link, clock } = bench();
-  const slips = [
+  const { kv, transport, clock } = createFixture();
+  const invalidRanges = [
     {},
     { prefix: undefined },
     { prefix: '' },
@@ -233,22 +233,22 @@ test('deleteRange rejects a missing, empty or misspelled range with a TypeError'
     { limit: 3 },
     { gt: 'a', lt: undefined },
   ];
-  for (const slip of slips) await assert.rejects(kv.deleteRange(slip as { prefix: string }), TypeError);
+  for (const range of invalidRanges) await assert.rejects(kv.deleteRange(range as { prefix: string }), TypeError);
   await assert.rejects(
     Reflect.apply(kv.deleteRange, kv, [{ prefix: 'a' }, { limit: 1 }]),
     goldenError('limit in the options of deleteRange', TypeError),
   );
-  await clock.settle();
-  assert.equal(link.sent.length, 0);
+  await clock.runUntilIdle();
+  assert.equal(transport.sent.length, 0);
 });
 
 test('deleteRange encodes its bounds as an inclusive first key and an exclusive end', async () => {
-  const { kv, link, clock } = bench();
+  const { kv, transport, clock } = createFixture();
   void kv.deleteRange({ gt: 'a', lte: 'b', limit: 3, reverse: true });
   void kv.deleteRange({ gte: '' });
   void kv.deleteRange({ lt: '' });
-  await clock.settle();
-  const frame = link.sent[1];
+  await clock.runUntilIdle();
+  const frame = transport.sent[1];
   assert.ok(frame);
   assert.deepEqual(
     decodeCommands(frameBody(frame)).map((c) => [

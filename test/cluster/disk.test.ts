@@ -24,7 +24,7 @@ async function withCluster(
  * Writes until the cluster rejects a write, and returns that error. Each round uses a new client: writes that are in
  * flight when the disks fill up have an unknown outcome, and their client holds back the writes that follow them.
  */
-async function fill(cluster: ProcessCluster): Promise<EraftError> {
+async function writeUntilRejected(cluster: ProcessCluster): Promise<EraftError> {
   const value = new Uint8Array(256 * 1024);
   for (let round = 0; ; round++) {
     const client = await cluster.client();
@@ -44,13 +44,13 @@ test('on ENOSPC or EDQUOT, writes fail with ERAFT_DISK_FULL, reads still work, a
     await cluster.leader();
     const client = await cluster.client();
     await client.put('before', 'here');
-    for (const id of cluster.ids) cluster.disk(id, fault(id), true);
-    const refusal = await fill(cluster);
-    assert.equal(refusal.code, 'ERAFT_DISK_FULL');
-    assert.equal(refusal.outcome, 'not-applied');
-    assert.equal(refusal.retryable, true);
+    for (const id of cluster.ids) cluster.setDiskFault(id, fault(id), true);
+    const rejection = await writeUntilRejected(cluster);
+    assert.equal(rejection.code, 'ERAFT_DISK_FULL');
+    assert.equal(rejection.outcome, 'not-applied');
+    assert.equal(rejection.retryable, true);
     assert.equal(await client.as('utf8', 'utf8').get('before'), 'here');
-    for (const id of cluster.ids) cluster.disk(id, fault(id), false);
+    for (const id of cluster.ids) cluster.setDiskFault(id, fault(id), false);
     for (;;) {
       try {
         await client.put('after', 'again', { timeoutMs: 3_000 });
@@ -68,12 +68,12 @@ test('a node whose data directory was wiped does not count towards a quorum unde
     const leader = await cluster.leader();
     const client = await cluster.client();
     await client.put('a', '1');
-    const [emptied, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
-    await cluster.membershipKnown();
-    await cluster.kill(emptied);
-    rmSync(cluster.dataDir(emptied), { recursive: true });
-    await cluster.start(emptied);
-    await cluster.logged(emptied, 'ERAFT_REPLICA_UNKNOWN');
+    const [wiped, other] = cluster.ids.filter((id) => id !== leader) as [number, number];
+    await cluster.waitForMembership();
+    await cluster.kill(wiped);
+    rmSync(cluster.dataDir(wiped), { recursive: true });
+    await cluster.start(wiped);
+    await cluster.waitForLog(wiped, 'ERAFT_REPLICA_UNKNOWN');
     // If the wiped node's vote or acknowledgement counted, it would form a quorum with the leader.
     await cluster.kill(other);
     await assert.rejects(client.put('b', '2', { timeoutMs: 3_000 }), (error) => EraftError.is(error));
@@ -89,20 +89,20 @@ test('a node with a corrupt acknowledged entry reports the corruption, repairs i
     for (let i = 0; i < 50; i++) await client.put(`k${i}`, 'v'.repeat(100));
     const [damaged = 1, third = 1] = cluster.ids.filter((id) => id !== leader);
     await cluster.kill(damaged);
-    const log = join(cluster.dataDir(damaged), 'log');
-    const names = readdirSync(log).sort();
-    const segment = join(log, names.find((name) => readFileSync(join(log, name)).includes('k25')) ?? '');
+    const logDir = join(cluster.dataDir(damaged), 'log');
+    const names = readdirSync(logDir).sort();
+    const segment = join(logDir, names.find((name) => readFileSync(join(logDir, name)).includes('k25')) ?? '');
     assert.ok(existsSync(segment), 'a WAL segment must contain the entry');
     const bytes = readFileSync(segment);
-    const at = bytes.indexOf('k25');
-    bytes[at] = (bytes[at] ?? 0) ^ 1;
+    const offset = bytes.indexOf('k25');
+    bytes[offset] = (bytes[offset] ?? 0) ^ 1;
     writeFileSync(segment, bytes);
     await cluster.start(damaged);
-    await cluster.logged(damaged, '"event":"log-repaired"');
+    await cluster.waitForLog(damaged, '"event":"log-repaired"');
     assert.match(cluster.log(damaged), /"event":"log-damaged"/);
-    const aside = readdirSync(log).filter((name) => name.endsWith('.damaged'));
+    const quarantined = readdirSync(logDir).filter((name) => name.endsWith('.damaged'));
     assert.deepEqual(
-      aside.map((name) => readFileSync(join(log, name)).equals(bytes)),
+      quarantined.map((name) => readFileSync(join(logDir, name)).equals(bytes)),
       [true],
       'the corrupt segment must be preserved unchanged',
     );
@@ -125,21 +125,21 @@ test('a node that was down until the log was compacted catches up from a snapsho
   await withCluster({ flags }, async (cluster) => {
     const leader = await cluster.leader();
     const client = await cluster.client();
-    const away = cluster.ids.find((id) => id !== leader) ?? 1;
-    await cluster.kill(away);
+    const lagging = cluster.ids.find((id) => id !== leader) ?? 1;
+    await cluster.kill(lagging);
     const value = new Uint8Array(512 * 1024);
     for (;;) {
       for (let i = 0; i < 16; i++) await client.put(`k${i}`, value);
       const { nodes } = await client.status();
-      const first = Number(nodes.find((replica) => replica.id === leader)?.firstIndex);
-      if (first > 1) break; // the leader has compacted entries that the stopped node lacks
+      const leaderFirstIndex = Number(nodes.find((node) => node.id === leader)?.firstIndex);
+      if (leaderFirstIndex > 1) break; // the leader has compacted entries that the stopped node lacks
     }
-    await cluster.start(away);
+    await cluster.start(lagging);
     await client.put('behind', 'it');
     for (;;) {
       const { nodes } = await client.status();
-      const [its, leads] = [away, leader].map((id) => nodes.find((replica) => replica.id === id));
-      if (Number(its?.firstIndex) > 1 && its?.appliedIndex === leads?.commitIndex) break;
+      const [laggingStatus, leaderStatus] = [lagging, leader].map((id) => nodes.find((node) => node.id === id));
+      if (Number(laggingStatus?.firstIndex) > 1 && laggingStatus?.appliedIndex === leaderStatus?.commitIndex) break;
     }
     await client.put('the others go on', 'yes');
   });

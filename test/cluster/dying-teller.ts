@@ -4,17 +4,17 @@ import { Prng } from '../../ts/simulation/chance.js';
 import { transfer } from '../support/bank.js';
 
 const CALLERS = 32;
-const TRANSFERS = 100;
+const TRANSFERS_BEFORE_CRASH = 100;
 
 const kv = (await Client.connect(process.argv.slice(2))).as('utf8', 'utf8');
-const chance = new Prng(1, 'teller');
-let done = 0;
+const prng = new Prng(1, 'teller');
+let completed = 0;
 await Promise.all(
   Array.from({ length: CALLERS }, async () => {
     for (;;) {
-      await transfer(kv, chance, 'a/dying');
+      await transfer(kv, prng, 'a/dying');
       // Wait two turns, so that the next transfers have been sent.
-      if (++done === TRANSFERS) setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
+      if (++completed === TRANSFERS_BEFORE_CRASH) setImmediate(() => setImmediate(() => process.kill(process.pid, 'SIGKILL')));
     }
   }),
 );

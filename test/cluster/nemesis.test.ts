@@ -15,33 +15,33 @@ const ROUNDS = process.env.ERAFT_SOAK === '1' ? 200 : 6;
 
 test(`when a random node is killed or paused ${ROUNDS} times, the history is linearizable; ERAFT_SEED=${SEED}`, async () => {
   const cluster = await ProcessCluster.start({ flags: ['--segment-bytes', '9MiB'] });
-  const lines: string[] = [];
+  const historyLines: string[] = [];
   try {
     await cluster.leader();
-    const chance = new Prng(SEED, 'nemesis');
-    const history = new HistoryRecorder((line) => void lines.push(line));
+    const prng = new Prng(SEED, 'nemesis');
+    const history = new HistoryRecorder((line) => void historyLines.push(line));
     const workload = new Workload({ keys: 3, reads: 0.4, valueBytes: 32 }, new Prng(SEED, 'workload'));
     const clients = await Promise.all([cluster.client(), cluster.client(), cluster.client()]);
     const callers = new RecordedCallers(clients, workload, history);
     for (let round = 0; round < ROUNDS; round++) {
-      const id = chance.pick(cluster.ids);
-      const stop = chance.chance(0.5);
-      const calls = callers.run(40);
-      await callers.ended(60);
-      if (stop) cluster.signal(id, 'SIGSTOP');
+      const id = prng.pick(cluster.ids);
+      const shouldPause = prng.chance(0.5);
+      const callsDuringFault = callers.run(40);
+      await callers.waitForCompletions(60);
+      if (shouldPause) cluster.signal(id, 'SIGSTOP');
       else await cluster.kill(id);
-      await calls;
-      const more = callers.run(20);
-      if (stop) cluster.signal(id, 'SIGCONT');
+      await callsDuringFault;
+      const callsDuringRecovery = callers.run(20);
+      if (shouldPause) cluster.signal(id, 'SIGCONT');
       else await cluster.start(id);
-      await more;
+      await callsDuringRecovery;
     }
     await callers.readAll();
     const verdict = checkHistory(history.operations());
     assert.ok(verdict.ok, explain(verdict));
   } catch (error) {
     const file = join(tmpdir(), `eraft-nemesis-${SEED}.ndjson`);
-    writeFileSync(file, lines.join(''));
+    writeFileSync(file, historyLines.join(''));
     process.stderr.write(`the history was saved to ${file}\n`);
     for (const id of cluster.ids) process.stderr.write(`--- node ${id}\n${cluster.log(id).slice(-4_000)}\n`);
     throw error;

@@ -2,19 +2,19 @@ import { EraftError } from '../../ts/base/errors.js';
 import type { Client } from '../../ts/client.js';
 import type { HistoryRecorder } from '../simulation/linearizability/index.js';
 import {
-  type Memory,
+  type CallerState,
   recordFailure,
-  revisionIn,
+  maxRevisionOf,
   type Store,
-  type Task,
+  type WorkloadRequest,
   type Workload,
 } from '../simulation/workload.js';
 
-const LANES = 2;
+const CALLERS_PER_CLIENT = 2;
 interface Caller {
   readonly id: number;
   readonly store: Store;
-  readonly memory: Memory;
+  readonly memory: CallerState;
 }
 
 /**
@@ -25,13 +25,13 @@ export class RecordedCallers {
   readonly #callers: readonly Caller[];
   readonly #workload: Workload;
   readonly #history: HistoryRecorder;
-  #answered = 0;
-  #waiting: { goal: number; resolve: () => void } | null = null;
+  #completed = 0;
+  #waiter: { target: number; resolve: () => void } | null = null;
 
   constructor(clients: readonly Client[], workload: Workload, history: HistoryRecorder) {
     this.#callers = clients.flatMap((client, i) =>
-      Array.from({ length: LANES }, (_, lane) => ({
-        id: 100 * (i + 1) + lane,
+      Array.from({ length: CALLERS_PER_CLIENT }, (_, callerIndex) => ({
+        id: 100 * (i + 1) + callerIndex,
         store: client.as('utf8', 'utf8'),
         memory: { revision: 0 },
       })),
@@ -50,9 +50,9 @@ export class RecordedCallers {
   }
 
   /** Resolves when `count` more calls have completed. */
-  async ended(count: number): Promise<void> {
+  async waitForCompletions(count: number): Promise<void> {
     await new Promise<void>((resolve) => {
-      this.#waiting = { goal: this.#answered + count, resolve };
+      this.#waiter = { target: this.#completed + count, resolve };
     });
   }
 
@@ -61,20 +61,20 @@ export class RecordedCallers {
     await Promise.all(this.#callers.map((caller) => this.#call(caller, this.#workload.readAll())));
   }
 
-  async #call({ id, store, memory }: Caller, task: Task): Promise<void> {
+  async #call({ id, store, memory }: Caller, task: WorkloadRequest): Promise<void> {
     const op = this.#history.call(id, task.input, performance.now());
     try {
       const output = await task.call(store);
       this.#history.returned(op, output, performance.now());
-      memory.revision = Math.max(memory.revision, revisionIn(output));
+      memory.revision = Math.max(memory.revision, maxRevisionOf(output));
     } catch (error) {
       if (!EraftError.is(error)) throw error;
       recordFailure(this.#history, op, task, error, performance.now());
     }
-    this.#answered++;
-    if (this.#waiting !== null && this.#answered >= this.#waiting.goal) {
-      this.#waiting.resolve();
-      this.#waiting = null;
+    this.#completed++;
+    if (this.#waiter !== null && this.#completed >= this.#waiter.target) {
+      this.#waiter.resolve();
+      this.#waiter = null;
     }
   }
 }

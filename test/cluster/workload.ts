@@ -3,10 +3,10 @@ import type { Client } from '../../ts/client.js';
 import { EraftError } from '../../ts/client.js';
 
 /** The outcome of each number that one writer has appended. */
-interface Ledger {
+interface WriterOutcomes {
   readonly key: string;
   readonly acknowledged: Set<number>;
-  readonly refused: Set<number>;
+  readonly rejected: Set<number>;
   readonly unknown: Set<number>;
 }
 
@@ -17,9 +17,9 @@ interface Ledger {
  * number must occur exactly once, a rejected number never, and a number with an unknown outcome at most once. All
  * numbers must be in ascending order.
  */
-export class Workload {
+export class AppendWorkload {
   readonly #clients: readonly Client[];
-  readonly #ledgers: Ledger[] = [];
+  readonly #writers: WriterOutcomes[] = [];
   #running: Promise<void>[] = [];
   #stopping = false;
   #waiters: { count: number; resolve: () => void }[] = [];
@@ -29,36 +29,36 @@ export class Workload {
   }
 
   get acknowledged(): number {
-    return this.#ledgers.reduce((sum, ledger) => sum + ledger.acknowledged.size, 0);
+    return this.#writers.reduce((sum, writer) => sum + writer.acknowledged.size, 0);
   }
 
-  get refused(): number {
-    return this.#ledgers.reduce((sum, ledger) => sum + ledger.refused.size, 0);
+  get rejected(): number {
+    return this.#writers.reduce((sum, writer) => sum + writer.rejected.size, 0);
   }
 
   get unknown(): number {
-    return this.#ledgers.reduce((sum, ledger) => sum + ledger.unknown.size, 0);
+    return this.#writers.reduce((sum, writer) => sum + writer.unknown.size, 0);
   }
 
-  start(writers: number): void {
-    for (let i = 0; i < writers; i++) {
-      const ledger = {
+  start(writerCount: number): void {
+    for (let i = 0; i < writerCount; i++) {
+      const writer = {
         key: `writer-${i}`,
         acknowledged: new Set<number>(),
-        refused: new Set<number>(),
+        rejected: new Set<number>(),
         unknown: new Set<number>(),
       };
-      this.#ledgers.push(ledger);
+      this.#writers.push(writer);
       const client = this.#clients[i % this.#clients.length];
       assert.ok(client);
-      this.#running.push(this.#write(client, ledger));
+      this.#running.push(this.#runWriter(client, writer));
     }
   }
 
   /** Resolves when `count` more appends have been acknowledged. */
-  async progress(count: number): Promise<void> {
-    const goal = this.acknowledged + count;
-    await new Promise<void>((resolve) => this.#waiters.push({ count: goal, resolve }));
+  async waitForWrites(count: number): Promise<void> {
+    const target = this.acknowledged + count;
+    await new Promise<void>((resolve) => this.#waiters.push({ count: target, resolve }));
   }
 
   async stop(): Promise<void> {
@@ -68,40 +68,40 @@ export class Workload {
 
   /** Reads each writer's key, and checks its value against the recorded outcomes. */
   async verify(client: Client): Promise<void> {
-    const text = client.as('utf8', 'utf8');
-    for (const ledger of this.#ledgers) {
-      const value = (await text.get(ledger.key, { timeoutMs: 20_000 })) ?? '';
+    const kv = client.as('utf8', 'utf8');
+    for (const writer of this.#writers) {
+      const value = (await kv.get(writer.key, { timeoutMs: 20_000 })) ?? '';
       const numbers = value.split(';').slice(0, -1).map(Number);
-      const found = new Map<number, number>();
-      for (const n of numbers) found.set(n, (found.get(n) ?? 0) + 1);
-      for (const n of ledger.acknowledged)
-        assert.equal(found.get(n), 1, `${ledger.key}: acknowledged ${n} occurs ${found.get(n) ?? 0} times`);
-      for (const n of ledger.refused) assert.equal(found.get(n), undefined, `${ledger.key}: rejected ${n} was applied`);
-      for (const [n, times] of found) {
-        assert.equal(times, 1, `${ledger.key}: ${n} was applied ${times} times`);
-        assert.ok(ledger.acknowledged.has(n) || ledger.unknown.has(n), `${ledger.key}: ${n} was never written`);
+      const occurrences = new Map<number, number>();
+      for (const n of numbers) occurrences.set(n, (occurrences.get(n) ?? 0) + 1);
+      for (const n of writer.acknowledged)
+        assert.equal(occurrences.get(n), 1, `${writer.key}: acknowledged ${n} occurs ${occurrences.get(n) ?? 0} times`);
+      for (const n of writer.rejected) assert.equal(occurrences.get(n), undefined, `${writer.key}: rejected ${n} was applied`);
+      for (const [n, times] of occurrences) {
+        assert.equal(times, 1, `${writer.key}: ${n} was applied ${times} times`);
+        assert.ok(writer.acknowledged.has(n) || writer.unknown.has(n), `${writer.key}: ${n} was never written`);
       }
-      const early = numbers.find((n, i) => n < (numbers[i - 1] ?? 0));
-      assert.equal(early, undefined, `${ledger.key}: ${early} was applied out of order`);
+      const outOfOrder = numbers.find((n, i) => n < (numbers[i - 1] ?? 0));
+      assert.equal(outOfOrder, undefined, `${writer.key}: ${outOfOrder} was applied out of order`);
     }
   }
 
-  async #write(client: Client, ledger: Ledger): Promise<void> {
+  async #runWriter(client: Client, writer: WriterOutcomes): Promise<void> {
     for (let n = 1; !this.#stopping; n++) {
       try {
-        await client.append(ledger.key, `${n};`, { timeoutMs: 10_000 });
-        ledger.acknowledged.add(n);
-        this.#tell();
+        await client.append(writer.key, `${n};`, { timeoutMs: 10_000 });
+        writer.acknowledged.add(n);
+        this.#notifyWaiters();
       } catch (error) {
         if (!EraftError.is(error)) throw error;
         if (error.code === 'ERAFT_CLOSED') return; // the test has already failed and closed the client
         assert.ok(error.outcome === 'unknown' || error.outcome === 'not-applied', `${error.code} has no outcome`);
-        (error.outcome === 'unknown' ? ledger.unknown : ledger.refused).add(n);
+        (error.outcome === 'unknown' ? writer.unknown : writer.rejected).add(n);
       }
     }
   }
 
-  #tell(): void {
+  #notifyWaiters(): void {
     const total = this.acknowledged;
     const due = this.#waiters.filter((waiter) => waiter.count <= total);
     this.#waiters = this.#waiters.filter((waiter) => waiter.count > total);

@@ -13,163 +13,163 @@ import { dirname, join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { setTimeout } from 'node:timers/promises';
 import { transformSync } from 'esbuild';
-import { MAIN } from '../support/cli.js';
+import { CLI_PATH } from '../support/cli.js';
 import { ROOT } from '../support/sources.js';
 
-const PATIENCE_MS = 120_000;
+const TIMEOUT_MS = 120_000;
 const POLL_MS = 100;
 /** The output that shows that `eraft serve` or `eraft cluster` has started. */
 const SERVING = /"event":"serving"|npx eraft status/;
 
 /** A command that runs in the background, as if in another terminal. */
-export interface Running {
-  says(pattern: RegExp): Promise<void>;
+export interface BackgroundProcess {
+  waitForOutput(pattern: RegExp): Promise<void>;
   stop(signal?: 'TERM' | 'KILL'): Promise<void>;
 }
 
 /** A shell that runs one command at a time. Variables and the working directory persist between commands. */
 export class Machine {
   readonly #shell: ChildProcessWithoutNullStreams;
-  readonly #codes: AsyncIterator<string>;
-  readonly #folder: string;
-  #complaints = '';
-  #files = 0;
+  readonly #exitCodes: AsyncIterator<string>;
+  readonly #dir: string;
+  #stderr = '';
+  #fileCount = 0;
 
-  constructor(shell: ChildProcessWithoutNullStreams, folder: string) {
+  constructor(shell: ChildProcessWithoutNullStreams, dir: string) {
     this.#shell = shell;
-    this.#folder = folder;
-    this.#codes = createInterface({ input: shell.stdout })[Symbol.asyncIterator]();
-    shell.stderr.on('data', (text) => (this.#complaints += text));
+    this.#dir = dir;
+    this.#exitCodes = createInterface({ input: shell.stdout })[Symbol.asyncIterator]();
+    shell.stderr.on('data', (text) => (this.#stderr += text));
     shell.stdin.on('error', () => undefined); // `tryRun` reports a dead shell when it gets no exit code
     shell.stdin.write('set -muo pipefail\n');
   }
 
-  #newFile(): string {
-    const file = join(this.#folder, `${this.#files++}.out`);
+  #newOutputFile(): string {
+    const file = join(this.#dir, `${this.#fileCount++}.out`);
     writeFileSync(file, '');
     return file;
   }
 
   /** Runs a command, and returns its exit code and output. The command may fail. */
-  async attempt(command: string): Promise<{ code: number; output: string }> {
-    const file = this.#newFile();
+  async tryRun(command: string): Promise<{ code: number; output: string }> {
+    const file = this.#newOutputFile();
     this.#shell.stdin.write(`{ ${command}\n} >>'${file}' 2>&1 </dev/null; echo $?\n`);
-    const answer = await Promise.race([this.#codes.next(), setTimeout(PATIENCE_MS, undefined, { ref: false })]);
+    const exitLine = await Promise.race([this.#exitCodes.next(), setTimeout(TIMEOUT_MS, undefined, { ref: false })]);
     const output = readFileSync(file, 'utf8');
-    assert.ok(answer?.done === false, `${command}\ndid not finish:\n${output}${this.#complaints}`);
-    return { code: Number(answer.value), output };
+    assert.ok(exitLine?.done === false, `${command}\ndid not finish:\n${output}${this.#stderr}`);
+    return { code: Number(exitLine.value), output };
   }
 
   /** Runs a command, and asserts that it succeeds and that its output matches `expected`. */
   async run(command: string, expected = /^/): Promise<string> {
-    const { code, output } = await this.attempt(command);
+    const { code, output } = await this.tryRun(command);
     assert.equal(code, 0, `${command}\nexited with code ${code}:\n${output}`);
     assert.match(output, expected, `${command}\ndid not print ${expected}:\n${output}`);
     return output;
   }
 
   /** Repeats a command until it succeeds and its output matches `expected`. */
-  async until(command: string, expected = /^/): Promise<void> {
-    for (const end = Date.now() + PATIENCE_MS; ; await setTimeout(POLL_MS)) {
-      const { code, output } = await this.attempt(command);
+  async retryUntil(command: string, expected = /^/): Promise<void> {
+    for (const deadline = Date.now() + TIMEOUT_MS; ; await setTimeout(POLL_MS)) {
+      const { code, output } = await this.tryRun(command);
       if (code === 0 && expected.test(output)) return;
-      assert.ok(Date.now() < end, `${command}\nnever printed ${expected}:\n${output}`);
+      assert.ok(Date.now() < deadline, `${command}\nnever printed ${expected}:\n${output}`);
     }
   }
 
   /** Starts a command in the background, and waits until its output matches `ready`. */
-  async start(command: string, ready = SERVING): Promise<Running> {
-    const file = this.#newFile();
+  async start(command: string, ready = SERVING): Promise<BackgroundProcess> {
+    const file = this.#newOutputFile();
     const pid = Number(await this.run(`( ${command}\n) >>'${file}' 2>&1 & echo $!`));
-    const says = async (pattern: RegExp): Promise<void> => {
-      for (const end = Date.now() + PATIENCE_MS; ; await setTimeout(POLL_MS)) {
-        const lives = (await this.attempt(`kill -0 ${pid}`)).code === 0;
+    const waitForOutput = async (pattern: RegExp): Promise<void> => {
+      for (const deadline = Date.now() + TIMEOUT_MS; ; await setTimeout(POLL_MS)) {
+        const isAlive = (await this.tryRun(`kill -0 ${pid}`)).code === 0;
         const output = readFileSync(file, 'utf8');
         if (pattern.test(output)) return;
-        assert.ok(lives && Date.now() < end, `${command}\nnever printed ${pattern}:\n${output}`);
+        assert.ok(isAlive && Date.now() < deadline, `${command}\nnever printed ${pattern}:\n${output}`);
       }
     };
-    await says(ready);
+    await waitForOutput(ready);
     const stop = async (signal = 'TERM'): Promise<void> => {
       await this.run(`kill -${signal} -- -${pid}`);
-      await this.until(`! kill -0 -- -${pid}`);
+      await this.retryUntil(`! kill -0 -- -${pid}`);
     };
-    return { says, stop };
+    return { waitForOutput, stop };
   }
 }
 
-export class Lab implements AsyncDisposable {
-  readonly #folder = mkdtempSync(join(tmpdir(), 'eraft-docs-'));
-  readonly #project = join(this.#folder, 'project');
-  readonly #first: ChildProcessWithoutNullStreams;
-  readonly #ended: Promise<unknown>;
+export class Sandbox implements AsyncDisposable {
+  readonly #dir = mkdtempSync(join(tmpdir(), 'eraft-docs-'));
+  readonly #projectDir = join(this.#dir, 'project');
+  readonly #initProcess: ChildProcessWithoutNullStreams;
+  readonly #initExited: Promise<unknown>;
   /** The id of the sandbox's init process, as seen from outside the sandbox. */
-  readonly #pid: Promise<number>;
-  #programs = 0;
+  readonly #initPid: Promise<number>;
+  #programCount = 0;
 
   constructor() {
-    mkdirSync(join(this.#project, 'node_modules/.bin'), { recursive: true });
+    mkdirSync(join(this.#projectDir, 'node_modules/.bin'), { recursive: true });
     // for the other packages that examples import
-    symlinkSync(join(ROOT, 'node_modules'), join(this.#folder, 'node_modules'));
-    symlinkSync(ROOT, join(this.#project, 'node_modules/eraft'));
-    symlinkSync(MAIN, join(this.#project, 'node_modules/.bin/eraft'));
-    chmodSync(MAIN, 0o755); // as `npm install` would
-    this.write('package.json', '{}');
-    this.write('../.curlrc', 'silent\nshow-error\nfail\n'); // makes curl fail on HTTP error statuses
-    this.#first = this.#spawn('unshare', '-rnmpf', '--kill-child', 'bash');
-    this.#ended = once(this.#first, 'exit');
+    symlinkSync(join(ROOT, 'node_modules'), join(this.#dir, 'node_modules'));
+    symlinkSync(ROOT, join(this.#projectDir, 'node_modules/eraft'));
+    symlinkSync(CLI_PATH, join(this.#projectDir, 'node_modules/.bin/eraft'));
+    chmodSync(CLI_PATH, 0o755); // as `npm install` would
+    this.writeFile('package.json', '{}');
+    this.writeFile('../.curlrc', 'silent\nshow-error\nfail\n'); // makes curl fail on HTTP error statuses
+    this.#initProcess = this.#spawn('unshare', '-rnmpf', '--kill-child', 'bash');
+    this.#initExited = once(this.#initProcess, 'exit');
     const setUp = 'mount -t proc proc /proc && ip link add lan up type bridge';
-    this.#pid = new Machine(this.#first, this.#folder)
+    this.#initPid = new Machine(this.#initProcess, this.#dir)
       .run(`read -r pid _ </proc/self/stat && ${setUp} && echo $pid`)
       .then(Number);
   }
 
-  #spawn(program: string, ...args: string[]): ChildProcessWithoutNullStreams {
-    const PATH = `${this.#project}/node_modules/.bin:${dirname(process.execPath)}:${process.env.PATH}:/usr/sbin:/sbin`;
-    const env = { PATH, HOME: this.#folder, npm_config_update_notifier: 'false', npm_config_offline: 'true' };
+  #spawn(executable: string, ...args: string[]): ChildProcessWithoutNullStreams {
+    const PATH = `${this.#projectDir}/node_modules/.bin:${dirname(process.execPath)}:${process.env.PATH}:/usr/sbin:/sbin`;
+    const env = { PATH, HOME: this.#dir, npm_config_update_notifier: 'false', npm_config_offline: 'true' };
     // detached, so that bash's job control cannot take over the terminal
-    return spawn(program, args, { env, detached: true });
+    return spawn(executable, args, { env, detached: true });
   }
 
   /** Starts the machine with the address 10.0.0.`number`. */
-  async machine(number = 1): Promise<Machine> {
-    const folder = join(this.#folder, `machine-${number}`);
-    for (const name of ['lib', 'etc']) mkdirSync(join(folder, name), { recursive: true });
-    const enter = ['-t', String(await this.#pid), '-U', '-m', '-p', '--preserve-credentials'];
-    const machine = new Machine(this.#spawn('nsenter', ...enter, 'unshare', '-nm', 'bash'), folder);
+  async addMachine(number = 1): Promise<Machine> {
+    const dir = join(this.#dir, `machine-${number}`);
+    for (const name of ['lib', 'etc']) mkdirSync(join(dir, name), { recursive: true });
+    const nsenterArgs = ['-t', String(await this.#initPid), '-U', '-m', '-p', '--preserve-credentials'];
+    const addMachine = new Machine(this.#spawn('nsenter', ...nsenterArgs, 'unshare', '-nm', 'bash'), dir);
     const steps = [
-      `cd '${folder}'`,
+      `cd '${dir}'`,
       'mount --bind lib /var/lib',
       'mount -t tmpfs tmpfs etc && mkdir etc/new etc/work',
       'mount -t overlay overlay -o lowerdir=/etc,upperdir=etc/new,workdir=etc/work /etc',
       `ip link add eth0 type veth peer name port${number} netns 1`,
       `nsenter -t 1 -n ip link set port${number} master lan up`,
       `ip address add 10.0.0.${number}/8 dev eth0 && ip link set eth0 up && ip link set lo up`,
-      `cd '${this.#project}'`,
+      `cd '${this.#projectDir}'`,
     ];
-    await machine.run(steps.join(' && '));
-    return machine;
+    await addMachine.run(steps.join(' && '));
+    return addMachine;
   }
 
-  three(): Promise<[Machine, Machine, Machine]> {
-    return Promise.all([this.machine(1), this.machine(2), this.machine(3)]);
+  addThreeMachines(): Promise<[Machine, Machine, Machine]> {
+    return Promise.all([this.addMachine(1), this.addMachine(2), this.addMachine(3)]);
   }
 
   /** Writes a file to the project directory. */
-  write(name: string, text: string): void {
-    writeFileSync(join(this.#project, name), text);
+  writeFile(name: string, text: string): void {
+    writeFileSync(join(this.#projectDir, name), text);
   }
 
   /** Compiles these TypeScript sources into one program, and returns the command that runs it. */
-  program(...pieces: string[]): string {
-    const name = `program-${this.#programs++}.mjs`;
-    this.write(name, transformSync(pieces.join('\n'), { loader: 'ts', target: 'node20' }).code);
-    return `node '${join(this.#project, name)}'`;
+  programCommand(...sources: string[]): string {
+    const name = `program-${this.#programCount++}.mjs`;
+    this.writeFile(name, transformSync(sources.join('\n'), { loader: 'ts', target: 'node20' }).code);
+    return `node '${join(this.#projectDir, name)}'`;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    this.#first.stdin.end();
-    await this.#ended;
-    rmSync(this.#folder, { recursive: true, force: true });
+    this.#initProcess.stdin.end();
+    await this.#initExited;
+    rmSync(this.#dir, { recursive: true, force: true });
   }
 }

@@ -5,85 +5,85 @@ import { promisify } from 'node:util';
 import { optionsIn } from '../support/documented-names.js';
 import { ROOT, readText } from '../support/sources.js';
 
-interface NotRun {
+interface SkippedCommand {
   /** Matches the command, without its trailing comment. */
   readonly pattern: RegExp;
-  readonly why: string;
+  readonly reason: string;
   /** Receives the capture groups of `pattern`. */
   check(...groups: string[]): unknown;
 }
 
 const COMPOSE = 'deploy/docker/compose.yaml';
 const KUBERNETES = 'deploy/kubernetes/eraft.yaml';
-const NO_CONTAINERS = 'it needs Docker or Kubernetes; test/docs/pages runs the commands of the containers instead';
+const NEEDS_CONTAINERS = 'it needs Docker or Kubernetes; test/docs/pages runs the commands of the containers instead';
 const manifest = JSON.parse(readText('package.json'));
 
-function hasScript(name: string): void {
+function assertHasScript(name: string): void {
   assert.ok(name in manifest.scripts, `package.json has no script ${name}`);
 }
 
 /** Asserts that `program` accepts the options in `line`. `--help` makes it exit after parsing them. */
-async function takesOptions(program: string, line: string): Promise<void> {
-  const words = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
-  const { stdout } = await promisify(execFile)(process.execPath, [program, ...words, '--help'], { cwd: ROOT });
+async function assertAcceptsOptions(program: string, line: string): Promise<void> {
+  const args = line.replaceAll(/[[\]]|\|\w+|--[\w-]+ [A-Z]+\b/g, '').match(/\S+/g) ?? [];
+  const { stdout } = await promisify(execFile)(process.execPath, [program, ...args, '--help'], { cwd: ROOT });
   for (const option of optionsIn(line)) assert.ok(optionsIn(stdout).includes(option), `${program} has no option ${option}`);
 }
 
-export const NOT_RUN: readonly NotRun[] = [
+export const NOT_RUN: readonly SkippedCommand[] = [
   {
     pattern: /^npm run bench:(\w+)(?: -- (.*))?$/,
-    why: 'the benchmarks take hours and need an idle machine',
+    reason: 'the benchmarks take hours and need an idle machine',
     check(name, options) {
-      hasScript(`bench:${name}`);
-      return options && takesOptions(`build/bench/${name}/main.js`, options);
+      assertHasScript(`bench:${name}`);
+      return options && assertAcceptsOptions(`build/bench/${name}/main.js`, options);
     },
   },
   {
     pattern: /^npm run test:simulate -- (.*)$/,
-    why: 'it rebuilds the checkout under test; test/simulation runs the simulator',
-    check: (options) => takesOptions('build/test/simulation/command.js', options),
+    reason: 'it rebuilds the checkout under test; test/simulation runs the simulator',
+    check: (options) => assertAcceptsOptions('build/test/simulation/command.js', options),
   },
   {
     pattern: /^npm (?:run )?(start|test|pack:all|proto|docs)$/,
-    why: 'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
-    check: hasScript,
+    reason: 'they rebuild the checkout under test; test/cli, test/package, test/checks and site.test.ts run the steps after the build',
+    check: assertHasScript,
   },
   {
     pattern: /^npm run (test:fuzz)(?: -- .*)?$/,
-    why: 'it rebuilds the checkout under test and runs for minutes; test/fuzz runs the same fuzzers briefly',
-    check: hasScript,
+    reason: 'it rebuilds the checkout under test and runs for minutes; test/fuzz runs the same fuzzers briefly',
+    check: assertHasScript,
   },
   {
     pattern: /^npm run (test:endurance) -- --minutes \d+$/,
-    why: 'it runs for hours',
-    check: hasScript,
+    reason: 'it runs for hours',
+    check: assertHasScript,
   },
   {
     pattern: /^npm run (test:redis-suite)$/,
-    why: 'it downloads the Redis sources',
-    check: hasScript,
+    reason: 'it downloads the Redis sources',
+    check: assertHasScript,
   },
   {
     pattern: /^npm install (?:-g )?(?:(eraft)|\/path\/to\/(eraft)\/build\/packages\/\*\.tgz)$/,
-    why: 'it needs a registry; test/package installs the packed files',
-    check: (name, folder) => assert.equal(name ?? folder, manifest.name),
+    reason: 'it needs a registry; test/package installs the packed files',
+    check: (name, nameInPath) => assert.equal(name ?? nameInPath, manifest.name),
   },
   {
     pattern: /^npm install (?:uNetworking\/)?(uWebSockets\.js)(?:#v[\d.]+|@(.*))$/,
-    why: 'it needs GitHub or a registry',
-    check(name, copy) {
+    reason: 'it needs GitHub or a registry',
+    check(name, versionSpec) {
       assert.ok(name in manifest.peerDependencies);
-      if (copy) assert.equal(copy, manifest.devDependencies[name]);
+      if (versionSpec) assert.equal(versionSpec, manifest.devDependencies[name]);
     },
   },
   {
     pattern: /^systemctl (?:restart|enable --now) (\w+)$/,
-    why: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
+    reason: 'it needs systemd as the init process; the doc test runs the command line of the unit instead',
     check: (unit) => readText(`deploy/systemd/${unit}.service`),
   },
   {
     pattern: /^docker build -t (\S+) -f (\S+) build\/packages$/,
-    why: NO_CONTAINERS,
+    reason: NEEDS_CONTAINERS,
     check(image, file) {
       assert.match(readText(file), /^FROM /m);
       assert.ok(readText(COMPOSE).includes(`image: ${image}\n`));
@@ -91,27 +91,27 @@ export const NOT_RUN: readonly NotRun[] = [
   },
   {
     pattern: /^docker compose up --wait$/,
-    why: NO_CONTAINERS,
+    reason: NEEDS_CONTAINERS,
     check: () => assert.match(readText('deploy/docker/Dockerfile'), /^HEALTHCHECK /m, '--wait needs a HEALTHCHECK'),
   },
   {
     pattern: /^kubectl create secret generic (\w+) --from-file=eraft-certs\/(\S+)$/,
-    why: NO_CONTAINERS,
+    reason: NEEDS_CONTAINERS,
     check(name, files) {
-      const wanted = readText(KUBERNETES);
-      assert.match(wanted, new RegExp(`secretName: ${name}\\b`));
-      const given = execFileSync('bash', ['-c', `echo ${files}`], { encoding: 'utf8' });
-      assert.deepEqual(new Set(given.match(/\S+/g)), new Set(wanted.match(/(?<=\/secrets\/)[\w.-]+/g)));
+      const kubernetesYaml = readText(KUBERNETES);
+      assert.match(kubernetesYaml, new RegExp(`secretName: ${name}\\b`));
+      const expandedFiles = execFileSync('bash', ['-c', `echo ${files}`], { encoding: 'utf8' });
+      assert.deepEqual(new Set(expandedFiles.match(/\S+/g)), new Set(kubernetesYaml.match(/(?<=\/secrets\/)[\w.-]+/g)));
     },
   },
   {
     pattern: /^kubectl apply -f (\S+)$/,
-    why: NO_CONTAINERS,
+    reason: NEEDS_CONTAINERS,
     check: (file) => assert.equal(file, KUBERNETES),
   },
   {
     pattern: /^useradd .* (\w+)$/,
-    why: 'the sandbox has only one user',
+    reason: 'the sandbox has only one user',
     check: (name) => assert.ok(readText(`deploy/systemd/${name}.service`).includes(`\nUser=${name}\n`)),
   },
 ];

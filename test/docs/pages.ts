@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import MarkdownIt from 'markdown-it';
-import { isName } from '../support/documented-names.js';
+import { isCommandSynopsis } from '../support/documented-names.js';
 import { listFiles, readText } from '../support/sources.js';
 
 export const PAGES = ['README.md', ...listFiles('docs', ['.md']), ...listFiles('examples', ['.md'])].filter(
@@ -17,44 +17,44 @@ export interface Snippet {
   readonly kind: 'command' | 'program' | 'name' | 'data';
   readonly text: string;
   /** The `path:line` of the snippet's block or paragraph. */
-  readonly where: string;
+  readonly location: string;
 }
 
-const DATA = ['text', 'json', 'toml', 'yaml', 'ini'];
-const COMMAND =
+const DATA_LANGUAGES = ['text', 'json', 'toml', 'yaml', 'ini'];
+const COMMAND_START =
   /^(\w+=\S+ )*(eraft|npx|npm|node|cargo|curl|redis-cli|export|openssl|promtool|docker|kubectl|systemctl|journalctl|sudo) /;
 
 /** Splits a shell block into commands. `bash -n` decides where a multi-line command ends. */
-function commandsOf(block: string, where: string): string[] {
+function splitCommands(block: string, location: string): string[] {
   const commands: string[] = [];
-  let open = '';
+  let pending = '';
   for (const line of block.split('\n')) {
-    if (open === '' && /^\s*(#|$)/.test(line)) continue;
-    open += `${line}\n`;
-    if (line.endsWith('\\') || spawnSync('bash', ['-n'], { input: open }).stderr.length > 0) continue;
-    commands.push(open.trim());
-    open = '';
+    if (pending === '' && /^\s*(#|$)/.test(line)) continue;
+    pending += `${line}\n`;
+    if (line.endsWith('\\') || spawnSync('bash', ['-n'], { input: pending }).stderr.length > 0) continue;
+    commands.push(pending.trim());
+    pending = '';
   }
-  assert.equal(open, '', `${where}: bash cannot parse this block`);
+  assert.equal(pending, '', `${location}: bash cannot parse this block`);
   return commands;
 }
 
 /** Returns all code snippets of a page, in order. */
 export function snippetsOf(path: string): Snippet[] {
-  const found: Snippet[] = [];
-  let where = path;
-  const add = (kind: Snippet['kind'], text: string) => found.push({ kind, text, where });
+  const snippets: Snippet[] = [];
+  let location = path;
+  const add = (kind: Snippet['kind'], text: string) => snippets.push({ kind, text, location });
   for (const { type, info, content, children, map } of new MarkdownIt().parse(readText(path), {})) {
-    if (map !== null) where = `${path}:${map[0] + 1}`;
+    if (map !== null) location = `${path}:${map[0] + 1}`;
     for (const { content: text } of children?.filter((child) => child.type === 'code_inline') ?? []) {
-      const isRepeated = found.some((each) => each.text === text);
-      add(COMMAND.test(text) && !isName(text) && !isRepeated ? 'command' : 'name', text);
+      const isRepeated = snippets.some((snippet) => snippet.text === text);
+      add(COMMAND_START.test(text) && !isCommandSynopsis(text) && !isRepeated ? 'command' : 'name', text);
     }
     if (type !== 'fence' && type !== 'code_block') continue;
-    if (info === 'sh') for (const text of commandsOf(content, where)) add('command', text);
+    if (info === 'sh') for (const text of splitCommands(content, location)) add('command', text);
     else if (info === 'ts' || info === 'js') add('program', content);
-    else if (DATA.includes(info)) add('data', content);
-    else assert.fail(`${where}: mark this block as one of sh, ts, js, ${DATA.join(', ')}`);
+    else if (DATA_LANGUAGES.includes(info)) add('data', content);
+    else assert.fail(`${location}: mark this block as one of sh, ts, js, ${DATA_LANGUAGES.join(', ')}`);
   }
-  return found;
+  return snippets;
 }

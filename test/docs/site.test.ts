@@ -5,51 +5,51 @@ import { existsSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { visitor } from '../support/browser.js';
+import { createPageVisitor } from '../support/browser.js';
 import { listFiles, ROOT, readText } from '../support/sources.js';
 import { PAGES } from './pages.js';
 
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
-const ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
-const LISTED = ITEMS.map(([, mark, link = '']) => ({ path: join('docs', link), onPath: mark !== '-' }));
-const PATH = LISTED.filter(({ onPath }) => onPath).map(({ path }) => path);
+const TOC_ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];
+const TOC_PAGES = TOC_ITEMS.map(([, listMarker, link = '']) => ({ path: join('docs', link), isNumbered: listMarker !== '-' }));
+const READING_ORDER = TOC_PAGES.filter(({ isNumbered }) => isNumbered).map(({ path }) => path);
 
 execFileSync(process.execPath, [join(ROOT, 'scripts/site/build.mjs')]);
 
 test('the table of contents lists every page', () => {
-  const missing = PAGES.filter((page) => page.startsWith('docs/') && !LISTED.some(({ path }) => path === page));
+  const missing = PAGES.filter((page) => page.startsWith('docs/') && !TOC_PAGES.some(({ path }) => path === page));
   assert.deepEqual(missing, ['docs/README.md']);
 });
 
 test('every link and anchor resolves, and no resource is loaded from another host', () => {
   const files = listFiles('build/site', ['.html']);
   assert.ok(files.length >= PAGES.length);
-  const wrong: string[] = [];
+  const brokenLinks: string[] = [];
   for (const file of files) {
     for (const [, tag, link = ''] of readText(file).matchAll(/<(\w+)[^>]* (?:href|src)="(.*?)"/g)) {
       if (link.startsWith('data:') || (tag === 'a' && /^https?:/.test(link))) continue;
       const url = new URL(link, pathToFileURL(join(ROOT, file)));
       const anchor = decodeURIComponent(url.hash.slice(1));
-      const isThere = url.href.startsWith(SITE) && existsSync(url);
-      if (!isThere || (anchor !== '' && !readFileSync(url, 'utf8').includes(` id="${anchor}"`)))
-        wrong.push(`${file}: ${link}`);
+      const exists = url.href.startsWith(SITE) && existsSync(url);
+      if (!exists || (anchor !== '' && !readFileSync(url, 'utf8').includes(` id="${anchor}"`)))
+        brokenLinks.push(`${file}: ${link}`);
     }
   }
-  assert.deepEqual(wrong, []);
+  assert.deepEqual(brokenLinks, []);
 });
 
-const visit = visitor(); // a visit fails if the page sends a request to another host
+const visit = createPageVisitor(); // a visit fails if the page sends a request to another host
 
 test('on a phone screen, the "next" links lead through all numbered pages, and no page is too wide', () =>
   visit(
     `${SITE}index.html`,
     async (page) => {
-      for (const path of PATH) {
+      for (const path of READING_ORDER) {
         const title = /^# (.*)/.exec(readText(path))?.[1] ?? '';
         await page.getByRole('heading', { level: 1, name: title, exact: true }).waitFor();
         await page.waitForLoadState();
         assert.equal(await page.evaluate('document.documentElement.scrollWidth'), 390, `${path} is too wide`);
-        if (path !== PATH.at(-1)) await page.click('[rel=next]');
+        if (path !== READING_ORDER.at(-1)) await page.click('[rel=next]');
       }
       assert.equal(await page.locator('[rel=next]').count(), 0);
     },

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import type { Diagnosis } from '../../ts/doctor/diagnose.js';
 import { Store } from '../../ts/index.js';
 import { eraft } from '../support/cli.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, mentions } from '../support/messages.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
@@ -14,7 +14,7 @@ import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
 const assertGolden = goldenFile(import.meta.url);
 
 /** A script that runs eraft with a clock that is 10 minutes ahead and a low file descriptor limit. */
-const NEGLECTED = `
+const MISCONFIGURED_LAUNCHER = `
   import { execFileSync } from 'node:child_process';
   execFileSync('prlimit', ['--nofile=500', '--pid', String(process.pid)]);
   const { now } = Date;
@@ -24,10 +24,10 @@ const NEGLECTED = `
 
 test(
   'given one endpoint, doctor finds clock skew, a low file limit, a stalled disk, a partition and dead nodes',
-  { timeout: TEST_MS },
+  { timeout: TEST_TIMEOUT_MS },
   (t) =>
-    withFolder(async (folder) => {
-      const cluster = await ProcessCluster.prepare({ faultyDisks: true, cuttable: true });
+    withTempDir(async (dir) => {
+      const cluster = await ProcessCluster.prepare({ faultyDisks: true, partitionable: true });
       t.after(() => cluster.stop());
       const doctor = async (...flags: string[]): Promise<string> => {
         const { stdout, stderr, code } = await eraft(['doctor', '-e', cluster.endpoints[0] ?? '', ...flags]);
@@ -35,49 +35,49 @@ test(
         return stdout;
       };
       /** Runs `eraft doctor` until it reports a finding with `code` whose `field` mentions `values`. */
-      const finds = async (code: string, part: 'what' | 'remedy', ...values: number[]) => {
+      const waitForFinding = async (code: string, field: 'what' | 'remedy', ...values: number[]) => {
         for (;;) {
           const { findings } = JSON.parse(await doctor('--json')) as Diagnosis;
-          const found = findings.find((it) => it.code === code && mentions(it[part], ...values));
+          const found = findings.find((finding) => finding.code === code && mentions(finding[field], ...values));
           if (found !== undefined) return { ...found, all: findings };
         }
       };
-      const silence = await finds('no-answer', 'what');
-      assert.equal(silence.severity, 'critical');
-      assertMentions(silence.explanation, 'ECONNREFUSED');
+      const noResponse = await waitForFinding('no-answer', 'what');
+      assert.equal(noResponse.severity, 'critical');
+      assertMentions(noResponse.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
-      await writeFile(join(folder, 'neglected.mjs'), NEGLECTED);
-      await cluster.exchange(1, join(folder, 'neglected.mjs'));
-      assertGolden('remedy of not-formed', (await finds('not-formed', 'remedy', 2, 3)).remedy);
+      await writeFile(join(dir, 'neglected.mjs'), MISCONFIGURED_LAUNCHER);
+      await cluster.restartWithVersion(1, join(dir, 'neglected.mjs'));
+      assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
-      const clock = await finds('clock-off', 'what', 1, 10);
+      const clock = await waitForFinding('clock-off', 'what', 1, 10);
       assertGolden('clock-off', clock.summary);
       assert.ok(clock.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
-      await cluster.membershipKnown();
+      await cluster.waitForMembership();
       await client.cluster.lead(2);
-      cluster.disk(3, 'stall', true);
+      cluster.setDiskFault(3, 'stall', true);
       await client.put('a', 'b');
-      const stalled = await finds('disk-stalled', 'what', 3);
+      const stalled = await waitForFinding('disk-stalled', 'what', 3);
       assert.equal(stalled.severity, 'critical');
       assertGolden('disk-stalled', stalled.summary.replace(/[\d.]+ (s|min)\b/, '<duration>'));
-      cluster.disk(3, 'stall', false);
+      cluster.setDiskFault(3, 'stall', false);
       cluster.isolate(1);
-      const isolated = await finds('link-broken', 'what', 1, 2, 3);
+      const isolated = await waitForFinding('link-broken', 'what', 1, 2, 3);
       assertGolden('link-broken', isolated.summary);
       assert.ok(isolated.all.every(({ code }) => code !== 'no-majority'));
       await Promise.all([cluster.kill(2), cluster.kill(3)]);
-      const lost = await finds('no-majority', 'remedy', 2, 3);
-      assert.equal(lost.severity, 'critical');
-      assertGolden('remedy of no-majority', lost.remedy);
+      const noQuorum = await waitForFinding('no-majority', 'remedy', 2, 3);
+      assert.equal(noQuorum.severity, 'critical');
+      assertGolden('remedy of no-majority', noQuorum.remedy);
     }),
 );
 
-test('doctor runs every check over TLS, and reports a missing token as an authentication error', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    await eraft(['cert', 'init', '--dir', folder, '127.0.0.1']);
-    const tls = { ca: join(folder, 'ca.crt'), cert: join(folder, 'node-1.crt'), key: join(folder, 'node-1.key') };
-    await using store = await Store.open({ dir: join(folder, 'data'), tls, auth: true });
+test('doctor runs every check over TLS, and reports a missing token as an authentication error', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
+    await eraft(['cert', 'init', '--dir', dir, '127.0.0.1']);
+    const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
+    await using store = await Store.open({ dir: join(dir, 'data'), tls, auth: true });
     const { address } = await store.serve({ listen: '127.0.0.1:0' });
     await store.users.add('eve', { monitor: true });
     const { token } = await store.users.issue('eve');
@@ -87,9 +87,9 @@ test('doctor runs every check over TLS, and reports a missing token as an authen
     const { state, checks } = JSON.parse(stdout) as Diagnosis;
     assert.equal(code, state === 'ok' ? 0 : 1);
     // The results of those two checks depend on the test machine.
-    const isOwn = (name: string): boolean => !['disks', 'files'].includes(name);
+    const isMachineIndependent = (name: string): boolean => !['disks', 'files'].includes(name);
     assert.deepEqual(
-      checks.filter((check) => check.state === 'unknown' || (isOwn(check.name) && !/ok|note/.test(check.state))),
+      checks.filter((check) => check.state === 'unknown' || (isMachineIndependent(check.name) && !/ok|note/.test(check.state))),
       [],
     );
     assertMentions(checks.find(({ name }) => name === 'certificates')?.observed ?? '', 365);

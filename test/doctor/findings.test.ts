@@ -12,7 +12,7 @@ const VITALS: Vitals = {
   ...{ syncMs: 1, syncs: 100, syncPendingMs: 0, writeSeconds: { bounds: [0.001, 0.002], counts: [0, 0, 0] } },
 };
 
-function cluster(...changes: Partial<NodeStatus>[]): ClusterStatus {
+function cluster(...nodeOverrides: Partial<NodeStatus>[]): ClusterStatus {
   const nodes = [1, 2, 3].map((id): NodeStatus => {
     return {
       id,
@@ -21,67 +21,67 @@ function cluster(...changes: Partial<NodeStatus>[]): ClusterStatus {
       role: 'follower',
       version: '1',
       vitals: VITALS,
-      ...changes[id - 1],
+      ...nodeOverrides[id - 1],
     };
   });
   return { clusterId: 'c', leader: 3, nodes };
 }
 
-const of = (...changes: Partial<NodeStatus>[]) => diagnose(cluster(...changes));
-const vitals = (more: Partial<Vitals>) => ({ vitals: { ...VITALS, ...more } });
-const peer = (more: object) => ({ peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...more }] });
-const tls = (days: number, more = {}) => ({
+const diagnoseWith = (...nodeOverrides: Partial<NodeStatus>[]) => diagnose(cluster(...nodeOverrides));
+const vitals = (overrides: Partial<Vitals>) => ({ vitals: { ...VITALS, ...overrides } });
+const peer = (overrides: object) => ({ peers: [{ id: 1, address: '127.0.0.1:2', connected: false, uid: null, ...overrides }] });
+const tls = (days: number, overrides = {}) => ({
   tls: {
     name: '',
     expiresAt: new Date(days * 86_400_000).toISOString(),
     optional: false,
     plainConnections: 0,
-    ...more,
+    ...overrides,
   },
 });
-const shard = (more: Partial<ShardStatus>, ...changes: Partial<NodeStatus>[]) =>
+const diagnoseShard = (overrides: Partial<ShardStatus>, ...nodeOverrides: Partial<NodeStatus>[]) =>
   diagnose({
-    ...cluster(...changes),
-    shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...more }],
+    ...cluster(...nodeOverrides),
+    shards: [{ id: 2, start: '', end: null, nodes: [1, 2, 3], learners: [], leader: 1, bytes: 0, ...overrides }],
   });
-const AWAY = { reachable: false, role: 'unreachable' } as const;
-const FULL = { diskFull: true };
-const RESTLESS = vitals({ elections: 9 });
-const GOOD = tls(300);
+const UNREACHABLE = { reachable: false, role: 'unreachable' } as const;
+const DISK_FULL = { diskFull: true };
+const MANY_ELECTIONS = vitals({ elections: 9 });
+const VALID_TLS = tls(300);
 
 /** Each case has the expected result (the overall state, then the finding codes in order) and the actual diagnosis. */
 const CASES: readonly (readonly [string, Diagnosis])[] = [
-  ['ok', of()],
-  ['ok', of(GOOD, GOOD, GOOD)],
-  ['ok', of(RESTLESS, vitals({ syncMs: 90, syncs: 2 }), { problem: '5 % are here', ...vitals({ receiving: true }) })],
+  ['ok', diagnoseWith()],
+  ['ok', diagnoseWith(VALID_TLS, VALID_TLS, VALID_TLS)],
+  ['ok', diagnoseWith(MANY_ELECTIONS, vitals({ syncMs: 90, syncs: 2 }), { problem: '5 % are here', ...vitals({ receiving: true }) })],
   ['critical no-answer', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no' }])],
-  ['critical not-formed node-away', diagnose({ ...cluster(AWAY, { role: 'blank' }), clusterId: '' })],
-  ['critical no-majority node-away node-troubled', of(AWAY, { role: 'failed' })],
-  ['warning node-away node-away few-voters', diagnose({ ...cluster(AWAY, AWAY), learners: [1, 2] })],
-  ['critical no-leader node-away', shard({}, AWAY)],
-  ['critical shards-down node-away', shard({ nodes: [1, 2] }, AWAY)],
-  ['ok shards-moving', shard({ nodes: [1], learners: [2] })],
-  ['warning elections', of(RESTLESS, RESTLESS, RESTLESS)],
-  ['warning node-refused', of(AWAY, peer({ refused: 'no' }))],
-  ['warning node-behind', of(vitals({ lags: [{ shard: 1, node: 2, entries: 5_000, snapshot: false }] }))],
-  ['warning disk-full', of(FULL)],
-  ['critical disk-full node-away', of(FULL, AWAY)],
-  ['critical disk-stalled', of(vitals({ syncPendingMs: 3_000 }))],
-  ['warning disk-slow disk-low', of(vitals({ syncMs: 40, disk: { freeBytes: 1e8, bytes: 1e11 } }))],
-  ['warning clock-off', of({}, { clockAheadMs: 9_000 }, { clockAheadMs: 9_001 })],
+  ['critical not-formed node-away', diagnose({ ...cluster(UNREACHABLE, { role: 'blank' }), clusterId: '' })],
+  ['critical no-majority node-away node-troubled', diagnoseWith(UNREACHABLE, { role: 'failed' })],
+  ['warning node-away node-away few-voters', diagnose({ ...cluster(UNREACHABLE, UNREACHABLE), learners: [1, 2] })],
+  ['critical no-leader node-away', diagnoseShard({}, UNREACHABLE)],
+  ['critical shards-down node-away', diagnoseShard({ nodes: [1, 2] }, UNREACHABLE)],
+  ['ok shards-moving', diagnoseShard({ nodes: [1], learners: [2] })],
+  ['warning elections', diagnoseWith(MANY_ELECTIONS, MANY_ELECTIONS, MANY_ELECTIONS)],
+  ['warning node-refused', diagnoseWith(UNREACHABLE, peer({ refused: 'no' }))],
+  ['warning node-behind', diagnoseWith(vitals({ lags: [{ shard: 1, node: 2, entries: 5_000, snapshot: false }] }))],
+  ['warning disk-full', diagnoseWith(DISK_FULL)],
+  ['critical disk-full node-away', diagnoseWith(DISK_FULL, UNREACHABLE)],
+  ['critical disk-stalled', diagnoseWith(vitals({ syncPendingMs: 3_000 }))],
+  ['warning disk-slow disk-low', diagnoseWith(vitals({ syncMs: 40, disk: { freeBytes: 1e8, bytes: 1e11 } }))],
+  ['warning clock-off', diagnoseWith({}, { clockAheadMs: 9_000 }, { clockAheadMs: 9_001 })],
   [
     'warning files-used-up file-limit-low',
-    of(vitals({ files: { open: 75e3, max: 1e5 } }), vitals({ files: { open: 9, max: 1024 } })),
+    diagnoseWith(vitals({ files: { open: 75e3, max: 1e5 } }), vitals({ files: { open: 9, max: 1024 } })),
   ],
-  ['critical auth-partial', of({ auth: true })],
-  ['ok', of({ auth: true }, { auth: true }, { address: '' })],
+  ['critical auth-partial', diagnoseWith({ auth: true })],
+  ['ok', diagnoseWith({ auth: true }, { auth: true }, { address: '' })],
   ['critical tls-failed', diagnose(EMPTY_STATUS, [{ address: 'h:1', failure: 'no', isTlsFailure: true }])],
   ['critical tls-failed', diagnose(cluster(), [{ address: '127.0.0.1:1', failure: 'no', isTlsFailure: true }])],
-  ['warning node-troubled', of({ role: 'unknown' }, peer({ refused: 'no' }))],
-  ['ok versions-differ', of({ version: '2' })],
-  ['warning link-broken', of({}, peer({}), peer({}))],
-  ['ok tls-off address-local', of({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: '' })],
-  ['warning address-wrong', of({ address: '127.0.0.2:1' })],
+  ['warning node-troubled', diagnoseWith({ role: 'unknown' }, peer({ refused: 'no' }))],
+  ['ok versions-differ', diagnoseWith({ version: '2' })],
+  ['warning link-broken', diagnoseWith({}, peer({}), peer({}))],
+  ['ok tls-off address-local', diagnoseWith({ address: 'h1:1' }, peer({ address: 'h1:2', connected: true }), { address: '' })],
+  ['warning address-wrong', diagnoseWith({ address: '127.0.0.2:1' })],
   [
     'warning address-wrong endpoint-silent',
     diagnose(
@@ -90,8 +90,8 @@ const CASES: readonly (readonly [string, Diagnosis])[] = [
     ),
   ],
   ['critical other-cluster', diagnose(cluster(), [{ address: 'x:1', status: { ...cluster(), clusterId: 'd' } }])],
-  ['critical certificate-expiry', of(tls(-1), GOOD, GOOD)],
-  ['warning certificate-expiry certificate-not-taken tls-partial', of(tls(10), tls(300, { problem: 'no' }))],
+  ['critical certificate-expiry', diagnoseWith(tls(-1), VALID_TLS, VALID_TLS)],
+  ['warning certificate-expiry certificate-not-taken tls-partial', diagnoseWith(tls(10), tls(300, { problem: 'no' }))],
 ];
 
 for (const [expected, { state, findings }] of CASES) {
@@ -103,9 +103,9 @@ for (const [expected, { state, findings }] of CASES) {
 
 test('every finding code has a test case and a row in docs/doctor.md', () => {
   const codesIn = (text: string, pattern: RegExp) => new Set([...text.matchAll(pattern)].map(([, code]) => code));
-  const all = codesIn(listFiles('ts/doctor', ['.ts']).map(readText).join(), /code: '(.+)'/g);
-  assert.deepEqual(new Set(CASES.flatMap(([expected]) => expected.split(' ').slice(1))), all);
-  assert.deepEqual(codesIn(readText('docs/doctor.md'), /^\| \w* ?\| `([a-z-]+)` \|/gm), all);
+  const sourceCodes = codesIn(listFiles('ts/doctor', ['.ts']).map(readText).join(), /code: '(.+)'/g);
+  assert.deepEqual(new Set(CASES.flatMap(([expected]) => expected.split(' ').slice(1))), sourceCodes);
+  assert.deepEqual(codesIn(readText('docs/doctor.md'), /^\| \w* ?\| `([a-z-]+)` \|/gm), sourceCodes);
 });
 
 test('a trend point sums the rates of all nodes, except a node that has restarted', () => {

@@ -8,50 +8,50 @@ import { decodeError, encodeHello } from '../../ts/proto/control-frames.js';
 import { FRAME, frameBody, writeFrameHeader } from '../../ts/proto/frame.js';
 import { encodeSystemWrite } from '../../ts/proto/system-frames.js';
 import { goldenFile } from '../support/golden.js';
-import { FRONTS, http, Messages } from '../support/http.js';
+import { HTTP_BACKENDS, http, TestWebSocket } from '../support/http.js';
 import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { storesTest } from '../support/stores.js';
+import { storeTest } from '../support/stores.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
+const UNAUTHENTICATED = { code: 'ERAFT_UNAUTHENTICATED' };
 const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
-const ABOUT_CLUSTER = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
+const CLUSTER_PATHS = ['/v1/status', '/v1/cluster/nodes', '/v1/cluster/shards', '/v1/snapshot', '/metrics'];
 
 /** The test user's permissions: read and write under `mine/`, and read under `ours/`. */
-function may(need: Permission): boolean {
-  if (!('keys' in need)) return false;
-  const [first = '', end = ''] = [need.keys.first, need.keys.end].map((key) => Buffer.from(key).toString('latin1'));
-  const within = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
-  return within('mine') || (need.right === 'read' && within('ours'));
+function may(permission: Permission): boolean {
+  if (!('keys' in permission)) return false;
+  const [first = '', end = ''] = [permission.keys.first, permission.keys.end].map((key) => Buffer.from(key).toString('latin1'));
+  const isUnderPrefix = (name: string): boolean => first >= `${name}/` && end !== '' && end <= `${name}0`;
+  return isUnderPrefix('mine') || (permission.right === 'read' && isUnderPrefix('ours'));
 }
 
-storesTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and join requests', async (open, dir) => {
-  const asked = new Set<string>();
+storeTest('a policy that rejects all callers blocks HTTP, WebSocket, IPC and join requests', async (open, dir) => {
+  const protocols = new Set<string>();
   const [port, listen] = [await freePort(), `127.0.0.1:${await freePort()}`];
-  const store = await open({ listen, shared: true }, { access: (door) => void asked.add(door) });
+  const store = await open({ listen, shared: true }, { access: (protocol) => void protocols.add(protocol) });
   const { address } = await store.serve({ listen: `127.0.0.1:${port}` });
-  await assert.rejects(Client.connect(address), UNKNOWN);
-  for (const path of ['/v1/kv/a', '/v1/scan', ...ABOUT_CLUSTER])
+  await assert.rejects(Client.connect(address), UNAUTHENTICATED);
+  for (const path of ['/v1/kv/a', '/v1/scan', ...CLUSTER_PATHS])
     assert.equal((await http(port, path)).status, 401, path);
   assert.equal((await http(port, '/health')).status, 200);
-  await assert.rejects(open({ listen, shared: true }), UNKNOWN);
-  for (const at of [address, listen])
-    await assert.rejects(open({ dir: join(dir, 'joiner'), listen: '127.0.0.1:1', join: at }), UNKNOWN);
-  assert.deepEqual([...asked].sort(), ['http', 'peer', 'shared', 'websocket']);
+  await assert.rejects(open({ listen, shared: true }), UNAUTHENTICATED);
+  for (const joinAddress of [address, listen])
+    await assert.rejects(open({ dir: join(dir, 'joiner'), listen: '127.0.0.1:1', join: joinAddress }), UNAUTHENTICATED);
+  assert.deepEqual([...protocols].sort(), ['http', 'peer', 'shared', 'websocket']);
 });
 
-storesTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {
+storeTest('a user can access the permitted keys, and all other requests are forbidden', async (open) => {
   const port = await freePort();
   const store = await open({ shared: true }, { access: () => ({ name: 'Ada', permits: may }) });
   await store.put('ours/a', '1');
   await using client = await Client.connect((await store.serve({ listen: `127.0.0.1:${port}` })).address);
-  const sharer = await open({ shared: true });
-  await assert.rejects(sharer.metrics(), FORBIDDEN);
-  for (const kv of [client, sharer]) {
+  const ipcClient = await open({ shared: true });
+  await assert.rejects(ipcClient.metrics(), FORBIDDEN);
+  for (const kv of [client, ipcClient]) {
     const first = (items: AsyncIterable<unknown>) => items[Symbol.asyncIterator]().next();
-    const refused = [
+    const forbiddenCalls = [
       () => kv.put('ours/a', '2'),
       () => kv.touch('ours/a', 1),
       () => kv.lock('ours/a'),
@@ -65,11 +65,11 @@ storesTest('a user can access the permitted keys, and all other requests are for
       () => kv.compact(),
       () => buffer(kv.backup()),
     ];
-    for (const call of refused) await assert.rejects(call(), FORBIDDEN, String(call));
+    for (const call of forbiddenCalls) await assert.rejects(call(), FORBIDDEN, String(call));
     assert.ok((await kv.transact([{ put: 'mine/a', value: '' }], { when: [{ key: 'ours/a', value: '1' }] })).ok);
     await first(kv.scan({ prefix: 'ours/' }));
     await first(kv.watch({ prefix: 'ours/', initial: true }));
-    await using _held = await kv.lock('mine/lock');
+    await using _lock = await kv.lock('mine/lock');
     await assert.rejects(kv.lock('mine/lock', { timeoutMs: 300 }), { retryable: true });
   }
   const statusOf = async (method: string, path: string, body = '') => (await http(port, path, { method, body })).status;
@@ -78,7 +78,7 @@ storesTest('a user can access the permitted keys, and all other requests are for
     '/v1/kv?key=theirs',
     '/v1/scan?gte=ours/',
     '/v1/watch?gte=ours/',
-    ...ABOUT_CLUSTER,
+    ...CLUSTER_PATHS,
   ])
     assert.equal(await statusOf('GET', path), 403, path);
   assert.equal(await statusOf('DELETE', '/v1/kv/ours%2Fa'), 403);
@@ -86,8 +86,8 @@ storesTest('a user can access the permitted keys, and all other requests are for
   assert.equal(await statusOf('GET', '/v1/scan?key=mine/a'), 400);
   assert.equal(await statusOf('GET', '/v1/scan?prefix=ours/'), 200);
   const [from, to, beyond] = ['ours/', 'ours0', 'z'].map((key) => Buffer.from(key).toString('base64url'));
-  const forged = `${store.clusterId}~${to}~1.0.${from}.~1.0.${beyond}.`;
-  assert.equal(await statusOf('POST', '/v1/watch?prefix=ours/', forged), 400);
+  const forgedCursor = `${store.clusterId}~${to}~1.0.${from}.~1.0.${beyond}.`;
+  assert.equal(await statusOf('POST', '/v1/watch?prefix=ours/', forgedCursor), 400);
   const watch = await fetch(`http://127.0.0.1:${port}/v1/watch?prefix=ours/`, { method: 'POST' });
   await watch.body?.cancel();
   assert.equal(watch.status, 200);
@@ -95,13 +95,13 @@ storesTest('a user can access the permitted keys, and all other requests are for
   assert.equal(await statusOf('PUT', '/v1/kv/mine%2Fa', 'x'), 200);
 });
 
-for (const server of FRONTS) {
-  storesTest(`the policy receives the credentials, and key permissions do not cover system keys: ${server}`, async (open) => {
+for (const server of HTTP_BACKENDS) {
+  storeTest(`the policy receives the credentials, and key permissions do not cover system keys: ${server}`, async (open) => {
     const port = await freePort();
-    const access: AccessPolicy = (_, given) => (given?.secret === 'a:b' ? { name: given.user, permits: may } : undefined);
+    const access: AccessPolicy = (_, credentials) => (credentials?.secret === 'a:b' ? { name: credentials.user, permits: may } : undefined);
     await (await open({}, { access })).serve({ listen: `127.0.0.1:${port}`, server });
     assert.equal((await http(port, '/v1/kv/mine%2Fa', { headers: { authorization: 'Bearer a:b' } })).status, 404);
-    const socket = await Messages.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
+    const socket = await TestWebSocket.open(port, '/v1/ws', { authorization: `Basic ${btoa('Ada:a:b')}` });
     socket.send(encodeHello({ versionMin: 1, versionMax: 1, features: 0n, cluster: '', client: '' }));
     assert.deepEqual([(await socket.next())[0], (await socket.next())[0]], [FRAME.welcome, FRAME.leader]);
     const frame = encodeSystemWrite([{ delete: 'mine/a' }]);

@@ -7,56 +7,56 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { recordBytes } from '../../ts/host/log/stage.js';
 import { EraftError, Store } from '../../ts/index.js';
-import { cleanEnvironment, MAIN } from '../support/cli.js';
-import { TEST_MS } from '../support/directories.js';
+import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
+import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
-import { folder, GROUP, Held, SMALL } from '../support/storage.js';
+import { makeTempDir, GROUP, StorageDriver, SMALL_STORAGE_OPTIONS } from '../support/storage.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
 const UNKNOWN_KIND = 99;
 
 /** Creates a store in `dir` whose last entry is committed and has an unknown kind. Returns the index of that entry. */
-async function withForeignEntry(dir: string): Promise<number> {
-  const store = await Store.open({ dir, storage: SMALL });
+async function commitUnknownEntry(dir: string): Promise<number> {
+  const store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
   await store.put('a', '1');
   await store.close();
-  const held = await Held.open({ dir });
-  const { storage } = held;
+  const fixture = await StorageDriver.open({ dir });
+  const { storage } = fixture;
   const group = storage.recoveredGroups()[0];
   assert.ok(group);
   const slab = new Uint8Array(recordBytes(0));
   const index = group.lastIndex + 1;
-  storage.log.sealRecord(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, held.revision, 0);
+  storage.log.sealRecord(slab, 0, slab.length, UNKNOWN_KIND, GROUP, index, group.term, 0, fixture.nextRevision, 0);
   const states = new Float64Array([GROUP, group.term, group.vote, index]);
-  const ticket = storage.log.submit(slab, 0, slab.length, states, 1);
-  await held.until(() => storage.poll().durableSeq >= ticket);
-  await held.close();
+  const walSequence = storage.log.submit(slab, 0, slab.length, states, 1);
+  await fixture.waitUntil(() => storage.poll().durableSeq >= walSequence);
+  await fixture.close();
   return index;
 }
 
-test('with an entry that cannot be applied, every call fails and names the entry, also after a restart', { timeout: TEST_MS }, async (t) => {
-  const dir = folder(t);
-  const index = await withForeignEntry(dir);
+test('with an entry that cannot be applied, every call fails and names the entry, also after a restart', { timeout: TEST_TIMEOUT_MS }, async (t) => {
+  const dir = makeTempDir(t);
+  const index = await commitUnknownEntry(dir);
   for (const _ of [1, 2]) {
-    await using store = await Store.open({ dir, storage: SMALL });
-    const why = (error: unknown): boolean => {
+    await using store = await Store.open({ dir, storage: SMALL_STORAGE_OPTIONS });
+    const isCannotApplyError = (error: unknown): boolean => {
       assert.ok(EraftError.is(error) && error.code === 'ERAFT_FAILED', String(error));
       assertMentions(error.message, 'ERAFT_CANNOT_APPLY', index, UNKNOWN_KIND);
       assertGolden('entry of an unknown kind', error.message.replaceAll(new RegExp(`\\b${index}\\b`, 'g'), '<index>'));
       return true;
     };
-    await assert.rejects(store.put('b', '2'), why);
-    await assert.rejects(store.get('a'), why);
+    await assert.rejects(store.put('b', '2'), isCannotApplyError);
+    await assert.rejects(store.get('a'), isCannotApplyError);
   }
 });
 
-test('with an entry that cannot be applied, eraft serve reports the cause in its status until it is stopped', { timeout: TEST_MS }, async (t) => {
-  const dir = folder(t);
-  const index = await withForeignEntry(dir);
+test('with an entry that cannot be applied, eraft serve reports the cause in its status until it is stopped', { timeout: TEST_TIMEOUT_MS }, async (t) => {
+  const dir = makeTempDir(t);
+  const index = await commitUnknownEntry(dir);
   const args = ['serve', '--data-dir', dir, '--listen', '127.0.0.1:0', '--log-format', 'json'];
-  const child = spawn(process.execPath, [MAIN, ...args], { env: cleanEnvironment() });
+  const child = spawn(process.execPath, [CLI_PATH, ...args], { env: cleanEnvironment() });
   t.after(() => child.kill('SIGKILL'));
   let address = '';
   for await (const line of createInterface(child.stderr)) {
@@ -71,7 +71,7 @@ test('with an entry that cannot be applied, eraft serve reports the cause in its
   const status = await (await fetch(`http://${address}/v1/status`)).text();
   assert.match(status, /"role":"failed"/);
   assertMentions(JSON.parse(status).replicas[0].problem, 'ERAFT_CANNOT_APPLY', index);
-  const ended = once(child, 'exit');
+  const exited = once(child, 'exit');
   child.kill('SIGTERM');
-  assert.deepEqual(await ended, [0, null]);
+  assert.deepEqual(await exited, [0, null]);
 });

@@ -4,38 +4,38 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { LIMITS, Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 
 function withStore(body: (store: Store) => Promise<void>): Promise<void> {
-  return withFolder(async (dir) => {
+  return withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     await body(store);
   });
 }
 
 /** Returns whether `call` was already resolved, without a turn of the event loop. */
-async function isAtOnce(call: Promise<unknown>): Promise<boolean> {
-  const later = Symbol('later');
-  const first = await Promise.race([call, Promise.resolve(later)]);
+async function resolvesImmediately(call: Promise<unknown>): Promise<boolean> {
+  const notYet = Symbol('later');
+  const first = await Promise.race([call, Promise.resolve(notYet)]);
   await call;
-  return first !== later;
+  return first !== notYet;
 }
 
-describe('cached reads', { timeout: TEST_MS }, () => {
+describe('cached reads', { timeout: TEST_TIMEOUT_MS }, () => {
   test('a cached read sees every acknowledged write, is counted in the metrics, and returns its own buffer', () =>
     withStore(async (store) => {
       const kv = store.as('utf8', 'utf8');
       for (let i = 0; i < 50; i++) {
         const value = `${i}`.repeat(i % 5 === 0 ? 100_000 : i); // A background thread applies large values.
         await kv.put('é', value);
-        for (let again = 0; again < 2; again++) assert.equal(await kv.get(Buffer.from('é')), value);
+        for (let attempt = 0; attempt < 2; attempt++) assert.equal(await kv.get(Buffer.from('é')), value);
       }
       await kv.put('a', '1');
       await kv.getEntry('a');
       const { readKeys, readRounds } = await store.metrics();
       (await store.get('a'))?.fill(0);
-      assert.ok(await isAtOnce(kv.get('a')));
+      assert.ok(await resolvesImmediately(kv.get('a')));
       assert.equal(await kv.get('a'), '1');
       const after = await store.metrics();
       assert.deepEqual([after.readKeys - readKeys, after.readRounds], [3, readRounds]);
@@ -54,9 +54,9 @@ describe('cached reads', { timeout: TEST_MS }, () => {
     withStore(async (store) => {
       await store.put('a', '1');
       const caller = async (): Promise<number> => {
-        let atOnce = 0;
-        for (let i = 0; i < 20; i++) if (await isAtOnce(store.get('a'))) atOnce++;
-        return atOnce;
+        let immediateCount = 0;
+        for (let i = 0; i < 20; i++) if (await resolvesImmediately(store.get('a'))) immediateCount++;
+        return immediateCount;
       };
       const counts = await Promise.all(Array.from({ length: 1_000 }, caller));
       assert.ok(Math.max(...counts) <= 4, `${Math.max(...counts)} of 20`);
@@ -71,9 +71,9 @@ describe('cached reads', { timeout: TEST_MS }, () => {
         ttlMs *= 2;
         await store.put('brief', 'x', { ttlMs });
         await store.get('brief');
-      } while (!(await isAtOnce(store.get('brief'))) || (await store.get('brief')) === undefined);
+      } while (!(await resolvesImmediately(store.get('brief'))) || (await store.get('brief')) === undefined);
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ttlMs + 10);
-      assert.equal(await isAtOnce(store.get('brief')), false);
+      assert.equal(await resolvesImmediately(store.get('brief')), false);
     }));
 
   test('a read sees a cross-shard transaction as soon as it is acknowledged', () =>
@@ -93,24 +93,24 @@ describe('cached reads', { timeout: TEST_MS }, () => {
       await assert.rejects(store.get('a', { timeoutMs: 0 }), RangeError);
       await assert.rejects(store.get(''), { code: 'ERAFT_KEY_EMPTY' });
       await assert.rejects(store.get('é'.repeat(LIMITS.keyBytesMax)), { code: 'ERAFT_KEY_TOO_LARGE' });
-      const ahead = { consistency: 'stale', minRevision: 1_000, timeoutMs: 50 } as const;
-      await assert.rejects(store.get('a', ahead), { code: 'ERAFT_READ_TIMEOUT' });
+      const futureRevision = { consistency: 'stale', minRevision: 1_000, timeoutMs: 50 } as const;
+      await assert.rejects(store.get('a', futureRevision), { code: 'ERAFT_READ_TIMEOUT' });
       await store.close();
       await assert.rejects(store.get('a'), { code: 'ERAFT_CLOSED' });
     }));
 
   test('in a cluster, stale reads are served from the cache but linearizable reads are not', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
       const stores = await Promise.all([1, 2].map((id) => Store.open({ dir: join(dir, `${id}`), id, peers })));
       try {
         await stores[0]?.put('a', '1');
         const leader = stores.find(({ role }) => role === 'leader');
         assert.ok(leader !== undefined);
-        assert.ok(!(await isAtOnce(leader.get('a'))));
+        assert.ok(!(await resolvesImmediately(leader.get('a'))));
         await leader.getEntry('a');
         await new Promise(setImmediate);
-        assert.ok(await isAtOnce(leader.get('a', { consistency: 'stale' })));
+        assert.ok(await resolvesImmediately(leader.get('a', { consistency: 'stale' })));
       } finally {
         await Promise.all(stores.map((store) => store.close()));
       }

@@ -5,20 +5,20 @@ import { getHeapSpaceStatistics } from 'node:v8';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
 
-const collect = globalThis.gc as unknown as (young?: true) => void;
+const collectGarbage = globalThis.gc as unknown as (young?: true) => void;
 
 const ROUNDS = 500;
 const CALLERS = 50;
 const TRIES_MAX = 10;
 const OLD_BYTES_MAX = Number(process.argv[3]);
 
-const oldBytes = (): number =>
+const oldSpaceBytes = (): number =>
   getHeapSpaceStatistics().find(({ space_name }) => space_name === 'old_space')?.space_used_size ?? Number.NaN;
 
 /** Runs `call` repeatedly. Callers are staggered by `turnOffset`, so that several frames are always in flight. */
-async function caller(call: () => Promise<unknown>, turnsLate: number): Promise<void> {
+async function caller(call: () => Promise<unknown>, turnOffset: number): Promise<void> {
   for (let round = 0; round < ROUNDS; round++) {
-    for (let turns = (turnsLate + round) % 4; turns > 0; turns--) await setImmediate();
+    for (let turns = (turnOffset + round) % 4; turns > 0; turns--) await setImmediate();
     await call();
   }
 }
@@ -27,17 +27,17 @@ async function caller(call: () => Promise<unknown>, turnsLate: number): Promise<
  * Measures the bytes that one call promotes, and retries until the result is below the limit. The optimizing compiler
  * also allocates in the old generation, and on a loaded machine it needs more tries to finish.
  */
-async function oldBytesOf(call: () => Promise<unknown>): Promise<number> {
-  let least = Number.POSITIVE_INFINITY;
-  for (let i = 0; i < TRIES_MAX && least >= OLD_BYTES_MAX; i++) {
-    collect();
-    const before = oldBytes();
+async function promotedBytesPerCall(call: () => Promise<unknown>): Promise<number> {
+  let minBytes = Number.POSITIVE_INFINITY;
+  for (let i = 0; i < TRIES_MAX && minBytes >= OLD_BYTES_MAX; i++) {
+    collectGarbage();
+    const before = oldSpaceBytes();
     await Promise.all(Array.from({ length: CALLERS }, (_, i) => caller(call, i)));
-    collect(true);
-    collect(true); // An object that survives two young-generation collections is promoted.
-    least = Math.min(least, (oldBytes() - before) / (ROUNDS * CALLERS));
+    collectGarbage(true);
+    collectGarbage(true); // An object that survives two young-generation collections is promoted.
+    minBytes = Math.min(minBytes, (oldSpaceBytes() - before) / (ROUNDS * CALLERS));
   }
-  return least;
+  return minBytes;
 }
 
 await using store = await Store.open({ dir: process.argv[2] ?? '' });
@@ -46,7 +46,7 @@ await using client = await Client.connect(address);
 await client.put('a', 'b');
 process.stdout.write(
   JSON.stringify({
-    put: await oldBytesOf(() => client.put('a', 'b')),
-    get: await oldBytesOf(() => client.get('a')),
+    put: await promotedBytesPerCall(() => client.put('a', 'b')),
+    get: await promotedBytesPerCall(() => client.get('a')),
   }),
 );

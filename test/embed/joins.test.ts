@@ -5,14 +5,14 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 
-test('a single store grows to three voters, and a lost node can be replaced', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    const places = await Promise.all([1, 2, 3, 4].map(async () => `127.0.0.1:${await freePort()}`));
-    const [first, second, third, fourth] = places as [string, string, string, string];
-    const dir = (name: string): string => join(folder, name);
+test('a single store grows to three voters, and a lost node can be replaced', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
+    const addresses = await Promise.all([1, 2, 3, 4].map(async () => `127.0.0.1:${await freePort()}`));
+    const [first, second, third, fourth] = addresses as [string, string, string, string];
+    const dir = (name: string): string => join(root, name);
     const stores = [await Store.open({ dir: dir('a'), listen: first })];
     try {
       const [one] = stores as [Store];
@@ -28,21 +28,21 @@ test('a single store grows to three voters, and a lost node can be replaced', { 
       while ((await voters()).length < 3) await setImmediate();
       await stores.pop()?.close();
       await rm(dir('c'), { recursive: true });
-      const last = await Store.open({ dir: dir('c'), listen: fourth, join: second });
-      stores.push(last);
-      await one.cluster.replace(3, last.id);
+      const replacement = await Store.open({ dir: dir('c'), listen: fourth, join: second });
+      stores.push(replacement);
+      await one.cluster.replace(3, replacement.id);
       assert.deepEqual(await voters(), [1, 2, 4]);
-      assert.equal(await last.as('utf8', 'utf8').get('k'), 'v');
+      assert.equal(await replacement.as('utf8', 'utf8').get('k'), 'v');
     } finally {
       await Promise.all(stores.map((store) => store.close()));
     }
   }),
 );
 
-test('a store without a peer listener rejects join requests', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    await using alone = await Store.open({ dir: join(folder, 'a') });
-    const wish = { uid: '1'.repeat(16), address: '127.0.0.1:1', version: '1', levelMin: 1, levelMax: 1 };
-    await assert.rejects(alone.cluster.join(wish), { code: 'ERAFT_BAD_REQUEST', message: /--peer-listen/ });
+test('a store without a peer listener rejects join requests', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
+    await using standalone = await Store.open({ dir: join(root, 'a') });
+    const joinRequest = { uid: '1'.repeat(16), address: '127.0.0.1:1', version: '1', levelMin: 1, levelMax: 1 };
+    await assert.rejects(standalone.cluster.join(joinRequest), { code: 'ERAFT_BAD_REQUEST', message: /--peer-listen/ });
   }),
 );

@@ -3,24 +3,24 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
 import { Store } from '../../ts/index.js';
-import { withFolder } from '../support/directories.js';
-import { checkStairs, climb, many, scanned, THREE } from '../support/simulated/snapshot-reads.js';
-import { storesTest } from '../support/stores.js';
+import { withTempDir } from '../support/directories.js';
+import { assertPointInTime, incrementInOrder, getManyValues, scanValues, SHARD_KEYS } from '../support/simulated/snapshot-reads.js';
+import { storeTest } from '../support/stores.js';
 
-storesTest('an IPC client and the Level adapter read several shards from one snapshot during concurrent writes', async (open, dir) => {
-  const holder = await open({ dir, shared: true });
-  const other = await open({ dir, shared: true });
-  const kv = other.as('utf8', 'utf8');
-  for (const key of ['2', '3']) await holder.cluster.split(key);
-  await climb(kv);
-  const level = new EraftLevel(other, { prefix: '' });
+storeTest('an IPC client and the Level adapter read several shards from one snapshot during concurrent writes', async (open, dir) => {
+  const owner = await open({ dir, shared: true });
+  const ipcClient = await open({ dir, shared: true });
+  const kv = ipcClient.as('utf8', 'utf8');
+  for (const key of ['2', '3']) await owner.cluster.split(key);
+  await incrementInOrder(kv);
+  const level = new EraftLevel(ipcClient, { prefix: '' });
   let isWriting = true;
   const writer = (async () => {
-    while (isWriting) await climb(holder.as('utf8', 'utf8'));
+    while (isWriting) await incrementInOrder(owner.as('utf8', 'utf8'));
   })();
   try {
     for (let i = 0; i < 20; i++)
-      for (const values of await Promise.all([many(kv), scanned(kv), level.getMany(THREE)])) checkStairs(values);
+      for (const values of await Promise.all([getManyValues(kv), scanValues(kv), level.getMany(SHARD_KEYS)])) assertPointInTime(values);
   } finally {
     isWriting = false;
     await writer;
@@ -30,7 +30,7 @@ storesTest('an IPC client and the Level adapter read several shards from one sna
 
 for (const splits of ['', 'b']) {
   test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       await using store = await Store.open({ dir, storage: { viewsMax: 2 } });
       for (const key of splits) await store.cluster.split(key);
       await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
@@ -43,7 +43,7 @@ for (const splits of ['', 'b']) {
 }
 
 test('if the entries of failed conditions exceed one response, the transaction is reported as not applied', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     const keys = [...'abcde'];
     for (const key of keys) await store.put(key, new Uint8Array(1024 * 1024));

@@ -3,15 +3,15 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
 
-test('when all nodes change their addresses, they reconnect using the configured peers', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
+test('when all nodes change their addresses, they reconnect using the configured peers', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
     const open = async (ids: readonly number[]): Promise<Store[]> => {
-      const places = ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const);
-      const peers = Object.fromEntries(await Promise.all(places));
-      return Promise.all(ids.map((id) => Store.open({ dir: join(folder, `${id}`), id, peers })));
+      const addresses = ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const);
+      const peers = Object.fromEntries(await Promise.all(addresses));
+      return Promise.all(ids.map((id) => Store.open({ dir: join(root, `${id}`), id, peers })));
     };
     const close = (stores: readonly Store[]) => Promise.all(stores.map((store) => store.close()));
     const before = await open([1, 2, 3]);
@@ -29,18 +29,18 @@ test('when all nodes change their addresses, they reconnect using the configured
   }),
 );
 
-test('when one node changes its address repeatedly, the others reconnect to it each time', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    const place = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
+test('when one node changes its address repeatedly, the others reconnect to it each time', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
+    const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
     const ids = [1, 2, 3, 4];
-    const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, await place()] as const)));
-    const open = (id: number, at = peers): Promise<Store> => Store.open({ dir: join(folder, `${id}`), id, peers: at });
+    const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, await freeAddress()] as const)));
+    const open = (id: number, peerAddresses = peers): Promise<Store> => Store.open({ dir: join(root, `${id}`), id, peers: peerAddresses });
     const stores = await Promise.all(ids.map((id) => open(id)));
     const one = stores[0] as Store;
     await one.cluster.remove(4);
     for (let moves = 0; moves < 3; moves += 1) {
       await stores[1]?.close();
-      stores[1] = await open(2, { ...peers, 2: await place() });
+      stores[1] = await open(2, { ...peers, 2: await freeAddress() });
       for (;;) {
         const nodes = await one.cluster.nodes();
         if (nodes.every(({ connected }) => connected)) break;

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 
-describe('polling', { timeout: TEST_MS }, () => {
+describe('polling', { timeout: TEST_TIMEOUT_MS }, () => {
   test('busy polling is off by default; when enabled, it is counted in the metrics and stops when idle', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       {
         await using store = await Store.open({ dir });
         for (let i = 0; i < 100; i++) await store.put('a', 'b');
@@ -18,12 +18,12 @@ describe('polling', { timeout: TEST_MS }, () => {
         for (let i = 0; i < 50; i++) await store.getEntry('a'); // Takes a turn of the event loop, but no disk I/O.
         await new Promise((resolve) => setTimeout(resolve, 1));
       }
-      const isAwake = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
-      while (isAwake()) await new Promise((resolve) => setTimeout(resolve, 1));
+      const isPolling = (): boolean => process.getActiveResourcesInfo().includes('Immediate');
+      while (isPolling()) await new Promise((resolve) => setTimeout(resolve, 1));
     }));
 
   test('an invalid pollMicros or other storage option fails with ERAFT_CONFIG', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       for (const pollMicros of [10_001, -1, 0.5, Number.NaN, '1000' as never]) {
         const message = /\bpollMicros\b.*\b0\b.*\b10000\b/;
         await assert.rejects(Store.open({ dir, storage: { pollMicros } }), { code: 'ERAFT_CONFIG', message });

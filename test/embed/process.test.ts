@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { Child, TEST_MS, withFolder } from '../support/directories.js';
+import { StoreChildProcess, TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 
-describe('a store in a process', { timeout: TEST_MS }, () => {
+describe('a store in a process', { timeout: TEST_TIMEOUT_MS }, () => {
   test('an idle store lets the process exit', () =>
-    withFolder(async (dir) => {
-      const child = new Child('idle', dir);
+    withTempDir(async (dir) => {
+      const child = new StoreChildProcess('idle', dir);
       assert.equal(await child.firstLine(), 'written');
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
       await using store = await Store.open({ dir });
@@ -15,8 +15,8 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
     }));
 
   test('a pending open(), ready(), write or close() keeps the process alive', () =>
-    withFolder(async (dir) => {
-      const child = new Child('waits', dir);
+    withTempDir(async (dir) => {
+      const child = new StoreChildProcess('waits', dir);
       const lines: string[] = [];
       for await (const line of child.lines()) lines.push(line);
       assert.deepEqual(lines, ['true', 'closed']);
@@ -24,8 +24,8 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
     }));
 
   test('process.exit() with calls in flight exits cleanly and loses no acknowledged write', () =>
-    withFolder(async (dir) => {
-      const child = new Child('exits', dir);
+    withTempDir(async (dir) => {
+      const child = new StoreChildProcess('exits', dir);
       assert.deepEqual(await child.exit(), { code: 7, signal: null });
       await using store = await Store.open({ dir });
       assert.ok(await store.has('last'));
@@ -33,10 +33,10 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
     }));
 
   test('after SIGKILL under load, every acknowledged write is applied exactly once', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       let acknowledged = 0;
       for (let round = 1; round <= 3; round += 1) {
-        const child = new Child('writes', dir);
+        const child = new StoreChildProcess('writes', dir);
         let seen = 0;
         for await (const line of child.lines()) {
           seen = Number(line);
@@ -57,28 +57,28 @@ describe('a store in a process', { timeout: TEST_MS }, () => {
     }));
 
   test('an exception from the logger or a listener does not stop the node', () =>
-    withFolder(async (dir) => {
-      const child = new Child('throws', dir);
+    withTempDir(async (dir) => {
+      const child = new StoreChildProcess('throws', dir);
       assert.match(await child.firstLine(), /^(listener,)?logger$/);
       assert.deepEqual(await child.exit(), { code: 0, signal: null });
     }));
 
   test('an open data directory is locked against other processes, threads and stores', () =>
-    withFolder(async (dir) => {
-      const holder = new Child('holds', dir);
-      await holder.firstLine();
+    withTempDir(async (dir) => {
+      const owner = new StoreChildProcess('holds', dir);
+      await owner.firstLine();
       await assert.rejects(Store.open({ dir }), (error: { code?: string; message?: string }) => {
         assert.equal(error.code, 'ERAFT_DATA_LOCKED');
-        assert.match(error.message ?? '', new RegExp(`${holder.process.pid}`));
+        assert.match(error.message ?? '', new RegExp(`${owner.process.pid}`));
         return true;
       });
-      holder.kill();
-      await holder.exit();
+      owner.kill();
+      await owner.exit();
       const store = await Store.open({ dir });
       await assert.rejects(Store.open({ dir }), { code: 'ERAFT_DATA_LOCKED' });
-      assert.equal(await new Child('tries', dir).firstLine(), 'ERAFT_DATA_LOCKED');
+      assert.equal(await new StoreChildProcess('tries', dir).firstLine(), 'ERAFT_DATA_LOCKED');
       await store.close();
-      const threads = new Child('threads', dir);
+      const threads = new StoreChildProcess('threads', dir);
       assert.equal(await threads.firstLine(), 'ERAFT_DATA_LOCKED');
       assert.deepEqual(await threads.exit(), { code: 0, signal: null });
       await (await Store.open({ dir })).close();

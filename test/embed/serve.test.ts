@@ -8,16 +8,16 @@ import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { storesTest } from '../support/stores.js';
+import { storeTest } from '../support/stores.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const ANY = { listen: '127.0.0.1:0' };
+const ANY_PORT = { listen: '127.0.0.1:0' };
 
-storesTest('the CLI and the metrics endpoint work against an embedded server until the store is closed', async (open, dir) => {
+storeTest('the CLI and the metrics endpoint work against an embedded server until the store is closed', async (open, dir) => {
   const store = await open();
   await store.put('k', 'v');
-  const { address } = await store.serve(ANY);
+  const { address } = await store.serve(ANY_PORT);
   const run = (...args: string[]) => eraft([...args, '--endpoints', address]);
   assert.equal((await run('get', 'k')).stdout, 'v');
   assert.equal(JSON.parse((await run('status', '--json')).stdout).replicas[0].address, address);
@@ -29,38 +29,38 @@ storesTest('the CLI and the metrics endpoint work against an embedded server unt
   );
   await store.close();
   await assert.rejects(fetch(`http://${address}/health`));
-  await assert.rejects(store.serve(ANY), { code: 'ERAFT_CLOSED' });
+  await assert.rejects(store.serve(ANY_PORT), { code: 'ERAFT_CLOSED' });
   await assert.rejects(store.metrics(), { code: 'ERAFT_CLOSED' });
 });
 
-storesTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {
+storeTest('serve() rejects unsafe or invalid options, and a later valid call succeeds', async (open, dir) => {
   const [store, other] = await Promise.all([open(), open({ dir: join(dir, 'other') })]);
-  const refused = (options: object, message: RegExp) =>
+  const assertConfigError = (options: object, message: RegExp) =>
     assert.rejects(store.serve(options as ServeOptions), { code: 'ERAFT_CONFIG', message });
-  await refused({ listen: '0.0.0.0:0' }, /insecure/);
-  await refused({ listen: '0.0.0.0:0', insecure: true }, /advertise/);
-  await refused({ ...ANY, connectionsMax: 1 }, /limits: /);
-  const taken = await other.serve(ANY);
-  await assert.rejects(store.serve({ listen: taken.address }), { code: 'ERAFT_PORT_IN_USE' });
-  await taken.close();
+  await assertConfigError({ listen: '0.0.0.0:0' }, /insecure/);
+  await assertConfigError({ listen: '0.0.0.0:0', insecure: true }, /advertise/);
+  await assertConfigError({ ...ANY_PORT, connectionsMax: 1 }, /limits: /);
+  const otherServer = await other.serve(ANY_PORT);
+  await assert.rejects(store.serve({ listen: otherServer.address }), { code: 'ERAFT_PORT_IN_USE' });
+  await otherServer.close();
   assert.equal((await other.status()).nodes[0]?.address, '');
-  await store.serve({ listen: taken.address });
-  await assert.rejects(store.serve(ANY), goldenError('serve twice', 'ERAFT_CONFIG'));
+  await store.serve({ listen: otherServer.address });
+  await assert.rejects(store.serve(ANY_PORT), goldenError('serve twice', 'ERAFT_CONFIG'));
   const listen = `127.0.0.1:${await freePort()}`;
   await Promise.all([assert.rejects(other.serve({ listen }), { code: 'ERAFT_CLOSED' }), other.close()]);
   await assert.rejects(fetch(`http://${listen}/health`));
 });
 
-storesTest('when a node starts serving later, peers and clients discover its address', async (open, dir) => {
+storeTest('when a node starts serving later, peers and clients discover its address', async (open, dir) => {
   const ids = [1, 2, 3];
   const peers = Object.fromEntries(await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`])));
   const stores = await Promise.all(ids.map((id) => open({ dir: join(dir, `${id}`), id, peers })));
   await Promise.all(stores.map((store) => store.increment('n')));
   const follower = stores.find(({ role }) => role === 'follower');
   assert.ok(follower !== undefined);
-  await using client = await Client.connect((await follower.serve(ANY)).address, { timeoutMs: 30_000 });
+  await using client = await Client.connect((await follower.serve(ANY_PORT)).address, { timeoutMs: 30_000 });
   await client.increment('n');
-  await Promise.all(stores.filter((store) => store !== follower).map((store) => store.serve(ANY)));
+  await Promise.all(stores.filter((store) => store !== follower).map((store) => store.serve(ANY_PORT)));
   while (!client.leader?.address) await delay(10);
   await follower.close();
   assert.equal((await client.increment('n')).value, 5);

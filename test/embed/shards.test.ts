@@ -2,17 +2,17 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
-import { Trio } from './trio.js';
+import { StoreCluster } from './trio.js';
 
 test('a standalone store can be split, and reports the key range of each shard', { timeout: 60_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir, labels: { machine: 'm1', zone: 'a' } });
     const { cluster } = store;
-    const whole = await cluster.shards();
+    const beforeSplit = await cluster.shards();
     assert.deepEqual(
-      whole.shards.map(({ start, end, nodes }) => [start.length, end, nodes]),
+      beforeSplit.shards.map(({ start, end, nodes }) => [start.length, end, nodes]),
       [[0, undefined, [1]]],
     );
     await assert.rejects(cluster.setReplicas(1), { code: 'ERAFT_BAD_REQUEST' });
@@ -25,9 +25,9 @@ test('a standalone store can be split, and reports the key range of each shard',
       ],
     );
     assert.deepEqual((await cluster.shards({ at: number })).number, number);
-    const { shards: told, shardCount, nodes } = await store.status();
+    const { shards: statusShards, shardCount, nodes } = await store.status();
     assert.deepEqual(
-      told?.map(({ start, end }) => [start, end]),
+      statusShards?.map(({ start, end }) => [start, end]),
       [
         ['', 'm'],
         ['m', null],
@@ -38,7 +38,7 @@ test('a standalone store can be split, and reports the key range of each shard',
 );
 
 test('the shard API rejects invalid arguments before it sends a request', { timeout: 60_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     const { cluster } = store;
     await assert.rejects(cluster.split(''), { code: 'ERAFT_KEY_EMPTY' });
@@ -52,34 +52,34 @@ test('the shard API rejects invalid arguments before it sends a request', { time
 );
 
 test('a shard change that times out, is aborted or is interrupted by close() has an unknown outcome', { timeout: 60_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
     const store = await Store.open({ dir, id: 1, peers }); // Node 2 never starts, so no leader is elected.
-    const fate = async (asked: Promise<unknown>): Promise<unknown> => {
-      const error = await asked.catch((reason: unknown) => reason);
+    const codeAndOutcome = async (request: Promise<unknown>): Promise<unknown> => {
+      const error = await request.catch((reason: unknown) => reason);
       return EraftError.is(error) ? [error.code, error.outcome] : error;
     };
     const { cluster } = store;
-    const late = fate(cluster.split('m', { timeoutMs: 50 }));
-    const leaving = new AbortController();
-    const left = fate(cluster.split('m', { signal: leaving.signal }));
-    leaving.abort();
-    assert.deepEqual(await late, ['ERAFT_TIMEOUT', 'unknown']);
-    assert.deepEqual(await left, ['ERAFT_ABORTED', 'unknown']);
-    assert.deepEqual(await fate(cluster.shards({ timeoutMs: 50 })), ['ERAFT_READ_TIMEOUT', undefined]);
-    const closed = fate(cluster.release(2));
+    const timedOut = codeAndOutcome(cluster.split('m', { timeoutMs: 50 }));
+    const controller = new AbortController();
+    const aborted = codeAndOutcome(cluster.split('m', { signal: controller.signal }));
+    controller.abort();
+    assert.deepEqual(await timedOut, ['ERAFT_TIMEOUT', 'unknown']);
+    assert.deepEqual(await aborted, ['ERAFT_ABORTED', 'unknown']);
+    assert.deepEqual(await codeAndOutcome(cluster.shards({ timeoutMs: 50 })), ['ERAFT_READ_TIMEOUT', undefined]);
+    const closed = codeAndOutcome(cluster.release(2));
     await store.close({ timeoutMs: 1 });
     assert.deepEqual(await closed, ['ERAFT_CLOSED', 'unknown']);
   }),
 );
 
 test('during many rapid splits, every shard keeps its three replicas', { timeout: 120_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const address = async (): Promise<string> => `127.0.0.1:${await freePort()}`;
-    await using trio = new Trio(dir, { 1: await address(), 2: await address(), 3: await address() });
-    await trio.open(1, 2, 3);
+    await using nodeSet = new StoreCluster(dir, { 1: await address(), 2: await address(), 3: await address() });
+    await nodeSet.open(1, 2, 3);
     for (let key = 100; key < 200; key++) {
-      const { shards } = await trio.store(1).cluster.split(`${key}`, { timeoutMs: 60_000 });
+      const { shards } = await nodeSet.store(1).cluster.split(`${key}`, { timeoutMs: 60_000 });
       assert.deepEqual(
         shards.filter(({ nodes }) => nodes.length < 3),
         [],

@@ -11,123 +11,123 @@ import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
 import { freePort } from '../support/ports.js';
 import { seededBytes } from '../support/seeds.js';
-import { storesTest } from '../support/stores.js';
+import { storeTest } from '../support/stores.js';
 
 const shared = true;
-const failure = (store: Store) => new Promise<EraftError>((resolve) => store.once('failed', resolve));
+const waitForFailure = (store: Store) => new Promise<EraftError>((resolve) => store.once('failed', resolve));
 
 for (const name of ['short', 'long-'.repeat(40)]) {
-  storesTest(
+  storeTest(
     `of stores that open together, one is the owner, and another takes over when it closes; name length ${name.length}`,
-    async (open, folder) => {
-      const dir = join(folder, name);
+    async (open, root) => {
+      const dir = join(root, name);
       const stores = new Set(await Promise.all(Array.from({ length: 6 }, () => open({ dir, shared }))));
       assert.equal((await stat(join(dir, 'shared'))).mode & 0o777, 0o700);
-      const counts: Promise<{ value: number }>[] = [];
+      const increments: Promise<{ value: number }>[] = [];
       while (stores.size > 0) {
         await Promise.all([...stores].map((store) => store.has('n')));
-        const [holder, second] = [...stores].filter((store) => store.ownsDirectory);
-        assert.ok(holder !== undefined && second === undefined);
-        stores.delete(holder);
-        for (const store of stores) counts.push(store.increment('n'));
-        await holder.close();
+        const [owner, secondOwner] = [...stores].filter((store) => store.ownsDirectory);
+        assert.ok(owner !== undefined && secondOwner === undefined);
+        stores.delete(owner);
+        for (const store of stores) increments.push(store.increment('n'));
+        await owner.close();
       }
-      const values = (await Promise.all(counts)).map(({ value }) => value).sort((a, b) => a - b);
+      const values = (await Promise.all(increments)).map(({ value }) => value).sort((a, b) => a - b);
       assert.deepEqual(
         values,
-        counts.map((_, i) => i + 1),
+        increments.map((_, i) => i + 1),
       );
       assert.deepEqual(
-        [await readdir(folder), (await readdir(join(dir, 'shared'))).includes('socket')],
+        [await readdir(root), (await readdir(join(dir, 'shared'))).includes('socket')],
         [[name], false],
       );
     },
   );
 }
 
-storesTest('an IPC client supports the same calls as the owner', async (open) => {
-  const [holder, other] = [await open({ shared }), await open({ shared })];
-  await other.ready();
-  for (const fact of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(other[fact], holder[fact]);
+storeTest('an IPC client supports the same calls as the owner', async (open) => {
+  const [owner, ipcClient] = [await open({ shared }), await open({ shared })];
+  await ipcClient.ready();
+  for (const property of ['id', 'clusterId', 'leader', 'role'] as const) assert.deepEqual(ipcClient[property], owner[property]);
   const value = seededBytes(1 << 20);
-  await other.put('large', value);
-  const reads = Array.from({ length: 24 }, () => other.get('large')); // The responses exceed the limit on unread bytes.
+  await ipcClient.put('large', value);
+  const reads = Array.from({ length: 24 }, () => ipcClient.get('large')); // The responses exceed the limit on unread bytes.
   for (const read of await Promise.all(reads)) assert.ok(read !== undefined && value.equals(read));
-  assert.equal(other.getCached('large'), null);
-  assert.equal((await other.metrics()).commitIndex, (await holder.metrics()).commitIndex);
-  assert.ok((await buffer(other.backup())).length > value.length);
-  assert.equal((await other.compact()).length, 1);
+  assert.equal(ipcClient.getCached('large'), null);
+  assert.equal((await ipcClient.metrics()).commitIndex, (await owner.metrics()).commitIndex);
+  assert.ok((await buffer(ipcClient.backup())).length > value.length);
+  assert.equal((await ipcClient.compact()).length, 1);
 });
 
-storesTest(
+storeTest(
   'a new owner serves at the same address, and leads all shards without waiting for an election timeout',
   async (open) => {
     const options = { shared, electionTimeoutMs: 600_000 };
-    const [holder, other] = [await open(options), await open(options)];
+    const [owner, ipcClient] = [await open(options), await open(options)];
     const listen = `127.0.0.1:${await freePort()}`;
-    await Promise.all([holder.serve({ listen }), other.serve({ listen })]);
+    await Promise.all([owner.serve({ listen }), ipcClient.serve({ listen })]);
     await using client = await Client.connect(listen, { timeoutMs: 30_000 });
     await client.cluster.split('m');
     await client.increment('z');
-    await Promise.all([new Promise<void>((resolve) => other.once('takeover', resolve)), holder.close()]);
+    await Promise.all([new Promise<void>((resolve) => ipcClient.once('takeover', resolve)), owner.close()]);
     assert.equal((await client.increment('z')).value, 2);
   },
 );
 
-storesTest('the data directory of a cluster member can be shared', async (open, dir) => {
+storeTest('the data directory of a cluster member can be shared', async (open, dir) => {
   const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
-  const [holder, other] = [await open({ shared, id: 1, peers }), await open({ shared, id: 1, peers })];
-  await assert.rejects(other.ready({ timeoutMs: 1 }), { code: 'ERAFT_UNAVAILABLE' });
+  const [owner, ipcClient] = [await open({ shared, id: 1, peers }), await open({ shared, id: 1, peers })];
+  await assert.rejects(ipcClient.ready({ timeoutMs: 1 }), { code: 'ERAFT_UNAVAILABLE' });
   await assert.rejects(open({ shared, id: 2, peers }), { code: 'ERAFT_DATA_MISMATCH' });
   await open({ dir: join(dir, '2'), id: 2, peers });
-  await other.increment('n');
-  await holder.close();
-  assert.equal((await other.increment('n')).value, 2);
+  await ipcClient.increment('n');
+  await owner.close();
+  assert.equal((await ipcClient.increment('n')).value, 2);
 });
 
-storesTest('the warm-up completes and writes no files', async (_, dir) => {
+storeTest('the warm-up completes and writes no files', async (_, dir) => {
   await warmUp(dir);
   assert.ok((await readdir(dir, { recursive: true, withFileTypes: true })).every((entry) => entry.isDirectory()));
 });
 
-storesTest('a directory cannot be opened as shared and as exclusive at the same time', async (open) => {
-  const alone = await open();
+storeTest('a directory cannot be opened as shared and as exclusive at the same time', async (open) => {
+  const exclusive = await open();
   await assert.rejects(open({ shared, timeoutMs: 50 }), { code: 'ERAFT_DATA_LOCKED', message: /shared: true/ });
-  await alone.close();
+  await exclusive.close();
   await open({ shared });
   await assert.rejects(open(), { code: 'ERAFT_DATA_LOCKED' });
 });
 
-storesTest('malformed IPC data closes only its own connection', async (open, dir) => {
-  const [, other] = [await open({ shared }), await open({ shared })];
+storeTest('malformed IPC data closes only its own connection', async (open, dir) => {
+  const [, ipcClient] = [await open({ shared }), await open({ shared })];
   for (const garbage of ['\xff\xff\xff\xff', '\0\0\0\0', '\x02\0\0\0\0{', '\x01\0\0\0\x02']) {
     const socket = connect(join(dir, 'shared/socket')).resume();
     socket.write(garbage, 'latin1');
     await once(socket, 'close');
   }
-  await other.put('k', 'v');
+  await ipcClient.put('k', 'v');
 });
 
-storesTest('when the node fails, the owner and all IPC clients fail', async (open, dir) => {
-  const [holder, other] = [await open({ shared }), await open({ shared })];
-  await using _keepsAlive = await holder.serve({ listen: `127.0.0.1:${await freePort()}` });
-  await Promise.all([failure(holder), failure(other), rm(join(dir, 'LOCK'))]);
-  await assert.rejects(other.put('k', 'v'), { code: 'ERAFT_FAILED', outcome: 'not-applied' });
+storeTest('when the node fails, the owner and all IPC clients fail', async (open, dir) => {
+  const [owner, ipcClient] = [await open({ shared }), await open({ shared })];
+  await using _keepsAlive = await owner.serve({ listen: `127.0.0.1:${await freePort()}` });
+  await Promise.all([waitForFailure(owner), waitForFailure(ipcClient), rm(join(dir, 'LOCK'))]);
+  await assert.rejects(ipcClient.put('k', 'v'), { code: 'ERAFT_FAILED', outcome: 'not-applied' });
   await assert.rejects(open({ shared }), { code: 'ERAFT_FAILED' });
 });
 
 for (const code of ['ERAFT_DATA_MISSING', 'ERAFT_WRONG_CLUSTER']) {
-  storesTest(`if the data directory is replaced during a takeover, calls fail with ${code}`, async (open, folder) => {
-    const dir = join(folder, 'data');
-    let meanwhile = Promise.resolve();
-    const environment = { openStorage: (options: StorageOptions) => meanwhile.then(() => openStorage(options)) };
-    const [holder, other] = [await open({ dir, shared }), await open({ dir, shared }, { environment })];
-    await other.ready();
-    meanwhile = holder.close().then(async () => {
+  storeTest(`if the data directory is replaced during a takeover, calls fail with ${code}`, async (open, root) => {
+    const dir = join(root, 'data');
+    let directoryReplaced = Promise.resolve();
+    const environment = { openStorage: (options: StorageOptions) => directoryReplaced.then(() => openStorage(options)) };
+    const [owner, ipcClient] = [await open({ dir, shared }), await open({ dir, shared }, { environment })];
+    await ipcClient.ready();
+    directoryReplaced = owner.close().then(async () => {
       await rename(dir, `${dir}-old`);
       if (code === 'ERAFT_WRONG_CLUSTER') await open({ dir, shared });
     });
-    await meanwhile;
-    await assert.rejects(other.put('k', 'v'), { code });
+    await directoryReplaced;
+    await assert.rejects(ipcClient.put('k', 'v'), { code });
   });
 }

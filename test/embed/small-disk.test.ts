@@ -15,8 +15,8 @@ test('reads succeed while the disk is full, and writes resume after space is fre
   // The tmpfs is mounted in a private namespace, so it disappears when the process exits.
   const command = 'mount -t tmpfs -o size=200m tmpfs "$1" && exec "$2" --enable-source-maps "$3" "$1"';
   try {
-    const run = ['-rm', 'bash', '-c', command, 'bash', disk, process.execPath, CHILD];
-    const { stdout } = await promisify(execFile)('unshare', run, { timeout: 100_000 });
+    const args = ['-rm', 'bash', '-c', command, 'bash', disk, process.execPath, CHILD];
+    const { stdout } = await promisify(execFile)('unshare', args, { timeout: 100_000 });
     assert.equal(stdout, 'ok\n');
   } finally {
     rmSync(disk, { recursive: true });

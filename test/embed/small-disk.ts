@@ -10,15 +10,15 @@ const VALUE = 'x'.repeat(50_000);
 const MIB = 1024 * 1024;
 
 const disk = process.argv[2] ?? assert.fail('missing argument: the mount point of the disk');
-const others = join(disk, 'filler');
+const fillerFile = join(disk, 'filler');
 const storage = { segmentBytes: 32 * MIB, memtableBytes: 4 * MIB };
 await using store = await Store.open({ dir: join(disk, 'store'), storage });
 
 /** Uses up all free space on the disk. */
-function fill(): void {
+function fillDisk(): void {
   const bytes = Buffer.alloc(MIB);
   try {
-    for (;;) appendFileSync(others, bytes);
+    for (;;) appendFileSync(fillerFile, bytes);
   } catch (error) {
     assert.equal((error as NodeJS.ErrnoException).code, 'ENOSPC');
   }
@@ -30,7 +30,7 @@ async function writeUntilFull(): Promise<void> {
     for (;;) {
       await store.put(`key-${written}`, VALUE, { timeoutMs: 2_000 });
       written += 1;
-      if (written >= 200 && written % 10 === 0) fill();
+      if (written >= 200 && written % 10 === 0) fillDisk();
     }
   } catch (error) {
     assert.ok(EraftError.is(error) && error.code === 'ERAFT_DISK_FULL', String(error));
@@ -44,7 +44,7 @@ for (const n of [0, written >> 1, written - 1]) {
   const value = await store.as('utf8', 'utf8').get(`key-${n}`);
   assert.equal(value, VALUE, `key ${n} of ${written}`);
 }
-rmSync(others);
+rmSync(fillerFile);
 for (let attempt = 1; ; attempt++) {
   try {
     await store.put('again', 'yes', { timeoutMs: 10_000 });

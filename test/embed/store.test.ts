@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { describe, test } from 'node:test';
 import { EraftError, type KeyValue, LIMITS, Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
@@ -12,7 +12,7 @@ const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
 function withStore(body: (store: Store, kv: KeyValue<string, string>) => Promise<void>): Promise<void> {
-  return withFolder(async (dir) => {
+  return withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     await body(store, store.as('utf8', 'utf8'));
   });
@@ -24,7 +24,7 @@ async function collect<T>(items: AsyncIterable<T>): Promise<T[]> {
   return all;
 }
 
-describe('KeyValue on a store', { timeout: TEST_MS }, () => {
+describe('KeyValue on a store', { timeout: TEST_TIMEOUT_MS }, () => {
   test('get and has reflect each put and delete, and revisions increase', () =>
     withStore(async (store, kv) => {
       const first = await kv.put('a', '1');
@@ -34,8 +34,8 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       assert.ok(second.revision > first.revision);
       assert.deepEqual(second.previous, { key: 'a', value: '1', revision: first.revision });
       assert.deepEqual([await kv.has('a'), await kv.has('b'), await kv.get('b')], [true, false, undefined]);
-      const gone = await kv.delete('a', { previous: true });
-      assert.equal(gone.previous?.value, '2');
+      const deleted = await kv.delete('a', { previous: true });
+      assert.equal(deleted.previous?.value, '2');
       assert.equal(await kv.getEntry('a'), undefined);
       assert.equal((await kv.delete('a', { previous: true })).previous, undefined);
       await store.put(new Uint8Array([0, 255]), new Uint8Array());
@@ -69,29 +69,29 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
 
   test('compareAndSwap and transact resolve with ok: false when a condition fails', () =>
     withStore(async (_, kv) => {
-      const made = await kv.compareAndSwap({ key: 'k', exists: false }, 'v1');
-      assert.equal(made.ok, true);
-      const refused = await kv.compareAndSwap({ key: 'k', exists: false }, 'v2');
-      assert.ok(!refused.ok && made.ok);
-      assert.deepEqual(refused.failed, [{ index: 0, current: { key: 'k', value: 'v1', revision: made.revision } }]);
-      const both = await kv.transact(
+      const created = await kv.compareAndSwap({ key: 'k', exists: false }, 'v1');
+      assert.equal(created.ok, true);
+      const conflict = await kv.compareAndSwap({ key: 'k', exists: false }, 'v2');
+      assert.ok(!conflict.ok && created.ok);
+      assert.deepEqual(conflict.failed, [{ index: 0, current: { key: 'k', value: 'v1', revision: created.revision } }]);
+      const succeeded = await kv.transact(
         [{ put: 'a', value: '1' }, { delete: 'k' }, { increment: 'n', by: 2 }, { append: 'a', value: '!' }],
         {
           when: [
-            { key: 'k', revision: made.revision },
+            { key: 'k', revision: created.revision },
             { key: 'k', value: 'v1' },
           ],
         },
       );
-      assert.equal(both.ok, true);
+      assert.equal(succeeded.ok, true);
       assert.deepEqual([await kv.get('a'), await kv.get('k'), await kv.get('n')], ['1!', undefined, '2']);
-      const none = await kv.transact([{ put: 'a', value: 'no' }], {
+      const failed = await kv.transact([{ put: 'a', value: 'no' }], {
         when: [
           { key: 'a', exists: true },
           { key: 'k', exists: true },
         ],
       });
-      assert.deepEqual(none, { ok: false, failed: [{ index: 1, current: undefined }] });
+      assert.deepEqual(failed, { ok: false, failed: [{ index: 1, current: undefined }] });
       assert.equal(await kv.get('a'), '1!');
     }));
 
@@ -105,9 +105,9 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
         keys,
       );
       assert.equal(scanned[7]?.value, 'value of k007');
-      const back = await collect(kv.scan({ gte: 'k010', lt: 'k015', reverse: true, keysOnly: true }));
+      const reverseEntries = await collect(kv.scan({ gte: 'k010', lt: 'k015', reverse: true, keysOnly: true }));
       assert.deepEqual(
-        back.map((entry) => entry.key),
+        reverseEntries.map((entry) => entry.key),
         ['k014', 'k013', 'k012', 'k011', 'k010'],
       );
       const pages = await collect(kv.scan({ prefix: 'k1', pageBytes: 1_000 }).pages());
@@ -142,24 +142,24 @@ describe('KeyValue on a store', { timeout: TEST_MS }, () => {
       await assert.rejects(kv.put(7 as unknown as string, 'x'), TypeError);
       await assert.rejects(kv.get('a', { timeoutMs: 0 }), RangeError);
       const abort = new AbortController();
-      const given = kv.put('aborted', 'x', { signal: abort.signal });
+      const aborted = kv.put('aborted', 'x', { signal: abort.signal });
       abort.abort(new Error('enough'));
-      await assert.rejects(given, (error) => EraftError.is(error) && error.name === 'AbortError');
+      await assert.rejects(aborted, (error) => EraftError.is(error) && error.name === 'AbortError');
       await store.put('k', new Uint8Array(LIMITS.valueBytesMax));
     }));
 
   test('20,000 calls in one turn all complete with the correct results', () =>
     withStore(async (_, kv) => {
       const writes = await Promise.all(Array.from({ length: 20_000 }, (_, i) => kv.put(`k${i}`, `${i}`)));
-      assert.equal(new Set(writes.map((each) => each.revision)).size, 20_000);
+      assert.equal(new Set(writes.map((result) => result.revision)).size, 20_000);
       const reads = await Promise.all(Array.from({ length: 20_000 }, (_, i) => kv.get(`k${i}`)));
       assert.ok(reads.every((value, i) => value === `${i}`));
     }));
 });
 
-describe('store lifecycle', { timeout: TEST_MS }, () => {
+describe('store lifecycle', { timeout: TEST_TIMEOUT_MS }, () => {
   test('a store creates a missing directory, and keeps its data and revisions when it is reopened', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const path = join(dir, 'not', 'there', 'yet');
       const store = await Store.open({ dir: path });
       await store.ready({ timeoutMs: 10_000 });
@@ -169,9 +169,9 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
       const { revision } = await store.put('b', '2');
       await store.close();
       await store.close();
-      const again = await Store.open({ dir: path });
-      assert.equal(again.clusterId, store.clusterId);
-      const entries = await collect(again.as('utf8', 'utf8').scan());
+      const reopened = await Store.open({ dir: path });
+      assert.equal(reopened.clusterId, store.clusterId);
+      const entries = await collect(reopened.as('utf8', 'utf8').scan());
       assert.deepEqual(
         entries.map(({ key, value }) => [key, value]),
         [
@@ -180,12 +180,12 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
         ],
       );
       assert.equal(entries[1]?.revision, revision);
-      assert.ok((await again.put('c', '3')).revision > revision);
-      await again.close();
+      assert.ok((await reopened.put('c', '3')).revision > revision);
+      await reopened.close();
     }));
 
   test('close() waits for pending calls and rejects later ones', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const store = await Store.open({ dir });
       const writes = Array.from({ length: 100 }, (_, i) => store.put(`k${i}`, 'x'));
       const closing = store.close();
@@ -196,17 +196,17 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
       await assert.rejects(store.get('k1'), { code: 'ERAFT_CLOSED' });
       await assert.rejects(store.ready(), { code: 'ERAFT_CLOSED' });
       assert.throws(() => store.getCached('k1'), { code: 'ERAFT_CLOSED' });
-      await using again = await Store.open({ dir });
-      assert.equal((await collect(again.scan({ keysOnly: true }))).length, 100);
+      await using reopened = await Store.open({ dir });
+      assert.equal((await collect(reopened.scan({ keysOnly: true }))).length, 100);
     }));
 
   test('a typed handle shares its store, and closing it closes the store', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const store = await Store.open({ dir });
-      const view = store.as('utf8', 'bytes').as('utf8', 'utf8');
-      await view.put('a', 'ä');
+      const typedHandle = store.as('utf8', 'bytes').as('utf8', 'utf8');
+      await typedHandle.put('a', 'ä');
       assert.deepEqual(await store.get('a'), new Uint8Array([0xc3, 0xa4]));
-      await view.close();
+      await typedHandle.close();
       await assert.rejects(store.get('a'), { code: 'ERAFT_CLOSED' });
       await (await Store.open({ dir })).close();
     }));
@@ -224,7 +224,7 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
     }));
 
   test('a store that becomes leader emits leader and state events', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const store = await Store.open({ dir });
       const roles: string[] = [];
       store.on('state', (role) => roles.push(role));
@@ -246,7 +246,7 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
   test('open() rejects invalid options', async () => {
     await assert.rejects(Store.open(undefined as unknown as { dir: string }), TypeError);
     await assert.rejects(Store.open({ dir: '' }), TypeError);
-    await withFolder(async (dir) => {
+    await withTempDir(async (dir) => {
       await assert.rejects(Store.open({ dir, peers: { 1: 'a:1', 2: 'b:2' } }), { code: 'ERAFT_CONFIG' });
       await assert.rejects(Store.open({ dir, id: 3, peers: { 1: 'a:1', 2: 'b:2' } }), { code: 'ERAFT_CONFIG' });
       await assert.rejects(Store.open({ dir: '/proc/eraft' }), { code: 'ERAFT_IO' });
@@ -254,7 +254,7 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
   });
 
   test('in a cluster of three stores, each serves all calls, and two keep working without the third', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const ports = await Promise.all([1, 2, 3].map(freePort));
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
       const open = (id: number): Promise<Store> => Store.open({ dir: join(dir, `${id}`), id, peers });
@@ -272,24 +272,24 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
         const leader = stores.find((store) => store.role === 'leader');
         assert.ok(leader);
         await leader.close();
-        const rest = stores.filter((store) => store !== leader);
-        await rest[0]?.put('after', '1', { timeoutMs: 20_000 });
-        assert.ok(await rest[1]?.has('after', { timeoutMs: 20_000 }));
-        const back = await open(leader.id);
-        stores.push(back);
-        assert.ok(await back.has('after', { timeoutMs: 20_000 }));
+        const survivors = stores.filter((store) => store !== leader);
+        await survivors[0]?.put('after', '1', { timeoutMs: 20_000 });
+        assert.ok(await survivors[1]?.has('after', { timeoutMs: 20_000 }));
+        const reverseEntries = await open(leader.id);
+        stores.push(reverseEntries);
+        assert.ok(await reverseEntries.has('after', { timeoutMs: 20_000 }));
       } finally {
         await Promise.all(stores.map((store) => store.close()));
       }
     }));
 
   test('while its peers are unreachable, each error of a store names their addresses', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       const ports = await Promise.all([1, 2, 3].map(freePort));
       const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
       await using store = await Store.open({ dir, id: 1, peers });
-      const waits = { timeoutMs: 1_000 };
-      const results = await Promise.allSettled([store.ready(waits), store.put('a', '1', waits), store.get('a', waits)]);
+      const callOptions = { timeoutMs: 1_000 };
+      const results = await Promise.allSettled([store.ready(callOptions), store.put('a', '1', callOptions), store.get('a', callOptions)]);
       for (const [i, call] of ['ready', 'put', 'get'].entries()) {
         const { message } = (results[i] as PromiseRejectedResult).reason;
         assertMentions(message, ...Object.values(peers).slice(1));
@@ -302,12 +302,12 @@ describe('store lifecycle', { timeout: TEST_MS }, () => {
     }));
 
   test('open() rejects an unknown option and suggests the intended one', async () => {
-    const wrong: [object, string][] = [
+    const cases: [object, string][] = [
       [{ dri: 'x' }, 'misspelled option'],
       [{ cacheBytes: 1 }, 'option outside of storage'],
       [{ storage: { maxLogBytes: 1 } }, 'limit inside storage'],
     ];
-    for (const [options, label] of wrong) {
+    for (const [options, label] of cases) {
       await assert.rejects(Store.open({ dir: '/nowhere', ...options }), goldenError(label, 'ERAFT_CONFIG'));
     }
   });

@@ -5,60 +5,60 @@ import type { Logger } from '../../ts/base/logger.js';
 import { Store } from '../../ts/index.js';
 
 /** A cluster of three embedded stores that a test can open and close individually. */
-export class Trio {
+export class StoreCluster {
   readonly #dir: string;
   readonly #peers: Record<number, string>;
-  readonly #open = new Map<number, Store>();
-  readonly #heard: { event: string; done: () => void }[] = [];
+  readonly #stores = new Map<number, Store>();
+  readonly #logWaiters: { event: string; done: () => void }[] = [];
 
   constructor(dir: string, peers: Record<number, string>) {
     this.#dir = dir;
     this.#peers = peers;
   }
 
-  folder(id: number): string {
+  dataDir(id: number): string {
     return join(this.#dir, `replica-${id}`);
   }
 
   async open(...ids: number[]): Promise<void> {
     const log = (_: string, fields?: Readonly<Record<string, unknown>>): void => {
-      for (const { done } of this.#heard.filter((waiting) => waiting.event === fields?.event)) done();
+      for (const { done } of this.#logWaiters.filter((waiter) => waiter.event === fields?.event)) done();
     };
     const logger: Logger = { debug: log, info: log, warn: log, error: log };
-    const times = { electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
-    const started = ids.map((id) => Store.open({ dir: this.folder(id), id, peers: this.#peers, logger, ...times }));
-    for (const [i, store] of (await Promise.all(started)).entries()) this.#open.set(ids[i] ?? 0, store);
+    const timings = { electionTimeoutMs: 500, heartbeatIntervalMs: 50 };
+    const started = ids.map((id) => Store.open({ dir: this.dataDir(id), id, peers: this.#peers, logger, ...timings }));
+    for (const [i, store] of (await Promise.all(started)).entries()) this.#stores.set(ids[i] ?? 0, store);
   }
 
   store(id: number): Store {
-    const store = this.#open.get(id);
+    const store = this.#stores.get(id);
     assert.ok(store !== undefined);
     return store;
   }
 
   async close(...ids: number[]): Promise<void> {
     await Promise.all(ids.map((id) => this.store(id).close()));
-    for (const id of ids) this.#open.delete(id);
+    for (const id of ids) this.#stores.delete(id);
   }
 
   /** Resolves when any of the stores logs a line with this `event` field. */
-  logs(event: string): Promise<void> {
+  waitForLog(event: string): Promise<void> {
     return new Promise((done) => {
-      this.#heard.push({ event, done });
+      this.#logWaiters.push({ event, done });
     });
   }
 
   /** Resolves when node `id` reports a connection to node `to`. */
-  async connected(id: number, to: number): Promise<void> {
+  async waitUntilConnected(id: number, to: number): Promise<void> {
     for (;;) {
       const { nodes } = await this.store(id).status();
-      const own = nodes.find((replica) => replica.id === id);
-      if (own?.peers?.some((peer) => peer.id === to && peer.connected)) return;
+      const self = nodes.find((node) => node.id === id);
+      if (self?.peers?.some((peer) => peer.id === to && peer.connected)) return;
       await setTimeout(5);
     }
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.close(...this.#open.keys());
+    await this.close(...this.#stores.keys());
   }
 }

@@ -3,34 +3,34 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-test('every method rejects an unknown option with a TypeError', { timeout: TEST_MS }, () =>
-  withFolder(async (dir) => {
+test('every method rejects an unknown option with a TypeError', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (dir) => {
     await using store = await Store.open({ dir });
     const kv = store.as('utf8', 'utf8');
     await kv.put('seat', '1');
-    const o = { NX: true } as never;
+    const unknownOption = { NX: true } as never;
     const calls = [
-      () => kv.put('seat', '2', o),
-      () => kv.delete('seat', o),
-      () => kv.append('seat', '2', o),
-      () => kv.increment('seat', 1, o),
-      () => kv.touch('seat', 1, o),
-      () => kv.compareAndSwap({ key: 'seat', exists: true }, '2', o),
-      () => kv.transact([{ put: 'seat', value: '2' }], o),
+      () => kv.put('seat', '2', unknownOption),
+      () => kv.delete('seat', unknownOption),
+      () => kv.append('seat', '2', unknownOption),
+      () => kv.increment('seat', 1, unknownOption),
+      () => kv.touch('seat', 1, unknownOption),
+      () => kv.compareAndSwap({ key: 'seat', exists: true }, '2', unknownOption),
+      () => kv.transact([{ put: 'seat', value: '2' }], unknownOption),
       () => kv.compareAndSwap({ key: 'seat', exists: true, NX: true } as never, '2'),
-      () => store.cluster.split('s', o),
-      () => store.cluster.shards(o),
-      () => store.users.remove('nobody', o),
-      () => store.status(o),
-      () => kv.get('seat', o),
-      () => kv.getMany(['seat'], o),
-      async () => await kv.scan(o)[Symbol.asyncIterator]().next(),
+      () => store.cluster.split('s', unknownOption),
+      () => store.cluster.shards(unknownOption),
+      () => store.users.remove('nobody', unknownOption),
+      () => store.status(unknownOption),
+      () => kv.get('seat', unknownOption),
+      () => kv.getMany(['seat'], unknownOption),
+      async () => await kv.scan(unknownOption)[Symbol.asyncIterator]().next(),
     ];
     for (const call of calls) await assert.rejects(call, { name: 'TypeError', message: /\bNX\b/ });
     await assert.rejects(

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 
@@ -10,17 +10,17 @@ const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test(
   'a failed condition on a non-UTF-8 value is reported as not applied, and does not affect other calls',
-  { timeout: TEST_MS },
+  { timeout: TEST_TIMEOUT_MS },
   () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       await using store = await Store.open({ dir });
       const kv = store.as('utf8', 'utf8');
       const keys = ['a', 'b'];
       for (const key of keys) await kv.put(key, Uint8Array.of(0xff));
       const failing = kv.transact([{ put: 'a', value: '' }], { when: keys.map((key) => ({ key, exists: false })) });
-      const behind = kv.increment('n', 7);
+      const nextWrite = kv.increment('n', 7);
       await assert.rejects(failing, { outcome: 'not-applied' });
       await assert.rejects(failing, goldenError('failed condition on a value that is not UTF-8', 'ERAFT_BAD_REQUEST'));
-      assert.equal((await behind).value, 7);
+      assert.equal((await nextWrite).value, 7);
     }),
 );

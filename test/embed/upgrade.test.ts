@@ -5,50 +5,50 @@ import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import { pathToFileURL } from 'node:url';
 import { Store } from '../../ts/index.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 
 type Eraft = typeof import('../../ts/index.js');
 
-async function nextVersion(folder: string): Promise<Eraft> {
-  makeNextVersion(join(folder, 'next'));
-  return (await import(pathToFileURL(join(folder, 'next/build/ts/index.js')).href)) as Eraft;
+async function importNextVersion(root: string): Promise<Eraft> {
+  makeNextVersion(join(root, 'next'));
+  return (await import(pathToFileURL(join(root, 'next/build/ts/index.js')).href)) as Eraft;
 }
 
-async function untilAbove(level: number, store: Store): Promise<void> {
+async function waitForLevelAbove(level: number, store: Store): Promise<void> {
   // The call resolves without I/O, so the loop must yield to the event loop.
   while (((await store.status()).featureLevel ?? 0) <= level) await setImmediate();
 }
 
-const refused = { code: 'ERAFT_VERSION', message: new RegExp(NEXT_VERSION) };
+const versionError = { code: 'ERAFT_VERSION', message: new RegExp(NEXT_VERSION) };
 
-test('a standalone store opens with the next version, and then rejects the old version', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    const dir = join(folder, 'data');
+test('a standalone store opens with the next version, and then rejects the old version', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
+    const dir = join(root, 'data');
     const old = await Store.open({ dir });
     await old.put('k', 'v');
     const { featureLevel: before = 0 } = await old.status();
     await old.close();
-    const next = await nextVersion(folder);
+    const next = await importNextVersion(root);
     const store = await next.Store.open({ dir });
     assert.equal(await store.as('utf8', 'utf8').get('k'), 'v');
-    await untilAbove(before, store);
+    await waitForLevelAbove(before, store);
     await store.close();
-    await assert.rejects(Store.open({ dir }), refused);
+    await assert.rejects(Store.open({ dir }), versionError);
     await (await next.Store.open({ dir })).close();
   }),
 );
 
-test('in a rolling upgrade, the feature level rises only after all nodes are upgraded', { timeout: TEST_MS }, () =>
-  withFolder(async (folder) => {
-    const next = await nextVersion(folder);
+test('in a rolling upgrade, the feature level rises only after all nodes are upgraded', { timeout: TEST_TIMEOUT_MS }, () =>
+  withTempDir(async (root) => {
+    const next = await importNextVersion(root);
     const ids = [1, 2, 3];
     const peers = Object.fromEntries(
       await Promise.all(ids.map(async (id) => [id, `127.0.0.1:${await freePort()}`] as const)),
     );
     const open = (eraft: { Store: typeof Store }, id: number) =>
-      eraft.Store.open({ dir: join(folder, `${id}`), id, peers });
+      eraft.Store.open({ dir: join(root, `${id}`), id, peers });
     const stores = new Map(await Promise.all(ids.map(async (id) => [id, await open({ Store }, id)] as const)));
     const levelOf = async (id: number) => (await stores.get(id)?.status())?.featureLevel ?? 0;
     try {
@@ -62,10 +62,10 @@ test('in a rolling upgrade, the feature level rises only after all nodes are upg
         await store.ready();
         await store.increment('n');
       }
-      for (const store of stores.values()) await untilAbove(before, store);
+      for (const store of stores.values()) await waitForLevelAbove(before, store);
       assert.equal(await stores.get(1)?.as('utf8', 'utf8').get('n'), '4');
       await stores.get(2)?.close();
-      await assert.rejects(open({ Store }, 2), refused);
+      await assert.rejects(open({ Store }, 2), versionError);
     } finally {
       await Promise.all([...stores.values()].map((store) => store.close()));
     }

@@ -2,28 +2,28 @@
 import { parseArgs } from 'node:util';
 import { formatAmount, detectDrift } from '../../bench/soak/verdict.js';
 import { SEED } from '../support/seeds.js';
-import { endure } from './endurance.js';
+import { runEndurance } from './endurance.js';
 
 /** Long enough for clients to fail over from an unresponsive node, and for its replicas to fall far behind. */
 const FAULT_MS_MAX = 30_000;
 /** The tolerated growth in open file descriptors. Their number varies with the open SST files and connections. */
-const DESCRIPTORS_SLACK = 32;
+const FD_GROWTH_MAX = 32;
 
 const { values } = parseArgs({ options: { minutes: { type: 'string', default: '120' }, seed: { type: 'string' } } });
 const seed = Number(values.seed ?? SEED);
 const minutes = Number(values.minutes);
-const tell = (line: string): void => void process.stdout.write(`${line}\n`);
+const log = (line: string): void => void process.stdout.write(`${line}\n`);
 
-tell(`to replay these events: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
-const samples = await endure({ seed, minutes, faultMsMax: FAULT_MS_MAX, tell });
-tell('no data was lost, and no client saw an error');
+log(`to replay these events: npm run test:endurance -- --minutes ${minutes} --seed ${seed}`);
+const samples = await runEndurance({ seed, minutes, faultMsMax: FAULT_MS_MAX, log });
+log('no data was lost, and no client saw an error');
 
-const warm = samples.slice(Math.ceil(samples.length / 4));
+const afterWarmUp = samples.slice(Math.ceil(samples.length / 4));
 for (const name of ['nodeBytes', 'usersBytes'] as const) {
-  const { verdict, median, growth } = detectDrift({ name, kind: 'rss', values: warm.map((sample) => sample[name]) });
-  tell(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
+  const { verdict, median, growth } = detectDrift({ name, kind: 'rss', values: afterWarmUp.map((sample) => sample[name]) });
+  log(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
   if (verdict === 'drift') process.exitCode = 1;
 }
-const [first = 0, last = 0] = [warm[0]?.nodeDescriptors, warm.at(-1)?.nodeDescriptors];
-tell(`file descriptors of the node: from ${first} to ${last}`);
-if (last > first + DESCRIPTORS_SLACK) process.exitCode = 1;
+const [first = 0, last = 0] = [afterWarmUp[0]?.nodeFdCount, afterWarmUp.at(-1)?.nodeFdCount];
+log(`file descriptors of the node: from ${first} to ${last}`);
+if (last > first + FD_GROWTH_MAX) process.exitCode = 1;

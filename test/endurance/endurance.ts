@@ -6,13 +6,13 @@ import { setTimeout as delay } from 'node:timers/promises';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import type { Client } from '../../ts/client.js';
 import { Prng } from '../../ts/simulation/chance.js';
-import type { Text } from '../support/bank.js';
-import { withFolder } from '../support/directories.js';
-import { EVENT_MS_MAX, LOSSES, MISHAPS, type Scene, settled, upgrade, withRestored } from './events.js';
-import { MACHINES, Site } from './site.js';
-import { SHARDS, Users } from './users.js';
+import type { TextKeyValue } from '../support/bank.js';
+import { withTempDir } from '../support/directories.js';
+import { EVENT_TIMEOUT_MS, FATAL_EVENTS, NON_FATAL_EVENTS, type EventContext, waitUntilHealthy, upgrade, withRestoredBackup } from './events.js';
+import { MACHINE_COUNT, EnduranceCluster } from './site.js';
+import { SHARD_PREFIXES, Workloads } from './users.js';
 
-export interface Plan {
+export interface EnduranceOptions {
   readonly seed: number;
   /**
    * New rounds start until this time has passed, and at least one round runs. Each round has one event of every kind.
@@ -22,16 +22,16 @@ export interface Plan {
    * The upper bound of a fault's random duration. A fault also lasts until the workloads have made progress despite it.
    */
   readonly faultMsMax: number;
-  readonly tell: (line: string) => void;
+  readonly log: (line: string) => void;
 }
 
 /**
  * Resource usage after a round. The sampled node is never restarted after its upgrade, so that a leak becomes visible.
  */
-export interface Sample {
-  readonly nodeBytes: number;
-  readonly nodeDescriptors: number;
-  readonly usersBytes: number;
+export interface ResourceSample {
+  readonly nodeRssBytes: number;
+  readonly nodeFdCount: number;
+  readonly clientRssBytes: number;
 }
 
 const CLIENTS = 3;
@@ -41,95 +41,95 @@ const CLIENTS = 3;
  *
  * @throws On the first wrong result, client error or stall.
  */
-export async function endure(plan: Plan): Promise<Sample[]> {
-  const samples: Sample[] = [];
-  await withFolder(async (folder) => {
-    const site = new Site(folder);
-    const users = new Users(new Prng(plan.seed, 'users'));
+export async function runEndurance(options: EnduranceOptions): Promise<ResourceSample[]> {
+  const samples: ResourceSample[] = [];
+  await withTempDir(async (rootDir) => {
+    const cluster = new EnduranceCluster(rootDir);
+    const workloads = new Workloads(new Prng(options.seed, 'users'));
     const clients: Client[] = [];
     try {
-      await site.open();
-      while (clients.length <= CLIENTS) clients.push(await site.connect());
-      samples.push(...(await live(plan, site, users, clients)));
+      await cluster.open();
+      while (clients.length <= CLIENTS) clients.push(await cluster.connect());
+      samples.push(...(await runRounds(options, cluster, workloads, clients)));
     } catch (error) {
-      for (const { id, server } of site.machines) plan.tell(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
-      plan.tell(JSON.stringify(await clients[0]?.status({ timeoutMs: 5_000 }).catch(String)));
+      for (const { id, server } of cluster.machines) options.log(`--- node ${id}\n${server?.log.slice(-40).join('\n')}`);
+      options.log(JSON.stringify(await clients[0]?.status({ timeoutMs: 5_000 }).catch(String)));
       throw error;
     } finally {
-      users.failed.catch(() => undefined);
-      await Promise.all([users.stop(), ...clients.map((client) => client.close({ timeoutMs: 1 }))]);
-      await site.close();
+      workloads.failed.catch(() => undefined);
+      await Promise.all([workloads.stop(), ...clients.map((client) => client.close({ timeoutMs: 1 }))]);
+      await cluster.close();
     }
   });
   return samples;
 }
 
-async function live(plan: Plan, site: Site, users: Users, [operator, ...clients]: Client[]): Promise<Sample[]> {
-  const [elder, ...others] = site.machines;
-  assert.ok(operator && elder);
-  const chance = new Prng(plan.seed, 'events');
-  const endure = async (): Promise<void> =>
-    void (await Promise.all([delay(chance.below(plan.faultMsMax)), users.progress()]));
-  const scene: Scene = { site, users, operator, endure };
-  const begun = performance.now();
-  const minutes = (): number => (performance.now() - begun) / 60_000;
-  const happen = async (name: string, event: () => Promise<void>): Promise<void> => {
-    await watched(
+async function runRounds(options: EnduranceOptions, cluster: EnduranceCluster, workloads: Workloads, [operator, ...clients]: Client[]): Promise<ResourceSample[]> {
+  const [longLivedMachine, ...others] = cluster.machines;
+  assert.ok(operator && longLivedMachine);
+  const prng = new Prng(options.seed, 'events');
+  const holdFault = async (): Promise<void> =>
+    void (await Promise.all([delay(prng.below(options.faultMsMax)), workloads.waitForProgress()]));
+  const context: EventContext = { cluster, workloads, operator, holdFault };
+  const startedAt = performance.now();
+  const elapsedMinutes = (): number => (performance.now() - startedAt) / 60_000;
+  const runEvent = async (name: string, event: () => Promise<void>): Promise<void> => {
+    await runWithWatchdog(
       name,
-      users,
+      workloads,
       event()
-        .then(() => settled(scene))
-        .then(() => users.progress()),
+        .then(() => waitUntilHealthy(context))
+        .then(() => workloads.waitForProgress()),
     );
-    plan.tell(`${minutes().toFixed(1)} min  ${name}; slowest operations in ms: ${users.takeLongest()}`);
+    options.log(`${elapsedMinutes().toFixed(1)} min  ${name}; slowest operations in ms: ${workloads.takeSlowestSteps()}`);
   };
 
-  await happen('bootstrapped', async () => {
-    await operator.cluster.setVoters(MACHINES);
-    for (const place of SHARDS.slice(1)) await operator.cluster.split(place);
-    await users.start(clients);
+  await runEvent('bootstrapped', async () => {
+    await operator.cluster.setVoters(MACHINE_COUNT);
+    for (const splitKey of SHARD_PREFIXES.slice(1)) await operator.cluster.split(splitKey);
+    await workloads.start(clients);
   });
-  await happen('upgraded', () => upgrade(scene));
-  const samples: Sample[] = [];
+  await runEvent('upgraded', () => upgrade(context));
+  const samples: ResourceSample[] = [];
   do {
-    for (const [name, event] of chance.shuffled(Object.entries({ ...MISHAPS, ...LOSSES }))) {
-      const machine = chance.pick(name in LOSSES ? others : site.machines);
-      await happen(`node ${machine.id} ${name}`, () => event(scene, machine));
+    for (const [name, event] of prng.shuffled(Object.entries({ ...NON_FATAL_EVENTS, ...FATAL_EVENTS }))) {
+      const machine = prng.pick(name in FATAL_EVENTS ? others : cluster.machines);
+      await runEvent(`node ${machine.id} ${name}`, () => event(context, machine));
     }
-    samples.push(sampleOf(elder.server?.pid ?? 0));
-    plan.tell(`${users.steps} steps; ${JSON.stringify(samples.at(-1))}`);
-  } while (minutes() < plan.minutes);
-  await watched('final verification', users, compare(scene));
+    samples.push(sampleResources(longLivedMachine.server?.pid ?? 0));
+    options.log(`${workloads.steps} steps; ${JSON.stringify(samples.at(-1))}`);
+  } while (elapsedMinutes() < options.minutes);
+  await runWithWatchdog('final verification', workloads, verifyFinalState(context));
   return samples;
 }
 
 /** Awaits `work`. Throws as soon as a workload fails, or after `EVENT_TIMEOUT_MS`. */
-async function watched(name: string, users: Users, work: Promise<void>): Promise<void> {
-  const over = new AbortController();
-  const late = delay(EVENT_MS_MAX, undefined, over).then(() => assert.fail('the cluster did not recover in time'));
+async function runWithWatchdog(name: string, workloads: Workloads, work: Promise<void>): Promise<void> {
+  const abort = new AbortController();
+  const timeout = delay(EVENT_TIMEOUT_MS, undefined, abort).then(() => assert.fail('the cluster did not recover in time'));
   try {
-    await Promise.race([work, users.failed, late]);
+    await Promise.race([work, workloads.failed, timeout]);
   } catch (cause) {
     throw new Error(name, { cause });
   } finally {
-    over.abort();
+    abort.abort();
   }
 }
 
-async function compare({ site, users, operator }: Scene): Promise<void> {
+async function verifyFinalState({ cluster, workloads, operator }: EventContext): Promise<void> {
   const kv = operator.as('utf8', 'utf8');
-  await users.stop();
-  await users.verify(kv);
-  await withRestored(site, operator, async (restored) => assert.equal(await digestOf(restored), await digestOf(kv)));
+  await workloads.stop();
+  await workloads.verify(kv);
+  await withRestoredBackup(cluster, operator, async (restored) => assert.equal(await digestOf(restored), await digestOf(kv)));
 }
 
-async function digestOf(kv: Text): Promise<string> {
+async function digestOf(kv: TextKeyValue): Promise<string> {
   const hash = createHash('sha256');
   for await (const { key, value } of kv.scan()) hash.update(`${key}=${value}\n`);
   return hash.digest('hex');
 }
 
-function sampleOf(pid: number): Sample {
-  const nodeDescriptors = readdirSync(`/proc/${pid}/fd`).length;
-  return { nodeBytes: rssBytesOf(pid), nodeDescriptors, usersBytes: process.memoryUsage.rss() };
+function sampleResources(pid: number): ResourceSample {
+  const nodeFdCount = readdirSync(`/proc/${pid}/fd`).length;
+  return { nodeRssBytes: rssBytesOf(pid), nodeFdCount, clientRssBytes: process.memoryUsage.rss() };
 }

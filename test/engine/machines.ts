@@ -4,7 +4,7 @@ import type { StateMachine } from '../../ts/index.js';
 export const textOf = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
 /** Appends every command to a list. The result of a command is its position in the list. */
-export class List implements StateMachine<number, unknown, string[]> {
+export class ListStateMachine implements StateMachine<number, unknown, string[]> {
   items: string[] = [];
   applied = 0;
   restores = 0;
@@ -22,15 +22,15 @@ export class List implements StateMachine<number, unknown, string[]> {
     return this.items;
   }
 
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
     this.restores += 1;
     this.items = [];
-    for await (const piece of pieces) this.items.push(textOf(piece));
+    for await (const chunk of chunks) this.items.push(textOf(chunk));
   }
 }
 
 /** Keeps a running CRC-32 of all commands, which depends on their order. */
-export class Checksum implements StateMachine<number, unknown, number> {
+export class ChecksumStateMachine implements StateMachine<number, unknown, number> {
   sum = 0;
 
   apply(commands: readonly Uint8Array[]): number[] {
@@ -49,13 +49,13 @@ export class Checksum implements StateMachine<number, unknown, number> {
     yield String(this.sum).padEnd(3_000);
   }
 
-  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
-    for await (const piece of pieces) this.sum = Number(textOf(piece));
+  async restore(chunks: AsyncIterable<Uint8Array>): Promise<void> {
+    for await (const chunk of chunks) this.sum = Number(textOf(chunk));
   }
 }
 
 /** Returns a promise together with the function that resolves it. */
-export function gate(): { opened: Promise<void>; open: () => void } {
+export function createGate(): { opened: Promise<void>; open: () => void } {
   let open = (): void => undefined;
   const opened = new Promise<void>((resolve) => {
     open = resolve;

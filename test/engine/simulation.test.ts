@@ -3,18 +3,18 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SimulationCheck, type SeededRandom, FAULTS, type SimulationReport, simulate } from '../../ts/simulation.js';
-import { Checksum, textOf } from './machines.js';
+import { ChecksumStateMachine, textOf } from './machines.js';
 
-const SOUND = {
-  stateMachine: () => new Checksum(),
-  command: (dice: SeededRandom) => String(dice.below(100)).padEnd(dice.below(300)),
+const CORRECT_SETUP = {
+  stateMachine: () => new ChecksumStateMachine(),
+  command: (prng: SeededRandom) => String(prng.below(100)).padEnd(prng.below(300)),
   query: () => undefined,
 };
 
 test('a correct state machine passes runs that cover every fault, snapshots and snapshot transfers', async () => {
   const reports: SimulationReport[] = [];
   for (const [seed, replicas] of [3, 3, 3, 3, 5, 1].entries())
-    reports.push(await simulate({ ...SOUND, seed, replicas }));
+    reports.push(await simulate({ ...CORRECT_SETUP, seed, replicas }));
   for (const fault of FAULTS)
     assert.ok(
       reports.some(({ faults }) => fault in faults),
@@ -28,13 +28,13 @@ test('a correct state machine passes runs that cover every fault, snapshots and 
 });
 
 test('the same seed gives the same run, even concurrently with other runs', async () => {
-  const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...SOUND, seed, durationMs: 4_000 })));
+  const [a, b, c] = await Promise.all([7, 7, 8].map((seed) => simulate({ ...CORRECT_SETUP, seed, durationMs: 4_000 })));
   assert.deepEqual(a, b);
   assert.notEqual(a?.trace, c?.trace);
 });
 
-const { apply } = Checksum.prototype;
-const BUGS: Record<string, [SimulationCheck, Partial<Checksum> & ThisType<Checksum> & { concurrentSnapshot?: true }]> = {
+const { apply } = ChecksumStateMachine.prototype;
+const BUGS: Record<string, [SimulationCheck, Partial<ChecksumStateMachine> & ThisType<ChecksumStateMachine> & { concurrentSnapshot?: true }]> = {
   'randomness in apply()': ['determinism', { apply: (commands) => commands.map(() => Math.random()) }],
   'a query() that modifies the state': [
     'determinism',
@@ -73,14 +73,14 @@ const BUGS: Record<string, [SimulationCheck, Partial<Checksum> & ThisType<Checks
 
 for (const [name, [check, bug]] of Object.entries(BUGS)) {
   test(`the simulator detects ${name}`, async () => {
-    const stateMachine = () => Object.assign(new Checksum(), bug);
-    const run = simulate({ ...SOUND, stateMachine, seed: 1, durationMs: 5_000, faults: ['crash'] });
+    const stateMachine = () => Object.assign(new ChecksumStateMachine(), bug);
+    const run = simulate({ ...CORRECT_SETUP, stateMachine, seed: 1, durationMs: 5_000, faults: ['crash'] });
     await assert.rejects(run, { name: 'SimulationFailure', check, seed: 1, message: /seed: 1/ });
   });
 }
 
 test('the simulator detects a violated invariant, and diverging states whose results are equal', async () => {
-  await assert.rejects(simulate({ ...SOUND, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), { check: 'invariant' });
-  const stateMachine = () => Object.assign(new Checksum(), { born: Math.random() });
-  await assert.rejects(simulate({ ...SOUND, seed: 1, stateMachine, state: (all) => all }), { check: 'determinism' });
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, invariant: ({ sum }) => sum % 8 !== 1 }), { check: 'invariant' });
+  const stateMachine = () => Object.assign(new ChecksumStateMachine(), { createdAt: Math.random() });
+  await assert.rejects(simulate({ ...CORRECT_SETUP, seed: 1, stateMachine, state: (all) => all }), { check: 'determinism' });
 });

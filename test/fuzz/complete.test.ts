@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { basename } from 'node:path';
 import { test } from 'node:test';
 import { importsOf, listFiles, readText, resolveImport } from '../support/sources.js';
-import { FINDINGS } from './decoder.js';
+import { CORPUS_ENTRIES } from './decoder.js';
 import { RUST_TARGETS, TARGETS } from './targets/index.js';
 
 /** Files and directories that parse bytes or JSON but need no fuzzer, grouped by the reason. */
@@ -42,10 +42,10 @@ const EXEMPT = Object.values({
 }).flat();
 
 const isExempt = (file: string): boolean => EXEMPT.some((path) => file.startsWith(path));
-const namesIn = (text: string, form: RegExp): string[] => [...text.matchAll(form)].map(([, name = '']) => name);
+const capturesIn = (text: string, pattern: RegExp): string[] => [...text.matchAll(pattern)].map(([, name = '']) => name);
 const mentions = (text: string, name: string): boolean => new RegExp(`\\b${name}\\b`).test(text);
-const sources = (folder: string, ending: string): string[] =>
-  listFiles(folder, [ending]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
+const sources = (directory: string, extension: string): string[] =>
+  listFiles(directory, [extension]).filter((file) => !/\/(generated|fuzz)\b/.test(file));
 const RUST_FUZZERS = listFiles('native/core/src', ['fuzz.rs']);
 
 test('every TypeScript decoder is used by a target in test/fuzz/targets', () => {
@@ -55,29 +55,29 @@ test('every TypeScript decoder is used by a target in test/fuzz/targets', () => 
   });
   const missing = sources('ts', '.ts').flatMap((file) => {
     const text = readText(file);
-    const own = targets.filter(({ files }) => files.includes(file));
-    const names = namesIn(
+    const importingTargets = targets.filter(({ files }) => files.includes(file));
+    const names = capturesIn(
       text,
       /^export (?:async )?(?:function\*?|class|const) ((?:decode|parse)\w*|\w+(?:Reader|Decoder?|Parser))\b/gm,
     );
-    const reads = /JSON\.parse\(|new TableReader|\.(read|get)(Big)?(U?Int|Uint|Float|Double)(\d|[LB]E)/.test(text);
-    if (reads && own.length === 0 && !isExempt(file)) return [file];
-    return names.filter((name) => !own.some((target) => mentions(target.text, name))).map((name) => `${file}: ${name}`);
+    const parsesBytes = /JSON\.parse\(|new TableReader|\.(read|get)(Big)?(U?Int|Uint|Float|Double)(\d|[LB]E)/.test(text);
+    if (parsesBytes && importingTargets.length === 0 && !isExempt(file)) return [file];
+    return names.filter((name) => !importingTargets.some((target) => mentions(target.text, name))).map((name) => `${file}: ${name}`);
   });
   assert.deepEqual(missing, []);
 });
 
 test('every Rust decoder is called or listed in the fuzz.rs of its module', () => {
   const missing = sources('native/core/src', '.rs').flatMap((file) => {
-    const room = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
-    const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${room}/`))
+    const moduleName = /src\/(\w+)\//.exec(file)?.[1] ?? 'command';
+    const fuzzer = RUST_FUZZERS.filter((path) => path.includes(`/${moduleName}/`))
       .map(readText)
       .join();
     const [code = ''] = readText(file).split(/^#\[cfg\(test\)\]/m);
     const names = code.split(/^\}/m).flatMap((item) => {
-      const owner = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
-      return namesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
-        name.includes('_') ? name : `${owner}::${name}`,
+      const typeName = /^impl(?:<.*?>)? (?:.* for )?(\w+)/m.exec(item)?.[1] ?? basename(file, '.rs');
+      return capturesIn(item, /\bfn ((?:decode|parse)\w*)/g).map((name) =>
+        name.includes('_') ? name : `${typeName}::${name}`,
       );
     });
     if (/from_[lb]e_bytes/.test(code) && !isExempt(file)) names.push(basename(file));
@@ -87,27 +87,27 @@ test('every Rust decoder is called or listed in the fuzz.rs of its module', () =
 });
 
 test('every Rust target is registered for both cargo test and libFuzzer', () => {
-  const lower = (path: string, form: RegExp): string[] =>
-    namesIn(readText(path), form)
+  const lowerCaseCaptures = (path: string, pattern: RegExp): string[] =>
+    capturesIn(readText(path), pattern)
       .map((name) => name.toLowerCase())
       .sort();
-  assert.deepEqual(lower('native/core/src/fuzz/mod.rs', /pub const (\w+): Target/g), RUST_TARGETS);
-  assert.deepEqual(lower('native/core/src/fuzz/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
-  assert.deepEqual(lower('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);
+  assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/mod.rs', /pub const (\w+): Target/g), RUST_TARGETS);
+  assert.deepEqual(lowerCaseCaptures('native/core/src/fuzz/bounded.rs', /^ {4}\w+: ([A-Z]+),/gm), RUST_TARGETS);
+  assert.deepEqual(lowerCaseCaptures('native/fuzz/Cargo.toml', /fuzz_targets\/(\w+)/g), RUST_TARGETS);
 });
 
 test('decoder names are unique, and every corpus line names an existing decoder', () => {
   const names = [
     ...Object.values(TARGETS).flatMap(Object.keys),
-    ...namesIn(RUST_FUZZERS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
+    ...capturesIn(RUST_FUZZERS.map(readText).join(), /Decoder::new\(\s*"(.+?)"/g),
   ];
   assert.equal(new Set(names).size, names.length);
-  for (const [name] of FINDINGS) assert.ok(names.includes(name), name);
+  for (const [name] of CORPUS_ENTRIES) assert.ok(names.includes(name), name);
 });
 
 test('docs/fuzzing.md lists exactly the existing targets', () => {
   assert.deepEqual(
-    namesIn(readText('docs/fuzzing.md'), /^\| `([\w-]+)` \|/gm).sort(),
+    capturesIn(readText('docs/fuzzing.md'), /^\| `([\w-]+)` \|/gm).sort(),
     [...Object.keys(TARGETS), ...RUST_TARGETS].sort(),
   );
 });

@@ -19,71 +19,71 @@ export interface Decoder<T = unknown> {
    */
   decode(input: Buffer): T | undefined | Promise<T>;
   /** Returns whether `error` is a legitimate rejection of the input. By default, only ERAFT_BAD_REQUEST is. */
-  isRefusal?(error: unknown): boolean;
+  isExpectedError?(error: unknown): boolean;
   /** Encodes a decoded value. Decoding the result must give the same value. */
   encode?(value: T): Input;
   /** Throws if the value violates an assumption of the code that uses it. */
   check?(value: T, input: Buffer): unknown;
   /** Set if decoded numbers need not be safe integers. */
-  readonly anyNumbers?: true;
+  readonly allowsUnsafeNumbers?: true;
 }
 
 /** Decoders that are fuzzed together, by name. */
 export type Target = Readonly<Record<string, Decoder>>;
 
 /** An identity function that lets TypeScript infer the type of the decoded value. */
-export const decoder = <T>(described: Decoder<T>): Decoder => described;
+export const decoder = <T>(definition: Decoder<T>): Decoder => definition;
 
 export const bufferOf = (input: Input): Buffer =>
   typeof input === 'string' ? Buffer.from(input, 'latin1') : Buffer.from(input);
 
-export function withCode(...codes: ErrorCode[]): (error: unknown) => boolean {
+export function hasErrorCode(...codes: ErrorCode[]): (error: unknown) => boolean {
   return (error) => EraftError.is(error) && codes.includes(error.code);
 }
 
 /** The inputs of past findings, as `[decoder name, input]` for each line of corpus.txt. */
-export const FINDINGS = [...readText('test/fuzz/corpus.txt').matchAll(/^([\w-]+):(.*)$/gm)].map(
+export const CORPUS_ENTRIES = [...readText('test/fuzz/corpus.txt').matchAll(/^([\w-]+):(.*)$/gm)].map(
   ([, name = '', hex = '']) => [name, Buffer.from(hex, 'hex')] as const,
 );
 
-const SPARE_BYTES = 1024;
-const GROWTH_MAX = 16;
-const MARGIN = Buffer.alloc(64, 0xee);
+const OUTPUT_SLACK_BYTES = 1024;
+const OUTPUT_GROWTH_MAX = 16;
+const GUARD_BYTES = Buffer.alloc(64, 0xee);
 
 /**
  * Checks an accepted input: bounded output size, no reads outside the input, the encode round trip, and the decoder's
  * own `check`.
  */
-export async function examine(d: Decoder, input: Buffer, value: unknown): Promise<void> {
-  const plain = plainOf(d, value);
-  const bytes = JSON.stringify(plain).length;
+export async function checkInvariants(subject: Decoder, input: Buffer, value: unknown): Promise<void> {
+  const normalized = normalize(subject, value);
+  const bytes = JSON.stringify(normalized).length;
   assert.ok(
-    bytes <= SPARE_BYTES + GROWTH_MAX * input.length,
+    bytes <= OUTPUT_SLACK_BYTES + OUTPUT_GROWTH_MAX * input.length,
     `OutputTooLarge: ${input.length} bytes were decoded to ${bytes}`,
   );
-  const moved = Buffer.concat([MARGIN, input, MARGIN]).subarray(MARGIN.length, -MARGIN.length);
+  const guardedInput = Buffer.concat([GUARD_BYTES, input, GUARD_BYTES]).subarray(GUARD_BYTES.length, -GUARD_BYTES.length);
   assert.deepEqual(
-    plainOf(d, await d.decode(moved)),
-    plain,
+    normalize(subject, await subject.decode(guardedInput)),
+    normalized,
     'ReadOutOfBounds: the result depends on bytes outside the input',
   );
-  if (d.encode) assert.deepEqual(plainOf(d, await d.decode(bufferOf(d.encode(value)))), plain);
-  await d.check?.(value, input);
+  if (subject.encode) assert.deepEqual(normalize(subject, await subject.decode(bufferOf(subject.encode(value)))), normalized);
+  await subject.check?.(value, input);
 }
 
 /** Converts a decoded value to plain JSON data for comparison, and asserts that its numbers are safe integers. */
-function plainOf(d: Decoder, value: unknown): unknown {
-  if (typeof value === 'number' && !d.anyNumbers) assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
+function normalize(subject: Decoder, value: unknown): unknown {
+  if (typeof value === 'number' && !subject.allowsUnsafeNumbers) assert.ok(Number.isSafeInteger(value), `UnsafeInteger: ${value}`);
   if (typeof value !== 'object' || value === null) return String(value);
   if (value instanceof Uint8Array) return Buffer.from(value).toString('hex');
-  if (value instanceof Map || Array.isArray(value)) return [...value].map((each) => plainOf(d, each));
-  return Object.fromEntries(Object.entries(value).map(([name, each]) => [name, plainOf(d, each)]));
+  if (value instanceof Map || Array.isArray(value)) return [...value].map((item) => normalize(subject, item));
+  return Object.fromEntries(Object.entries(value).map(([name, item]) => [name, normalize(subject, item)]));
 }
 
 /**
  * Wraps a stream reader as a decoder, and checks that its result does not depend on how the input is split into chunks.
  */
-export function stream<T>(
+export function streamDecoder<T>(
   read: (chunks: readonly Buffer[]) => T | undefined | Promise<T>,
 ): Pick<Decoder<T>, 'decode' | 'check'> {
   return {

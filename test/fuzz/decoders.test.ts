@@ -7,32 +7,32 @@ import { parseCredentials } from '../../ts/tls/material.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { SEED } from '../support/seeds.js';
-import { type Decoder, stream, withCode } from './decoder.js';
+import { type Decoder, streamDecoder, hasErrorCode } from './decoder.js';
 import { fuzz } from './fuzzer.js';
 import { TARGETS } from './targets/index.js';
 
-const plan = { seed: SEED, executions: 2_000, examineEvery: 1 };
+const fuzzOptions = { seed: SEED, executions: 2_000, checkEvery: 1 };
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 for (const [name, decoder] of Object.values(TARGETS).flatMap((target) => Object.entries(target))) {
-  test(`the ${name} decoder accepts or cleanly rejects every mutated input, ERAFT_SEED=${plan.seed}`, async () => {
-    const { accepted } = await fuzz(name, decoder, plan);
-    assert.ok(accepted > plan.executions / 400, 'almost no mutated input was accepted; the decoder under test may need to repair checksums');
+  test(`the ${name} decoder accepts or cleanly rejects every mutated input, ERAFT_SEED=${fuzzOptions.seed}`, async () => {
+    const { accepted } = await fuzz(name, decoder, fuzzOptions);
+    assert.ok(accepted > fuzzOptions.executions / 400, 'almost no mutated input was accepted; the decoder under test may need to repair checksums');
   });
 }
 
-test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_SEED=${plan.seed}`, async () => {
+test(`a mutated certificate is either loaded or rejected with ERAFT_TLS, ERAFT_SEED=${fuzzOptions.seed}`, async () => {
   const authority = await createAuthority();
   const { cert, key } = await issueCertificate(authority, { name: 'eraft-node-1', hosts: ['localhost'], days: 1 });
-  const texts = { ca: authority.cert, cert, key };
+  const pems = { ca: authority.cert, cert, key };
   for (const part of ['ca', 'cert'] as const) {
     const pemOf = (der: Buffer): string =>
       `-----BEGIN CERTIFICATE-----\n${der.toString('base64')}\n-----END CERTIFICATE-----\n`;
-    const decode = (der: Buffer): number => parseCredentials({}, { ...texts, [part]: pemOf(der) }, 1).expiresAt;
-    const { raw } = new X509Certificate(texts[part]);
-    const endless = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
-    assert.throws(() => decode(endless), goldenError(`invalid expiry date in ${part}`, 'ERAFT_TLS'));
-    await fuzz(part, { samples: [raw], decode, isRefusal: withCode('ERAFT_TLS') }, { ...plan, executions: 300 });
+    const decode = (der: Buffer): number => parseCredentials({}, { ...pems, [part]: pemOf(der) }, 1).expiresAt;
+    const { raw } = new X509Certificate(pems[part]);
+    const invalidExpiry = Buffer.from(raw.toString('latin1').replace(/(?<=\d{12}Z..)\d{12}/s, 'not any date'), 'latin1');
+    assert.throws(() => decode(invalidExpiry), goldenError(`invalid expiry date in ${part}`, 'ERAFT_TLS'));
+    await fuzz(part, { samples: [raw], decode, isExpectedError: hasErrorCode('ERAFT_TLS') }, { ...fuzzOptions, executions: 300 });
   }
 });
 
@@ -42,12 +42,12 @@ const DEFECTS: readonly (readonly [RegExp, Omit<Decoder, 'samples'>])[] = [
   [/ReadOutOfBounds/, { decode: ({ buffer, byteOffset, length }) => new Uint8Array(buffer)[byteOffset + length] ?? 0 }],
   [/UnsafeInteger/, { decode: (input) => 2 ** (input[0] ?? 0) }],
   [/strictly deep-equal/, { decode: (input) => input, encode: String }],
-  [/strictly deep-equal/, stream((chunks) => chunks.join(''))],
+  [/strictly deep-equal/, streamDecoder((chunks) => chunks.join(''))],
 ];
 
 test('the fuzzer detects each kind of defect in a faulty decoder', async () => {
   for (const [message, defect] of DEFECTS) {
     const samples = ['\0\xc3\xa9'];
-    await assert.rejects(fuzz('defect', { samples, ...defect }, { ...plan, seed: 1 }), message);
+    await assert.rejects(fuzz('defect', { samples, ...defect }, { ...fuzzOptions, seed: 1 }), message);
   }
 });

@@ -1,9 +1,9 @@
 // Small mutations of an input: boundary values for binary input, and token substitutions for text.
 import { seededRandom } from '../../ts/base/random.js';
 
-type Below = (bound: number) => number;
+type RandomInt = (bound: number) => number;
 
-const WORDS = [
+const DICTIONARY = [
   ...'null true [] {} [null] [{}] "" "x" "\\ud800" "__proto__" constructor {"toString":0} {"base64":"/w=="}'.split(' '),
   ...'0 -0 -1 1.5 1e999 65536 2147483648 4294967296 9007199254740993'.split(' '),
   ...'% %00 %ff + = & , : ~ . * \\ " \' [ ] \r\n \n \0 \xff \xc3\xa9'.split(' '),
@@ -11,7 +11,7 @@ const WORDS = [
   '',
 ].map((word) => Buffer.from(word, 'latin1'));
 const TOKEN = /"[^"]*"|\[[^[\]]*\]|\{[^{}]*\}|-?\w+/g;
-const NOTHING = Buffer.alloc(0);
+const EMPTY = Buffer.alloc(0);
 
 /**
  * Returns a mutated copy of `input`.
@@ -19,38 +19,38 @@ const NOTHING = Buffer.alloc(0);
  * @param seed - Determines the mutation.
  * @param corpus - Other inputs, from which bytes may be spliced in.
  */
-export function edited(input: Buffer, edit: number, others: readonly Buffer[], isText: boolean): Buffer {
-  const random = seededRandom(edit);
-  const below: Below = (bound) => Math.floor(random() * bound);
-  const once = (bytes: Buffer): Buffer => {
-    const at = below(bytes.length + 1);
-    if (below(5) > 0) return isText && below(4) > 0 ? withWord(bytes, at, below) : withNumber(bytes, at, below);
-    const other = others[below(others.length + 1)] ?? NOTHING;
-    const from = below(other.length);
-    return spliced(bytes, at, at + below(16), other.subarray(from, from + below(32)));
+export function mutate(input: Buffer, seed: number, corpus: readonly Buffer[], isText: boolean): Buffer {
+  const random = seededRandom(seed);
+  const randomInt: RandomInt = (bound) => Math.floor(random() * bound);
+  const mutateOnce = (bytes: Buffer): Buffer => {
+    const offset = randomInt(bytes.length + 1);
+    if (randomInt(5) > 0) return isText && randomInt(4) > 0 ? replaceToken(bytes, offset, randomInt) : overwriteNumber(bytes, offset, randomInt);
+    const other = corpus[randomInt(corpus.length + 1)] ?? EMPTY;
+    const from = randomInt(other.length);
+    return splice(bytes, offset, offset + randomInt(16), other.subarray(from, from + randomInt(32)));
   };
-  return below(4) === 0 ? once(once(input)) : once(input);
+  return randomInt(4) === 0 ? mutateOnce(mutateOnce(input)) : mutateOnce(input);
 }
 
-function withNumber(input: Buffer, at: number, below: Below): Buffer {
+function overwriteNumber(input: Buffer, offset: number, randomInt: RandomInt): Buffer {
   const bytes = Buffer.from(input);
-  const width = 1 << below(3);
-  const number = below(2) === 0 ? below(16 << below(5)) : 2 ** below(8 * width + 1) - below(2);
-  for (let i = 0; i < width; i++) bytes[at - (at % width) + i] = number >>> (8 * i);
+  const width = 1 << randomInt(3);
+  const number = randomInt(2) === 0 ? randomInt(16 << randomInt(5)) : 2 ** randomInt(8 * width + 1) - randomInt(2);
+  for (let i = 0; i < width; i++) bytes[offset - (offset % width) + i] = number >>> (8 * i);
   return bytes;
 }
 
-function withWord(input: Buffer, at: number, below: Below): Buffer {
+function replaceToken(input: Buffer, offset: number, randomInt: RandomInt): Buffer {
   const text = input.toString('latin1');
-  TOKEN.lastIndex = below(3) === 0 ? at : text.indexOf(':', at) + 1 || at; // Usually picks a JSON value.
-  const token = below(4) === 0 ? null : TOKEN.exec(text);
-  const from = token?.index ?? at;
-  return spliced(input, from, from + (token?.[0].length ?? 0), WORDS[below(WORDS.length)] ?? NOTHING);
+  TOKEN.lastIndex = randomInt(3) === 0 ? offset : text.indexOf(':', offset) + 1 || offset; // Usually picks a JSON value.
+  const token = randomInt(4) === 0 ? null : TOKEN.exec(text);
+  const from = token?.index ?? offset;
+  return splice(input, from, from + (token?.[0].length ?? 0), DICTIONARY[randomInt(DICTIONARY.length)] ?? EMPTY);
 }
 
-function spliced(input: Buffer, from: number, to: number, piece: Buffer): Buffer {
-  const bytes = Buffer.allocUnsafe(input.length + piece.length);
+function splice(input: Buffer, from: number, to: number, replacement: Buffer): Buffer {
+  const bytes = Buffer.allocUnsafe(input.length + replacement.length);
   bytes.set(input);
-  bytes.copyWithin(from + piece.length, to, input.length).set(piece, from);
+  bytes.copyWithin(from + replacement.length, to, input.length).set(replacement, from);
   return bytes.subarray(0, bytes.length - Math.min(to, input.length) + from);
 }

@@ -3,73 +3,73 @@
 // cause the failure.
 import assert from 'node:assert/strict';
 import { fc } from '../support/fast-check.js';
-import { bufferOf, type Decoder, examine, FINDINGS, withCode } from './decoder.js';
-import { edited } from './edits.js';
+import { bufferOf, type Decoder, checkInvariants, CORPUS_ENTRIES, hasErrorCode } from './decoder.js';
+import { mutate } from './edits.js';
 
-export interface Plan {
+export interface FuzzOptions {
   readonly seed: number;
   readonly executions: number;
   /** The invariants are checked for one in this many accepted inputs, because checking is much slower than decoding. */
-  readonly examineEvery: number;
+  readonly checkEvery: number;
   /** Called with each input before it is decoded. */
   readonly onInput?: (input: Buffer) => void;
 }
 
-export interface Tally {
+export interface FuzzCounts {
   executions: number;
   accepted: number;
 }
 
-const WALK = fc.array(fc.noBias(fc.noShrink(fc.nat())), { maxLength: 128, size: 'max' });
-const WALKS_AT_ONCE = 8;
-const isBadRequest = withCode('ERAFT_BAD_REQUEST');
+const MUTATION_SEQUENCE = fc.array(fc.noBias(fc.noShrink(fc.nat())), { maxLength: 128, size: 'max' });
+const SEQUENCES_PER_RUN = 8;
+const isBadRequest = hasErrorCode('ERAFT_BAD_REQUEST');
 
 /** Fuzzes one decoder. On a finding, rejects with an error whose message has the input as a line for corpus.txt. */
-export async function fuzz(name: string, d: Decoder, plan: Plan): Promise<Tally> {
-  const tally = { executions: 0, accepted: 0 };
+export async function fuzz(name: string, subject: Decoder, options: FuzzOptions): Promise<FuzzCounts> {
+  const counts = { executions: 0, accepted: 0 };
   /**
    * Decodes one input and returns whether it was accepted. Returns a promise only when necessary, because a promise
    * costs more than most decoders.
    */
-  const run = (input: Buffer, isExamined = true): boolean | Promise<boolean> => {
-    const found = (cause: unknown): never => {
+  const run = (input: Buffer, shouldCheck = true): boolean | Promise<boolean> => {
+    const reportFinding = (cause: unknown): never => {
       throw new Error(`${cause}\nfor test/fuzz/corpus.txt: ${name}:${input.toString('hex')}`, { cause });
     };
-    const refused = (error: unknown): boolean => !(d.isRefusal ?? isBadRequest)(error) && found(error);
-    const decoded = (value: unknown): boolean | Promise<boolean> => {
+    const onError = (error: unknown): boolean => !(subject.isExpectedError ?? isBadRequest)(error) && reportFinding(error);
+    const onDecoded = (value: unknown): boolean | Promise<boolean> => {
       if (value === undefined) return false;
-      tally.accepted++;
-      return !isExamined || examine(d, input, value).then(() => true, found);
+      counts.accepted++;
+      return !shouldCheck || checkInvariants(subject, input, value).then(() => true, reportFinding);
     };
-    tally.executions++;
-    plan.onInput?.(input);
+    counts.executions++;
+    options.onInput?.(input);
     try {
-      const value = d.decode(input);
-      return value instanceof Promise ? value.then(decoded, refused) : decoded(value);
+      const value = subject.decode(input);
+      return value instanceof Promise ? value.then(onDecoded, onError) : onDecoded(value);
     } catch (error) {
-      return refused(error);
+      return onError(error);
     }
   };
 
-  const corpus = d.samples.map(bufferOf);
+  const corpus = subject.samples.map(bufferOf);
   for (const [i, sample] of corpus.entries()) assert.ok(await run(sample), `${name} rejects its own sample ${i}`);
-  corpus.push(...FINDINGS.filter(([owner]) => owner === name).map(([, input]) => input));
+  corpus.push(...CORPUS_ENTRIES.filter(([decoderName]) => decoderName === name).map(([, input]) => input));
   for (const input of corpus)
     for (let end = input.length; end >= 0; end--) await run(Buffer.from(input.subarray(0, end)));
 
-  const isText = typeof d.samples[0] === 'string';
-  const walk = fc.asyncProperty(fc.constantFrom(...corpus), fc.noBias(WALK), async (first, edits) => {
-    let input = first;
-    for (const edit of edits) {
-      const next = edited(input, edit, corpus, isText);
-      const isAccepted = run(next, edit % plan.examineEvery === 0);
+  const isText = typeof subject.samples[0] === 'string';
+  const property = fc.asyncProperty(fc.constantFrom(...corpus), fc.noBias(MUTATION_SEQUENCE), async (initialInput, mutationSeeds) => {
+    let input = initialInput;
+    for (const mutationSeed of mutationSeeds) {
+      const next = mutate(input, mutationSeed, corpus, isText);
+      const isAccepted = run(next, mutationSeed % options.checkEvery === 0);
       if (isAccepted instanceof Promise ? await isAccepted : isAccepted) input = next;
     }
   });
-  const enough = tally.executions + plan.executions;
-  for (let seed = plan.seed; tally.executions < enough; seed++) {
-    const { failed, errorInstance } = await fc.check(walk, { seed, numRuns: WALKS_AT_ONCE });
+  const executionsTarget = counts.executions + options.executions;
+  for (let seed = options.seed; counts.executions < executionsTarget; seed++) {
+    const { failed, errorInstance } = await fc.check(property, { seed, numRuns: SEQUENCES_PER_RUN });
     if (failed) throw errorInstance;
   }
-  return tally;
+  return counts;
 }

@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 import { ROOT } from '../support/sources.js';
-import type { Outcome, Run } from './outcome.js';
+import type { FuzzResult, FuzzRun } from './outcome.js';
 
 const INPUT_BYTES_MAX = 1024;
 
@@ -26,8 +26,8 @@ export async function buildFuzzers(): Promise<string> {
  * @param binDir - The directory of the binaries. Inputs that increase coverage are saved there for the next run, and so
  *   are failing inputs.
  */
-export async function runLibFuzzer({ target, seed, executions }: Run, folder: string): Promise<Outcome> {
-  const program = join(folder, target);
+export async function runLibFuzzer({ target, seed, executions }: FuzzRun, binDir: string): Promise<FuzzResult> {
+  const program = join(binDir, target);
   const corpus = `${program}-corpus`;
   mkdirSync(corpus, { recursive: true });
   // libFuzzer's timeout is disabled because it uses wall-clock time. The binary detects hangs itself.
@@ -50,20 +50,20 @@ export async function runLibFuzzer({ target, seed, executions }: Run, folder: st
   process.once('exit', stop);
   const [output, [code]] = await Promise.all([text(child.stderr), once(child, 'exit')]);
   process.off('exit', stop);
-  const number = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(output)?.[1] ?? 0);
+  const statistic = (name: string): number => Number(new RegExp(`${name}: (\\d+)`).exec(output)?.[1] ?? 0);
   return {
-    executions: number('executed_units'),
-    accepted: number('accepted'),
-    seconds: number('seconds'),
-    findings: code === 0 ? [] : [findingIn(output, program)],
+    executions: statistic('executed_units'),
+    accepted: statistic('accepted'),
+    seconds: statistic('seconds'),
+    findings: code === 0 ? [] : [describeFinding(output, program)],
   };
 }
 
-function findingIn(output: string, program: string): string {
+function describeFinding(output: string, program: string): string {
   const file = /Test unit written to (.+)/.exec(output)?.[1];
   if (file === undefined) return output;
   const names = /^decoders: (.+)/m.exec(output)?.[1]?.split(' ') ?? [];
   const input = readFileSync(file);
-  const why = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];
-  return `${why}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nto run only this input: ${program} ${file}`;
+  const cause = /panicked at[\s\S]*?(?=\n(note|stack|==))|ERROR: .*/.exec(output)?.[0];
+  return `${cause}\nfor test/fuzz/corpus.txt: ${names[(input[0] ?? 0) % names.length]}:${input.toString('hex', 1)}\nto run only this input: ${program} ${file}`;
 }

@@ -5,12 +5,12 @@ import { buildFuzzers, runLibFuzzer } from './libfuzzer.js';
 import { RUST_TARGETS, TARGETS } from './targets/index.js';
 import { runInThread } from './thread.js';
 
-const ALL = [...Object.keys(TARGETS), ...RUST_TARGETS];
+const ALL_TARGETS = [...Object.keys(TARGETS), ...RUST_TARGETS];
 const USAGE = `usage: npm run test:fuzz -- [--executions N] [--seed N] [TARGET…]
 
   --executions  inputs per target (default 1e6)
   --seed        a positive integer (default: ERAFT_SEED, or 1)
-  TARGET        ${ALL.join(', ')} (default: all)
+  TARGET        ${ALL_TARGETS.join(', ')} (default: all)
 `;
 
 /** Runs the targets and returns the exit code. */
@@ -20,31 +20,31 @@ async function main(args: string[]): Promise<number> {
     strict: false,
     options: { executions: { type: 'string' }, seed: { type: 'string' } },
   });
-  const { executions: count = 1e6, seed: given = SEED, ...unknown } = values;
-  const [executions, seed] = [Number(count), Number(given)];
-  const targets = positionals.length > 0 ? positionals : ALL;
-  const areNumbers = [executions, seed].every((each) => Number.isInteger(each) && each > 0 && each < 2 ** 31);
-  if (!areNumbers || Object.keys(unknown).length > 0 || !targets.every((target) => ALL.includes(target))) {
+  const { executions: executionsArg = 1e6, seed: seedArg = SEED, ...unknown } = values;
+  const [executions, seed] = [Number(executionsArg), Number(seedArg)];
+  const targets = positionals.length > 0 ? positionals : ALL_TARGETS;
+  const areNumbers = [executions, seed].every((value) => Number.isInteger(value) && value > 0 && value < 2 ** 31);
+  if (!areNumbers || Object.keys(unknown).length > 0 || !targets.every((target) => ALL_TARGETS.includes(target))) {
     process.stderr.write(USAGE);
     return 2;
   }
-  const folder = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildFuzzers() : '';
-  let code = 0;
+  const binDir = targets.some((target) => RUST_TARGETS.includes(target)) ? await buildFuzzers() : '';
+  let exitCode = 0;
   for (const target of targets) {
     const run = { target, seed, executions };
-    const done = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, folder));
-    const share = Math.round((100 * done.accepted) / done.executions);
-    const figures = done.findings.length > 0 ? '' : `${Math.round(done.seconds)} s, ${share} % accepted, `;
+    const result = await (target in TARGETS ? runInThread(run) : runLibFuzzer(run, binDir));
+    const acceptedPercent = Math.round((100 * result.accepted) / result.executions);
+    const statistics = result.findings.length > 0 ? '' : `${Math.round(result.seconds)} s, ${acceptedPercent} % accepted, `;
     process.stdout.write(
-      `${target}: ${done.executions} executions, ${figures}${done.findings.length} findings, seed ${seed}\n`,
+      `${target}: ${result.executions} executions, ${statistics}${result.findings.length} findings, seed ${seed}\n`,
     );
-    if (done.findings.length === 0) continue;
+    if (result.findings.length === 0) continue;
     process.stdout.write(
-      `${done.findings.join('\n')}\nreplay: npm run test:fuzz -- --seed ${seed} --executions ${executions} ${target}\n`,
+      `${result.findings.join('\n')}\nreplay: npm run test:fuzz -- --seed ${seed} --executions ${executions} ${target}\n`,
     );
-    code = 1;
+    exitCode = 1;
   }
-  return code;
+  return exitCode;
 }
 
 process.exitCode = await main(process.argv.slice(2));

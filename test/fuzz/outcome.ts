@@ -1,14 +1,14 @@
-import type { Tally } from './fuzzer.js';
+import type { FuzzCounts } from './fuzzer.js';
 
 /** The result of a long run of one target. */
-export interface Outcome extends Tally {
+export interface FuzzResult extends FuzzCounts {
   /** CPU time used, in seconds. */
   readonly seconds: number;
   /** One description per failure, with the input that caused it. */
   readonly findings: readonly string[];
 }
 
-export interface Run {
+export interface FuzzRun {
   readonly target: string;
   readonly seed: number;
   readonly executions: number;

@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
 import { fuzz } from './fuzzer.js';
-import type { Outcome, Run } from './outcome.js';
+import type { FuzzResult, FuzzRun } from './outcome.js';
 import { TARGETS } from './targets/index.js';
 
 /**
@@ -15,9 +15,9 @@ const EXAMINE_EVERY = 32;
 const INPUT_BYTES_MAX = 64 * 1024;
 
 /** The worker's current input, in memory that it shares with the main thread. */
-interface Shared {
+interface SharedProgress {
   /** The number of inputs so far, the index of the current decoder, and the length of the current input. */
-  readonly numbers: Uint32Array;
+  readonly counters: Uint32Array;
   readonly input: Uint8Array;
 }
 
@@ -26,9 +26,9 @@ function cpuSeconds(): number {
   return (user + system) / 1e6;
 }
 
-export async function runInThread(run: Run): Promise<Outcome> {
-  const shared: Shared = {
-    numbers: new Uint32Array(new SharedArrayBuffer(12)),
+export async function runInThread(run: FuzzRun): Promise<FuzzResult> {
+  const shared: SharedProgress = {
+    counters: new Uint32Array(new SharedArrayBuffer(12)),
     input: new Uint8Array(new SharedArrayBuffer(INPUT_BYTES_MAX)),
   };
   const started = cpuSeconds();
@@ -36,18 +36,18 @@ export async function runInThread(run: Run): Promise<Outcome> {
     workerData: { run, shared },
     resourceLimits: { maxOldGenerationSizeMb: 256 },
   });
-  let [seen, since] = [0, started];
-  const watch = setInterval(() => {
-    const count = Atomics.load(shared.numbers, 0);
-    if (count !== seen) [seen, since] = [count, cpuSeconds()];
-    else if (cpuSeconds() - since > HANG_SECONDS) worker.emit('error', new Error('the decoder hangs on an input'));
+  let [lastCount, lastProgressSeconds] = [0, started];
+  const watchdog = setInterval(() => {
+    const count = Atomics.load(shared.counters, 0);
+    if (count !== lastCount) [lastCount, lastProgressSeconds] = [count, cpuSeconds()];
+    else if (cpuSeconds() - lastProgressSeconds > HANG_SECONDS) worker.emit('error', new Error('the decoder hangs on an input'));
   }, 1_000);
   try {
-    const [outcome] = await once(worker, 'message');
-    return { ...outcome, seconds: cpuSeconds() - started };
+    const [result] = await once(worker, 'message');
+    return { ...result, seconds: cpuSeconds() - started };
   } catch (error) {
-    const [executions = 0, place = 0, length] = shared.numbers;
-    const line = `${Object.keys(TARGETS[run.target] ?? {})[place]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
+    const [executions = 0, decoderIndex = 0, length] = shared.counters;
+    const line = `${Object.keys(TARGETS[run.target] ?? {})[decoderIndex]}:${Buffer.from(shared.input.subarray(0, length)).toString('hex')}`;
     return {
       executions,
       accepted: 0,
@@ -55,38 +55,38 @@ export async function runInThread(run: Run): Promise<Outcome> {
       findings: [`${error}\nfor test/fuzz/corpus.txt: ${line}`],
     };
   } finally {
-    clearInterval(watch);
+    clearInterval(watchdog);
     await worker.terminate();
   }
 }
 
-async function work(
-  { target, seed, executions: all }: Run,
-  { numbers, input }: Shared,
-): Promise<Omit<Outcome, 'seconds'>> {
+async function fuzzTarget(
+  { target, seed, executions: totalExecutions }: FuzzRun,
+  { counters, input }: SharedProgress,
+): Promise<Omit<FuzzResult, 'seconds'>> {
   Error.stackTraceLimit = 0; // Capturing stack traces would dominate the run time.
   const decoders = Object.entries(TARGETS[target] ?? {});
-  const outcome = { executions: 0, accepted: 0, findings: [] as string[] };
+  const result = { executions: 0, accepted: 0, findings: [] as string[] };
   const onInput = (bytes: Buffer): void => {
     input.set(bytes);
-    numbers[2] = bytes.length;
-    numbers[0] = ++outcome.executions;
+    counters[2] = bytes.length;
+    counters[0] = ++result.executions;
   };
-  for (const [place, [name, decoder]] of decoders.entries()) {
-    numbers[1] = place;
+  for (const [decoderIndex, [name, decoder]] of decoders.entries()) {
+    counters[1] = decoderIndex;
     try {
       const { accepted } = await fuzz(name, decoder, {
         seed,
-        executions: all / decoders.length,
-        examineEvery: EXAMINE_EVERY,
+        executions: totalExecutions / decoders.length,
+        checkEvery: EXAMINE_EVERY,
         onInput,
       });
-      outcome.accepted += accepted;
+      result.accepted += accepted;
     } catch (error) {
-      outcome.findings.push((error as Error).message);
+      result.findings.push((error as Error).message);
     }
   }
-  return outcome;
+  return result;
 }
 
-parentPort?.postMessage(await work(workerData.run, workerData.shared));
+parentPort?.postMessage(await fuzzTarget(workerData.run, workerData.shared));

@@ -18,18 +18,18 @@ import { goldenErrors } from '../support/messages.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const SOUND = {
+const VALID_RECORD = {
   ...{ index: 8, term: 3, time: 5_000, firstRevision: 70, count: 2, kind: RECORD_KINDS.commands as number, group: 1 },
   payload: new Uint8Array(8) as Uint8Array,
 };
-const END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
+const LOG_END = { index: 7, term: 3, time: 4_000, nextRevision: 70 };
 
 /**
  * Passes an append with one record after entry 7 to Inbound, and asserts that it is accepted. `overrides` changes the
  * record's header fields or payload.
  */
-function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
-  const { payload, ...record } = { ...SOUND, ...changes };
+function receive(overrides: Partial<typeof VALID_RECORD>, end = LOG_END, hasPrevEntry = true): void {
+  const { payload, ...record } = { ...VALID_RECORD, ...overrides };
   const bytes = RECORD_HEADER_BYTES + payload.length;
   const inspectRecords: LogStore['inspectRecords'] = (_slab, _start, _end, out) => {
     assert.equal(out.length, RECORD_INFO_LENGTH);
@@ -46,28 +46,28 @@ function take(changes: Partial<typeof SOUND>, end = END, holds = true): void {
     { group: 1, message, entries, start: 0, end: bytes },
     tail,
     end,
-    holds,
+    hasPrevEntry,
   );
   const conf = record.kind === RECORD_KINDS.conf ? { conf: { voters: [1], outgoing: [], learners: [] } } : {};
   assert.deepEqual(entries, [{ index: 8, term: 3, bytes, ...conf }]);
 }
 
-const confIn = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
+const confAtLevel = (number: number): Uint8Array => encodeGroupConf(initialConf([1], { number, since: '1.4.0' }));
 
 test('a valid record that follows the end of the log is accepted', () => {
-  take({});
-  take({ time: END.time + 60_000 });
-  take({ firstRevision: 70 + 2 ** 32 });
-  take({ kind: RECORD_KINDS.conf, payload: confIn(2) });
+  receive({});
+  receive({ time: LOG_END.time + 60_000 });
+  receive({ firstRevision: 70 + 2 ** 32 });
+  receive({ kind: RECORD_KINDS.conf, payload: confAtLevel(2) });
 });
 
 test('a record that no correct leader could produce is rejected with the reason', () => {
-  const refused: [changes: Partial<typeof SOUND>, label: string][] = [
+  const invalid: [changes: Partial<typeof VALID_RECORD>, label: string][] = [
     [{ index: 9 }, 'index gap'],
-    [{ kind: RECORD_KINDS.conf, payload: confIn(3) }, 'unsupported feature level'],
+    [{ kind: RECORD_KINDS.conf, payload: confAtLevel(3) }, 'unsupported feature level'],
     [{ term: 4 }, 'wrong term'],
     [{ time: 3_999 }, 'time goes back'],
-    [{ time: END.time + 60_001 }, 'time jumps ahead'],
+    [{ time: LOG_END.time + 60_001 }, 'time jumps ahead'],
     [{ firstRevision: 69 }, 'revision too low'],
     [{ firstRevision: 2 ** 52 }, 'revision too high'],
     [{ group: 2 }, 'wrong group'],
@@ -75,23 +75,23 @@ test('a record that no correct leader could produce is rejected with the reason'
     [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(64).fill(0xff) }, 'corrupt configuration'],
     [{ kind: RECORD_KINDS.conf, payload: new Uint8Array(0) }, 'empty configuration'],
   ];
-  for (const [changes, label] of refused) {
-    assert.throws(() => take(changes), goldenError(label, 'ERAFT_BAD_REQUEST'), label);
+  for (const [overrides, label] of invalid) {
+    assert.throws(() => receive(overrides), goldenError(label, 'ERAFT_BAD_REQUEST'), label);
   }
 });
 
 test('a record that overwrites entries may have a lower time and revision, but has the same upper bounds', () => {
-  const longer = { ...END, index: 9, nextRevision: 80 };
-  take({ time: 1, firstRevision: 1 }, longer);
-  take({ time: longer.time + 60_000 }, longer);
+  const longerLog = { ...LOG_END, index: 9, nextRevision: 80 };
+  receive({ time: 1, firstRevision: 1 }, longerLog);
+  receive({ time: longerLog.time + 60_000 }, longerLog);
   assert.throws(
-    () => take({ time: longer.time + 60_001 }, longer),
+    () => receive({ time: longerLog.time + 60_001 }, longerLog),
     goldenError('replacement: time jumps ahead', 'ERAFT_BAD_REQUEST'),
   );
   assert.throws(
-    () => take({ firstRevision: 2 ** 52 }, longer),
+    () => receive({ firstRevision: 2 ** 52 }, longerLog),
     goldenError('replacement: revision too high', 'ERAFT_BAD_REQUEST', { mentions: [80] }),
   );
   // If the log lacks the preceding entry, the bounds are not checked, because the Raft core rejects the append.
-  take({ time: 2 ** 50, firstRevision: 2 ** 50 }, longer, false);
+  receive({ time: 2 ** 50, firstRevision: 2 ** 50 }, longerLog, false);
 });

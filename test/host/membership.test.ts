@@ -14,7 +14,7 @@ const build: Build = {
     { number: 3, since: '1.3.0' },
   ],
 };
-const away = (): number => 0;
+const unknownLevel = (): number => 0;
 const uid = (n: number): string => n.toString(16).padStart(16, '0');
 
 function hello(from: Membership, to: number): PeerHello {
@@ -44,34 +44,34 @@ function hello(from: Membership, to: number): PeerHello {
 
 /** Returns an initial configuration with the given node ids and directory ids. A null directory id is unknown. */
 function conf(uids: readonly (readonly [number, string | null])[]): GroupConf {
-  const founded = initialConf(
+  const initial = initialConf(
     uids.map(([id]) => id),
     build.levels[0],
   );
-  const members = uids.map(([id, known]) => [id, { uid: known, role: ROLE.voter, address: '' }] as const);
-  return { ...founded, members: new Map(members) };
+  const members = uids.map(([id, knownUid]) => [id, { uid: knownUid, role: ROLE.voter, address: '' }] as const);
+  return { ...initial, members: new Map(members) };
 }
 
-interface Start {
+interface MembershipOverrides {
   readonly blank?: boolean;
   readonly saved?: Uint8Array | undefined;
-  readonly own?: string;
+  readonly ownUid?: string;
 }
 
-function replica(id: number, initialNodeIds: readonly number[], { blank: isUninitialized = false, saved: savedConf, own = uid(id) }: Start): Membership {
-  return new Membership({ clusterIdCandidate: '', id, uid: own, isUninitialized, initialNodeIds, addresses: new Map(), savedConf, index: 0, build });
+function replica(id: number, initialNodeIds: readonly number[], { blank: isUninitialized = false, saved: savedConf, ownUid = uid(id) }: MembershipOverrides): Membership {
+  return new Membership({ clusterIdCandidate: '', id, uid: ownUid, isUninitialized, initialNodeIds, addresses: new Map(), savedConf, index: 0, build });
 }
 
-const fresh = (id: number, founders: readonly number[], saved?: Uint8Array, own = uid(id)): Membership =>
-  replica(id, founders, { blank: true, saved, own });
+const uninitializedNode = (id: number, founders: readonly number[], saved?: Uint8Array, ownUid = uid(id)): Membership =>
+  replica(id, founders, { blank: true, saved, ownUid });
 
 test('a standalone store is admitted without confirmation from any peer', () => {
-  const alone = fresh(1, [1]);
-  assert.deepEqual([alone.state, alone.requiredConfirmations, alone.mayBeAdmitted], ['blank', 0, true]);
+  const standalone = uninitializedNode(1, [1]);
+  assert.deepEqual([standalone.state, standalone.requiredConfirmations, standalone.mayBeAdmitted], ['blank', 0, true]);
 });
 
 test("a peer's confirmation counts only once the peer has persisted the directory id", () => {
-  const [a, b] = [fresh(1, [1, 2]), fresh(2, [1, 2])];
+  const [a, b] = [uninitializedNode(1, [1, 2]), uninitializedNode(2, [1, 2])];
   assert.ok(b.onHello(hello(a, 2)), 'the hello changes state that must be persisted');
   a.onHello(hello(b, 1));
   assert.equal(a.mayBeAdmitted, false, 'the peer has recorded the id, but not durably');
@@ -124,7 +124,7 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
       [2, null],
     ]),
   );
-  assert.equal(fresh(1, [1, 2], saved).state, 'stranger');
+  assert.equal(uninitializedNode(1, [1, 2], saved).state, 'stranger');
   const member = replica(1, [1, 2], {});
   member.adopt(
     conf([
@@ -138,10 +138,10 @@ test('a node has an identity mismatch if its saved or adopted configuration reco
 
 test('a leader publishes the directory ids of initialized nodes only, once per term', () => {
   const leader = replica(1, [1, 2, 3], {});
-  leader.onHello(hello(fresh(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
-  const lived = replica(3, [1, 2, 3], {});
-  leader.onHello(hello(lived, 1));
-  const proposed = leader.pendingUpdate(away) ?? assert.fail();
+  leader.onHello(hello(uninitializedNode(2, [1, 2, 3]), 1)); // Node 2 is uninitialized, so its directory may still be replaced.
+  const initialized = replica(3, [1, 2, 3], {});
+  leader.onHello(hello(initialized, 1));
+  const proposed = leader.pendingUpdate(unknownLevel) ?? assert.fail();
   assert.deepEqual(
     proposed,
     conf([
@@ -151,18 +151,18 @@ test('a leader publishes the directory ids of initialized nodes only, once per t
     ]),
   );
   leader.adopt(proposed, 5);
-  assert.equal(leader.pendingUpdate(away), null);
+  assert.equal(leader.pendingUpdate(unknownLevel), null);
   leader.onBecomeLeader();
-  assert.notEqual(leader.pendingUpdate(away), null);
+  assert.notEqual(leader.pendingUpdate(unknownLevel), null);
 });
 
 test('the feature level rises to the lowest level of all members, including learners, once all are connected, and never falls', () => {
   const leader = replica(1, [1, 2, 3], {});
   const members = new Map(leader.conf.members).set(4, { uid: uid(4), role: ROLE.learner, address: '' });
-  const levelWith = (level: number, others: readonly [number, number, number]): number => {
-    const now = build.levels[level - 1] ?? assert.fail();
-    leader.adopt({ ...leader.conf, members, level: now }, leader.index + 1);
-    return leader.pendingUpdate((id) => others[id - 2] ?? 0)?.level.number ?? level;
+  const levelWith = (level: number, peerLevels: readonly [number, number, number]): number => {
+    const currentLevel = build.levels[level - 1] ?? assert.fail();
+    leader.adopt({ ...leader.conf, members, level: currentLevel }, leader.index + 1);
+    return leader.pendingUpdate((id) => peerLevels[id - 2] ?? 0)?.level.number ?? level;
   };
   const cases: readonly (readonly [now: number, others: readonly [number, number, number], next: number])[] = [
     [1, [1, 3, 3], 1],
@@ -175,7 +175,7 @@ test('the feature level rises to the lowest level of all members, including lear
     [2, [3, 3, 3], 3],
     [3, [9, 9, 9], 3],
   ];
-  for (const [now, others, next] of cases) assert.equal(levelWith(now, others), next, `${now}, others ${others}`);
+  for (const [currentLevel, peerLevels, next] of cases) assert.equal(levelWith(currentLevel, peerLevels), next, `${currentLevel}, others ${peerLevels}`);
 });
 
 test("a snapshot's configuration fills in unknown directory ids and does not overwrite known ones", () => {
@@ -206,40 +206,40 @@ test("a snapshot's configuration fills in unknown directory ids and does not ove
 // directory ids, saves are delayed, and one data directory is replaced with an empty one.
 test('of two data directories with the same node id, at most one is ever admitted', () => {
   const size = fc.integer({ min: 2, max: 7 });
-  const meetings = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
+  const handshakes = fc.array(fc.tuple(fc.nat(), fc.nat(), fc.boolean(), fc.boolean()), { maxLength: 120 });
   fc.assert(
-    fc.property(size, meetings, meetings, (n, first, second) => {
+    fc.property(size, handshakes, handshakes, (n, first, second) => {
       const voters = Array.from({ length: n }, (_, i) => i + 1);
-      const replicas = new Map(voters.map((id) => [id, fresh(id, voters)]));
-      const meet = (pairs: readonly (readonly [number, number, boolean, boolean])[]): void => {
-        for (const [x, y, saves, sends] of pairs) {
+      const replicas = new Map(voters.map((id) => [id, uninitializedNode(id, voters)]));
+      const runHandshakes = (pairs: readonly (readonly [number, number, boolean, boolean])[]): void => {
+        for (const [x, y, persists, sendsSnapshot] of pairs) {
           const a = replicas.get((x % n) + 1);
           const b = replicas.get((y % n) + 1);
           if (a === undefined || b === undefined || a === b) continue;
-          const known = b.uidOf(a.id);
+          const knownUid = b.uidOf(a.id);
           const knownToA = a.uidOf(b.id);
           // The connection is rejected.
-          if ((known !== null && known !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue;
-          const [ofA, ofB] = [hello(a, b.id), hello(b, a.id)];
+          if ((knownUid !== null && knownUid !== a.uid) || (knownToA !== null && knownToA !== b.uid)) continue;
+          const [helloFromA, helloFromB] = [hello(a, b.id), hello(b, a.id)];
           // The connection is rejected.
-          if ((ofA.knownUid ?? b.uid) !== b.uid || (ofB.knownUid ?? a.uid) !== a.uid) continue;
-          b.onHello(ofA);
-          a.onHello(ofB);
-          for (const one of [a, b]) {
-            if (saves) one.onSaved(one.encode());
-            if (one.mayBeAdmitted) one.admit();
+          if ((helloFromA.knownUid ?? b.uid) !== b.uid || (helloFromB.knownUid ?? a.uid) !== a.uid) continue;
+          b.onHello(helloFromA);
+          a.onHello(helloFromB);
+          for (const peer of [a, b]) {
+            if (persists) peer.onSaved(peer.encode());
+            if (peer.mayBeAdmitted) peer.admit();
           }
-          if (!sends || a.state !== 'member' || b.state !== 'member') continue;
-          const noted = b.encodeWithSnapshotConf(decodeGroupConf(a.encode()));
-          b.adoptSnapshotConf(decodeGroupConf(noted), 0);
-          b.onSaved(noted);
+          if (!sendsSnapshot || a.state !== 'member' || b.state !== 'member') continue;
+          const merged = b.encodeWithSnapshotConf(decodeGroupConf(a.encode()));
+          b.adoptSnapshotConf(decodeGroupConf(merged), 0);
+          b.onSaved(merged);
         }
       };
-      meet(first);
-      const lived = replicas.get(1)?.state === 'member';
-      replicas.set(1, fresh(1, voters, undefined, uid(0xbad)));
-      meet(second);
-      if (lived) assert.notEqual(replicas.get(1)?.state, 'member');
+      runHandshakes(first);
+      const initialized = replicas.get(1)?.state === 'member';
+      replicas.set(1, uninitializedNode(1, voters, undefined, uid(0xbad)));
+      runHandshakes(second);
+      if (initialized) assert.notEqual(replicas.get(1)?.state, 'member');
     }),
     { numRuns: 400 },
   );

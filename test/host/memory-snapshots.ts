@@ -6,7 +6,7 @@ import type { SnapshotPosition } from '../../ts/raft/index.js';
 /** The snapshot files that survive a restart. */
 export interface SnapshotDisk {
   complete: { info: SnapshotInfo; chunks: Uint8Array[] } | null;
-  partial: { announced: OfferedSnapshot; chunks: Uint8Array[] } | null;
+  partial: { offered: OfferedSnapshot; chunks: Uint8Array[] } | null;
 }
 
 export const emptyDisk = (): SnapshotDisk => ({ complete: null, partial: null });
@@ -22,8 +22,8 @@ export function diskWithSnapshot(
   chunkBytes: number,
   id = 1,
 ): SnapshotDisk {
-  const made = Array.from({ length: chunks }, (_, i) => new Uint8Array(chunkBytes).fill(i + 1));
-  return { complete: { info: infoOf(index, term, made, id), chunks: made }, partial: null };
+  const contents = Array.from({ length: chunks }, (_, i) => new Uint8Array(chunkBytes).fill(i + 1));
+  return { complete: { info: infoOf(index, term, contents, id), chunks: contents }, partial: null };
 }
 
 function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): SnapshotInfo {
@@ -32,28 +32,28 @@ function infoOf(index: number, term: number, chunks: Uint8Array[], id: number): 
   return { id: name, index, term, chunks: chunks.length, bytes, time: 5, nextRevision: 9, conf: new Uint8Array(0) };
 }
 
-export class MemorySnapshots implements SnapshotFiles {
+export class MemorySnapshotFiles implements SnapshotFiles {
   readonly disk: SnapshotDisk;
-  readonly held: string[] = [];
+  readonly pinned: string[] = [];
   /** If set, the next operation fails with this error. */
-  failure: EraftError | null = null;
+  nextError: EraftError | null = null;
   /** The snapshot that `create` will produce. */
-  next: SnapshotDisk['complete'] = null;
-  makes = 0;
+  nextSnapshot: SnapshotDisk['complete'] = null;
+  createCount = 0;
   reads: number[] = [];
   installed: SnapshotPosition[] = [];
-  #answers: (() => void)[] = [];
+  #pendingCallbacks: (() => void)[] = [];
 
   constructor(disk: SnapshotDisk) {
     this.disk = disk;
   }
 
   /** Completes all pending operations. Returns false if there were none. */
-  run(): boolean {
-    const answers = this.#answers;
-    this.#answers = [];
-    for (const answer of answers) answer();
-    return answers.length > 0;
+  runCallbacks(): boolean {
+    const callbacks = this.#pendingCallbacks;
+    this.#pendingCallbacks = [];
+    for (const callback of callbacks) callback();
+    return callbacks.length > 0;
   }
 
   latest(): SnapshotInfo | null {
@@ -61,27 +61,27 @@ export class MemorySnapshots implements SnapshotFiles {
   }
 
   pin(id: string): void {
-    this.held.push(id);
+    this.pinned.push(id);
   }
 
   unpin(id: string): void {
-    this.held.splice(this.held.indexOf(id), 1);
+    this.pinned.splice(this.pinned.indexOf(id), 1);
   }
 
   create(done: Callback<SnapshotInfo>): void {
-    this.makes += 1;
-    this.#answer(done, () => {
-      this.disk.complete = this.next;
+    this.createCount += 1;
+    this.#defer(done, () => {
+      this.disk.complete = this.nextSnapshot;
       return this.latest() as SnapshotInfo;
     });
   }
 
   openStream(done: Callback<number>): void {
-    this.#answer(done, () => 1);
+    this.#defer(done, () => 1);
   }
 
   readStream(_stream: number, done: Callback<Uint8Array>): void {
-    this.#answer(done, () => new Uint8Array(0));
+    this.#defer(done, () => new Uint8Array(0));
   }
 
   closeStream(): void {}
@@ -89,24 +89,24 @@ export class MemorySnapshots implements SnapshotFiles {
   read(id: string, chunk: number, done: Callback<Uint8Array>): void {
     this.reads.push(chunk);
     const { complete } = this.disk;
-    this.#answer(done, () => (complete?.info.id === id ? (complete.chunks[chunk] as Uint8Array) : new Uint8Array(0)));
+    this.#defer(done, () => (complete?.info.id === id ? (complete.chunks[chunk] as Uint8Array) : new Uint8Array(0)));
   }
 
-  receive(announced: OfferedSnapshot, done: Callback<number>): void {
-    if (this.disk.partial?.announced.id !== announced.id) this.disk.partial = { announced, chunks: [] };
-    this.#answer(done, () =>
-      this.latest()?.id === announced.id ? announced.chunks : (this.disk.partial?.chunks.length ?? 0),
+  receive(offered: OfferedSnapshot, done: Callback<number>): void {
+    if (this.disk.partial?.offered.id !== offered.id) this.disk.partial = { offered, chunks: [] };
+    this.#defer(done, () =>
+      this.latest()?.id === offered.id ? offered.chunks : (this.disk.partial?.chunks.length ?? 0),
     );
   }
 
   receiveChunk(chunk: number, bytes: Uint8Array, done: Callback<number>): void {
     const copy = new Uint8Array(bytes);
-    this.#answer(done, () => {
+    this.#defer(done, () => {
       const { partial } = this.disk;
       if (partial === null || chunk !== partial.chunks.length || copy[0] !== chunk + 1)
         throw new EraftError('ERAFT_DATA_DAMAGED', `chunk ${chunk} is corrupt`);
       partial.chunks.push(copy);
-      const { index, term, id, chunks } = partial.announced;
+      const { index, term, id, chunks } = partial.offered;
       if (partial.chunks.length === chunks) {
         this.disk.complete = { info: { ...infoOf(index, term, partial.chunks, 0), id }, chunks: partial.chunks };
         this.disk.partial = null;
@@ -116,18 +116,18 @@ export class MemorySnapshots implements SnapshotFiles {
   }
 
   install(point: SnapshotPosition, _conf: Uint8Array, done: Callback<true>): void {
-    this.#answer(done, () => {
+    this.#defer(done, () => {
       this.installed.push(point);
       return true as const;
     });
   }
 
-  #answer<T>(done: Callback<T>, value: () => T): void {
-    this.#answers.push(() => {
-      const { failure } = this;
-      this.failure = null;
-      if (failure !== null) {
-        done(failure, null);
+  #defer<T>(done: Callback<T>, value: () => T): void {
+    this.#pendingCallbacks.push(() => {
+      const { nextError } = this;
+      this.nextError = null;
+      if (nextError !== null) {
+        done(nextError, null);
         return;
       }
       let result: T;

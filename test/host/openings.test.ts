@@ -10,154 +10,154 @@ import { maskNumbers } from '../support/messages.js';
 const assertGolden = goldenFile(import.meta.url);
 
 /** A data directory that records its incarnations. A copy has only the incarnations that existed when it was made. */
-class Folder {
-  readonly openings: string[];
-  #notes: Uint8Array;
+class FakeDataDir {
+  readonly incarnations: string[];
+  #savedState: Uint8Array;
 
-  constructor(openings: readonly string[] = [], notes: Uint8Array = new Uint8Array(0)) {
-    this.openings = [...openings];
-    this.#notes = notes;
+  constructor(incarnations: readonly string[] = [], notes: Uint8Array = new Uint8Array(0)) {
+    this.incarnations = [...incarnations];
+    this.#savedState = notes;
   }
 
   get current(): string {
-    return this.openings.at(-1) ?? '0'.repeat(16);
+    return this.incarnations.at(-1) ?? '0'.repeat(16);
   }
 
   open(number: number): Incarnations {
-    this.openings.push(number.toString(16).padStart(16, '0'));
+    this.incarnations.push(number.toString(16).padStart(16, '0'));
     return new Incarnations(this, '');
   }
 
-  copy(): Folder {
-    return new Folder(this.openings, this.#notes);
+  copy(): FakeDataDir {
+    return new FakeDataDir(this.incarnations, this.#savedState);
   }
 
-  has(opening: string): boolean {
-    return this.openings.includes(opening);
+  has(incarnation: string): boolean {
+    return this.incarnations.includes(incarnation);
   }
 
   membershipRecord(): Uint8Array {
-    return this.#notes;
+    return this.#savedState;
   }
 
   setMembershipRecord(notes: Uint8Array): void {
-    this.#notes = notes;
+    this.#savedState = notes;
   }
 }
 
 const uidOf = (id: number): string => `${id}`.repeat(16);
 
 /** Returns the hello that node `from` sends to node `to`. */
-function say(from: number, one: Incarnations, to: number, uid = uidOf(from)): PeerHello {
-  const { current } = one;
-  const said = { node: from, uid, incarnation: current, knownIncarnations: one.incarnationsOf(to, uidOf(to)), confirmedIncarnation: one.confirmFor(to) };
-  return said as PeerHello;
+function buildHello(from: number, sender: Incarnations, to: number, uid = uidOf(from)): PeerHello {
+  const { current } = sender;
+  const fields = { node: from, uid, incarnation: current, knownIncarnations: sender.incarnationsOf(to, uidOf(to)), confirmedIncarnation: sender.confirmFor(to) };
+  return fields as PeerHello;
 }
 
 /**
  * Delivers a hello from node `from` to node `to`. Returns the receiver's rollback diagnosis, or '' if it detected none.
  */
-function hello(from: number, one: Incarnations, to: number, other: Incarnations, uid = uidOf(from)): string {
-  return other.onHello(say(from, one, to, uid));
+function sendHello(from: number, sender: Incarnations, to: number, receiver: Incarnations, uid = uidOf(from)): string {
+  return receiver.onHello(buildHello(from, sender, to, uid));
 }
 
 test('a node that restarts repeatedly on the same data directory detects no rollback', () => {
-  const [first, second] = [new Folder(), new Folder()];
-  let two = second.open(100);
-  for (let life = 1; life < 10; life++) {
-    const one = first.open(life);
-    if (life % 3 === 0) continue; // This incarnation contacts no peer.
-    if (life === 5) two = second.open(105);
-    assert.deepEqual([hello(1, one, 2, two), hello(2, two, 1, one), hello(1, one, 2, two)], ['', '', '']);
-    assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  let node2 = dir2.open(100);
+  for (let start = 1; start < 10; start++) {
+    const node1 = dir1.open(start);
+    if (start % 3 === 0) continue; // This incarnation contacts no peer.
+    if (start === 5) node2 = dir2.open(105);
+    assert.deepEqual([sendHello(1, node1, 2, node2), sendHello(2, node2, 1, node1), sendHello(1, node1, 2, node2)], ['', '', '']);
+    assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
   }
 });
 
 test("when two hellos cross, the node sends another one so that its peer records the new incarnation", () => {
-  const first = new Folder();
-  const two = new Folder().open(100);
-  hello(1, first.open(1), 2, two);
-  const one = first.open(2);
-  const crossing = [say(1, one, 2), say(2, two, 1)] as const;
-  two.onHello(crossing[0]);
-  assert.ok(!one.needsNewHello(2), 'no further hello is needed before one has been received');
-  one.onHello(crossing[1]);
-  assert.notEqual(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
-  assert.ok(one.needsNewHello(2));
-  hello(1, one, 2, two);
-  assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), one.current);
-  assert.ok(!one.needsNewHello(2));
+  const dir1 = new FakeDataDir();
+  const node2 = new FakeDataDir().open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  const node1 = dir1.open(2);
+  const crossing = [buildHello(1, node1, 2), buildHello(2, node2, 1)] as const;
+  node2.onHello(crossing[0]);
+  assert.ok(!node1.needsNewHello(2), 'no further hello is needed before one has been received');
+  node1.onHello(crossing[1]);
+  assert.notEqual(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
+  assert.ok(node1.needsNewHello(2));
+  sendHello(1, node1, 2, node2);
+  assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), node1.current);
+  assert.ok(!node1.needsNewHello(2));
 });
 
 test('a node started from an older copy detects the rollback on every start until it is repaired', () => {
-  const [first, second] = [new Folder(), new Folder()];
-  let two = second.open(100);
-  hello(1, first.open(1), 2, two);
-  const old = first.copy();
-  const later = first.open(2);
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  let node2 = dir2.open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  const oldCopy = dir1.copy();
+  const later = dir1.open(2);
   for (let i = 0; i < 2; i++) {
-    hello(2, two, 1, later);
-    hello(1, later, 2, two);
+    sendHello(2, node2, 1, later);
+    sendHello(1, later, 2, node2);
   }
-  two = second.open(101); // Node 2 remembers the incarnations across its own restart.
+  node2 = dir2.open(101); // Node 2 remembers the incarnations across its own restart.
   for (const start of [3, 4]) {
-    const copied = old.open(start);
+    const restored = oldCopy.open(start);
     for (let i = 0; i < 2; i++) {
-      assert.equal(hello(1, copied, 2, two), '');
-      assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
+      assert.equal(sendHello(1, restored, 2, node2), '');
+      assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
     }
     if (start === 3) continue;
-    copied.markAllRecovered();
-    assert.equal(hello(2, two, 1, copied), '');
-    hello(1, copied, 2, two);
-    assert.equal(two.incarnationsOf(1, uidOf(1)).at(-1), copied.current);
+    restored.markAllRecovered();
+    assert.equal(sendHello(2, node2, 1, restored), '');
+    sendHello(1, restored, 2, node2);
+    assert.equal(node2.incarnationsOf(1, uidOf(1)).at(-1), restored.current);
   }
-  assert.equal(hello(2, two, 1, old.open(5)), '', 'the start after the repair detects no rollback');
+  assert.equal(sendHello(2, node2, 1, oldCopy.open(5)), '', 'the start after the repair detects no rollback');
 });
 
 test('a completed repair is remembered, even if the node restarts before it contacts a peer', () => {
-  const [first, second] = [new Folder(), new Folder()];
-  const two = second.open(100);
-  const old = first.copy();
-  hello(1, first.open(1), 2, two);
-  const copied = old.open(2);
-  assertGolden('older copy of a data directory', maskNumbers(hello(2, two, 1, copied)));
-  copied.markAllRecovered();
-  assert.equal(hello(2, two, 1, old.open(3)), '');
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  const node2 = dir2.open(100);
+  const oldCopy = dir1.copy();
+  sendHello(1, dir1.open(1), 2, node2);
+  const restored = oldCopy.open(2);
+  assertGolden('older copy of a data directory', maskNumbers(sendHello(2, node2, 1, restored)));
+  restored.markAllRecovered();
+  assert.equal(sendHello(2, node2, 1, oldCopy.open(3)), '');
 });
 
 test("after a repair, an older copy of a peer's directory does not cause another rollback detection", () => {
-  const [first, second, third] = [new Folder(), new Folder(), new Folder()];
-  const three = third.open(200);
-  const old = first.copy();
-  let otherOld = second;
+  const [dir1, dir2, dir3] = [new FakeDataDir(), new FakeDataDir(), new FakeDataDir()];
+  const node3 = dir3.open(200);
+  const oldCopy = dir1.copy();
+  let oldCopyOfDir2 = dir2;
   for (const start of [1, 2, 3]) {
-    const one = first.open(start);
-    const two = second.open(100 + start);
+    const node1 = dir1.open(start);
+    const node2 = dir2.open(100 + start);
     for (let i = 0; i < 2; i++) {
       for (const [id, other] of [
-        [2, two],
-        [3, three],
+        [2, node2],
+        [3, node3],
       ] as const) {
-        hello(id, other, 1, one);
-        hello(1, one, id, other);
+        sendHello(id, other, 1, node1);
+        sendHello(1, node1, id, other);
       }
     }
-    if (start === 2) otherOld = second.copy();
+    if (start === 2) oldCopyOfDir2 = dir2.copy();
   }
-  const one = old.open(4);
-  assertGolden('older copy of a data directory', maskNumbers(hello(3, three, 1, one)));
-  hello(2, second.open(104), 1, one);
-  one.markAllRecovered();
-  assert.equal(hello(2, otherOld.open(105), 1, one), '');
+  const node1 = oldCopy.open(4);
+  assertGolden('older copy of a data directory', maskNumbers(sendHello(3, node3, 1, node1)));
+  sendHello(2, dir2.open(104), 1, node1);
+  node1.markAllRecovered();
+  assert.equal(sendHello(2, oldCopyOfDir2.open(105), 1, node1), '');
 });
 
 test('incarnations recorded for one directory id are not reported to a node with another directory id', () => {
-  const [first, second] = [new Folder(), new Folder()];
-  const two = second.open(100);
-  hello(1, first.open(1), 2, two);
-  assert.deepEqual(two.incarnationsOf(1, 'f'.repeat(16)), []);
-  const fresh = new Folder().open(7);
-  hello(1, fresh, 2, two, 'f'.repeat(16));
-  assert.deepEqual(two.incarnationsOf(1, 'f'.repeat(16)), [fresh.current]);
+  const [dir1, dir2] = [new FakeDataDir(), new FakeDataDir()];
+  const node2 = dir2.open(100);
+  sendHello(1, dir1.open(1), 2, node2);
+  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), []);
+  const fresh = new FakeDataDir().open(7);
+  sendHello(1, fresh, 2, node2, 'f'.repeat(16));
+  assert.deepEqual(node2.incarnationsOf(1, 'f'.repeat(16)), [fresh.current]);
 });

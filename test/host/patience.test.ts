@@ -12,94 +12,94 @@ const MiB = 2 ** 20;
  * per second. The rate arguments are in MiB per second. Returns the number of snapshots needed, or undefined if 50 were
  * not enough.
  */
-function bringUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogBytes: number): number | undefined {
-  const patience = new SnapshotLogRetention();
+function snapshotsToCatchUp(writtenPerSecond: number, snapshotPerSecond: number, maxLogBytes: number): number | undefined {
+  const retention = new SnapshotLogRetention();
   const log = { first: 1, last: 100, match: 0 };
   const node = {
     role: 'leader',
     progress: () => [{ id: 2, match: log.match }],
     suffixStart: (bytes: number) => log.last - Math.floor(bytes / MiB),
   } as unknown as Parameters<SnapshotLogRetention['update']>[0];
-  const pass = (seconds: number): void => {
+  const advance = (seconds: number): void => {
     log.last += Math.round(writtenPerSecond * seconds);
-    patience.update(node, 9 * MiB);
-    const { retainAfterIndex, logLimitFactor } = patience;
+    retention.update(node, 9 * MiB);
+    const { retainAfterIndex, logLimitFactor } = retention;
     const { first: firstIndex, last: lastIndex } = log;
-    const kept = { ...node, compactionLimit: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
+    const raftState = { ...node, compactionLimit: 0, firstIndex, lastIndex, logBytes: (lastIndex - firstIndex + 1) * MiB };
     const limits = { maxLogBytes, maxLogEntries: -1, trailingLogBytes: 9 * MiB };
-    const total = { groupCount: 1, bytes: kept.logBytes, entries: lastIndex - firstIndex + 1 };
-    const to = compactionIndex({ raft: kept, total, limits, flushed: lastIndex, retainAfterIndex, logLimitFactor, requested: false });
+    const total = { groupCount: 1, bytes: raftState.logBytes, entries: lastIndex - firstIndex + 1 };
+    const to = compactionIndex({ raft: raftState, total, limits, flushed: lastIndex, retainAfterIndex, logLimitFactor, requested: false });
     log.first = Math.max(log.first, to + 1);
   };
   for (let snapshots = 1; snapshots <= 50; snapshots++) {
     const index = log.last;
-    patience.onTransferStarted(2, index);
-    for (let sent = 0; sent < 60 && index >= log.first - 1; sent += 0.1 * snapshotPerSecond * patience.rateLimitFactor(2))
-      pass(0.1);
+    retention.onTransferStarted(2, index);
+    for (let sent = 0; sent < 60 && index >= log.first - 1; sent += 0.1 * snapshotPerSecond * retention.rateLimitFactor(2))
+      advance(0.1);
     if (index < log.first - 1) continue; // The log was compacted past the snapshot.
     log.match = index;
     while (log.match >= log.first - 1) {
-      if (patience.retainAfterIndex === Number.POSITIVE_INFINITY) return snapshots;
+      if (retention.retainAfterIndex === Number.POSITIVE_INFINITY) return snapshots;
       log.match = Math.min(log.last, log.match + 5);
-      pass(0.1);
+      advance(0.1);
     }
   }
   return undefined;
 }
 
 test('a follower eventually catches up even with a low snapshot rate and a small log limit', () => {
-  assert.equal(bringUp(1, 32, 512 * MiB), 1, 'one snapshot is enough at a low write rate');
-  const needed = bringUp(32, 1, 36 * MiB);
+  assert.equal(snapshotsToCatchUp(1, 32, 512 * MiB), 1, 'one snapshot is enough at a low write rate');
+  const needed = snapshotsToCatchUp(32, 1, 36 * MiB);
   assert.ok(needed !== undefined && needed > 1 && needed < 8, `${needed} snapshots`);
 });
 
 test('extra retention is capped, and ends when the replica is no longer the leader', () => {
-  const patience = new SnapshotLogRetention();
-  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(2)], [Number.POSITIVE_INFINITY, 2, 1]);
-  for (let i = 0; i < 20; i++) patience.onTransferStarted(2, 100 + i);
-  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(3)], [119, 8, 1]);
+  const retention = new SnapshotLogRetention();
+  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(2)], [Number.POSITIVE_INFINITY, 2, 1]);
+  for (let i = 0; i < 20; i++) retention.onTransferStarted(2, 100 + i);
+  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(3)], [119, 8, 1]);
   const node = { role: 'follower', progress: () => [], suffixStart: () => 0 } as unknown as Parameters<
     SnapshotLogRetention['update']
   >[0];
-  patience.update(node, 0); // Another replica is now the leader.
-  assert.equal(patience.retainAfterIndex, Number.POSITIVE_INFINITY);
+  retention.update(node, 0); // Another replica is now the leader.
+  assert.equal(retention.retainAfterIndex, Number.POSITIVE_INFINITY);
 });
 
 test('resending the same snapshot does not raise the log limit or the rate limit', () => {
-  const patience = new SnapshotLogRetention();
-  for (let i = 0; i < 2_000; i++) patience.onTransferStarted(2, 100);
-  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [2, 1]);
+  const retention = new SnapshotLogRetention();
+  for (let i = 0; i < 2_000; i++) retention.onTransferStarted(2, 100);
+  assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [2, 1]);
 });
 
 test('the log is retained while a snapshot is created, and its limit doubles for each obsolete snapshot', () => {
-  const patience = new SnapshotLogRetention();
-  patience.onAwaitingSnapshot(2, 0, 100);
-  patience.onAwaitingSnapshot(2, 0, 150); // A repeated request while the snapshot is being created.
-  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor], [100, 2]);
-  for (const [latest, times] of [
+  const retention = new SnapshotLogRetention();
+  retention.onAwaitingSnapshot(2, 0, 100);
+  retention.onAwaitingSnapshot(2, 0, 150); // A repeated request while the snapshot is being created.
+  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor], [100, 2]);
+  for (const [latest, factor] of [
     [120, 4],
     [220, 8],
     [320, 8],
   ] as const) {
-    patience.onAwaitingSnapshot(2, latest, latest + 80);
-    assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor], [latest + 80, times]);
+    retention.onAwaitingSnapshot(2, latest, latest + 80);
+    assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor], [latest + 80, factor]);
   }
-  patience.onTransferStarted(2, 450);
-  assert.equal(patience.retainAfterIndex, 450);
+  retention.onTransferStarted(2, 450);
+  assert.equal(retention.retainAfterIndex, 450);
 });
 
 test('waiting for a snapshot and then sending it counts as one attempt', () => {
-  const patience = new SnapshotLogRetention();
-  patience.onAwaitingSnapshot(2, 0, 100);
-  patience.onTransferStarted(2, 110);
-  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [2, 1]);
-  patience.onAwaitingSnapshot(2, 110, 200); // The log was compacted past the first snapshot.
-  patience.onTransferStarted(2, 210);
-  assert.deepEqual([patience.logLimitFactor, patience.rateLimitFactor(2)], [4, 2]);
+  const retention = new SnapshotLogRetention();
+  retention.onAwaitingSnapshot(2, 0, 100);
+  retention.onTransferStarted(2, 110);
+  assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [2, 1]);
+  retention.onAwaitingSnapshot(2, 110, 200); // The log was compacted past the first snapshot.
+  retention.onTransferStarted(2, 210);
+  assert.deepEqual([retention.logLimitFactor, retention.rateLimitFactor(2)], [4, 2]);
 });
 
 test('a snapshot that predates the current configuration does not raise the limits', () => {
-  const patience = new SnapshotLogRetention();
-  for (let i = 0; i < 100; i++) patience.onAwaitingSnapshot(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
-  assert.deepEqual([patience.retainAfterIndex, patience.logLimitFactor, patience.rateLimitFactor(2)], [91, 2, 1]);
+  const retention = new SnapshotLogRetention();
+  for (let i = 0; i < 100; i++) retention.onAwaitingSnapshot(2, 90, 80); // Repeated in every turn until a newer snapshot exists.
+  assert.deepEqual([retention.retainAfterIndex, retention.logLimitFactor, retention.rateLimitFactor(2)], [91, 2, 1]);
 });

@@ -19,7 +19,7 @@ const DAMAGE = {
   storeAhead: false,
 };
 
-function hello(node: number, term: number, more: Partial<PeerHello> = {}): PeerHello {
+function hello(node: number, term: number, overrides: Partial<PeerHello> = {}): PeerHello {
   return {
     version: '1.2.3',
     levelMax: 1,
@@ -41,18 +41,18 @@ function hello(node: number, term: number, more: Partial<PeerHello> = {}): PeerH
     labels: {},
     term,
     isLogDamaged: false,
-    ...more,
+    ...overrides,
   };
 }
 
 /** Returns the recovery quorum of replica 1 in a group of `n` whose membership has never changed. */
-function founders(n: number): RecoveryQuorum {
+function initialQuorumOf(n: number): RecoveryQuorum {
   return new RecoveryQuorum(1, { members: Array.from({ length: n }, (_, i) => i + 1), nextId: 0 });
 }
 
 /** Returns replica 1 of three, under repair. Its readable log ends with entry 4 of term 2. */
-function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
-  const node = new RaftNode(
+function damaged(commitIndex = 4): { raft: RaftNode; repair: LogRepair } {
+  const raft = new RaftNode(
     {
       id: 1,
       electionTicks: 10,
@@ -67,7 +67,7 @@ function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
       noopEntryBytes: 10,
     },
     {
-      hardState: { term: 2, vote: 0, commit },
+      hardState: { term: 2, vote: 0, commit: commitIndex },
       compactedIndex: 0,
       compactedTerm: 0,
       termRuns: [[1, 2]],
@@ -76,8 +76,8 @@ function damaged(commit = 4): { node: RaftNode; repair: LogRepair } {
       appliedIndex: 0,
     },
   );
-  node.setVotingEnabled(false);
-  return { node, repair: new LogRepair(DAMAGE, founders(3)) };
+  raft.setVotingEnabled(false);
+  return { raft, repair: new LogRepair(DAMAGE, initialQuorumOf(3)) };
 }
 
 /** Returns an append from the leader, replica 2, with entries 5 to `last` of `term`. */
@@ -88,143 +88,143 @@ function append(term: number, last: number, commit: number): Append {
 }
 
 /** Delivers a message and completes the resulting writes. */
-function hear(node: RaftNode, repair: LogRepair, m: Message): void {
+function deliver(raft: RaftNode, repair: LogRepair, m: Message): void {
   repair.onMessage(m);
-  node.step(m);
-  settle(node);
+  raft.step(m);
+  persistAll(raft);
 }
 
-function settle(node: RaftNode): void {
-  while (node.hasReady()) {
-    const { persist } = node.ready();
-    if (persist !== null) node.onDurable(persist);
+function persistAll(raft: RaftNode): void {
+  while (raft.hasReady()) {
+    const { persist } = raft.ready();
+    if (persist !== null) raft.onDurable(persist);
   }
 }
 
-function vote(node: RaftNode, from: number, term: number): boolean {
-  node.step({ type: 'vote', from, to: 1, term, index: 100, logTerm: term, isTransfer: false });
-  const { sendNow, sendWhenDurable } = node.ready();
+function grantsVote(raft: RaftNode, from: number, term: number): boolean {
+  raft.step({ type: 'vote', from, to: 1, term, index: 100, logTerm: term, isTransfer: false });
+  const { sendNow, sendWhenDurable } = raft.ready();
   return [...sendNow, ...sendWhenDurable].some((m) => m.type === 'voteReply' && m.granted);
 }
 
 test('a replica without corruption needs no repair', () => {
-  const { node } = damaged();
-  const repair = new LogRepair(undefined, founders(3));
-  assert.deepEqual([repair.phase, repair.problem, repair.advance(node, true)], ['whole', '', false]);
+  const { raft } = damaged();
+  const repair = new LogRepair(undefined, initialQuorumOf(3));
+  assert.deepEqual([repair.phase, repair.problem, repair.advance(raft, true)], ['whole', '', false]);
 });
 
 test('a replica under repair waits for its recovery quorum, and then enters the highest reported term', () => {
-  const { node, repair } = damaged();
+  const { raft, repair } = damaged();
   repair.onHello(hello(2, 5));
   repair.onHello(hello(2, 6));
   repair.onHello(hello(3, 9, { isLogDamaged: true }));
   repair.onHello(hello(3, 9, { isUninitialized: true }));
   assert.equal(
-    repair.advance(node, true),
+    repair.advance(raft, true),
     false,
     'a peer counts only once, and not at all if it is uninitialized or under repair',
   );
   assertGolden('waiting for replica 3', repair.problem);
   repair.onHello(hello(3, 4));
-  assert.equal(repair.advance(node, true), true);
-  assert.deepEqual([repair.phase, node.term], ['filling', 6]);
+  assert.equal(repair.advance(raft, true), true);
+  assert.deepEqual([repair.phase, raft.term], ['filling', 6]);
 });
 
 test("a term found in the corrupt part of the log is used if it is higher than the peers' terms", () => {
-  const { node, repair } = damaged();
+  const { raft, repair } = damaged();
   repair.onHello(hello(2, 1));
   repair.onHello(hello(3, 1));
-  repair.advance(node, true);
-  assert.equal(node.term, DAMAGE.maybeTerm);
+  repair.advance(raft, true);
+  assert.equal(raft.term, DAMAGE.maybeTerm);
 });
 
 test("the repair ends once the replica has the leader's committed entries and configuration, and its vote is durable", () => {
-  const { node, repair } = damaged();
+  const { raft, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(node, true);
-  settle(node);
+  repair.advance(raft, true);
+  persistAll(raft);
 
-  hear(node, repair, append(6, 7, 4));
-  assert.equal(repair.advance(node, true), false, 'no entry of term 6 is committed, so the commit index may be stale');
-  assert.equal(vote(node, 3, 6), false, 'no vote is granted during the repair');
+  deliver(raft, repair, append(6, 7, 4));
+  assert.equal(repair.advance(raft, true), false, 'no entry of term 6 is committed, so the commit index may be stale');
+  assert.equal(grantsVote(raft, 3, 6), false, 'no vote is granted during the repair');
 
-  hear(node, repair, append(6, 7, 9));
-  assert.equal(node.commit, 7);
-  assert.equal(repair.advance(node, true), false, 'the committed entries 8 and 9 are still missing');
+  deliver(raft, repair, append(6, 7, 9));
+  assert.equal(raft.commit, 7);
+  assert.equal(repair.advance(raft, true), false, 'the committed entries 8 and 9 are still missing');
 
-  hear(node, repair, append(6, 9, 9));
+  deliver(raft, repair, append(6, 9, 9));
   repair.onConfAdopted(4);
-  assert.equal(repair.advance(node, true), false, 'the lost entries may have changed the configuration');
+  assert.equal(repair.advance(raft, true), false, 'the lost entries may have changed the configuration');
   repair.onConfAdopted(9);
-  assert.equal(repair.advance(node, true), true);
+  assert.equal(repair.advance(raft, true), true);
   assert.equal(repair.phase, 'noting');
-  assert.equal(repair.advance(node, false), false, 'the vote for this term is not durable yet');
-  settle(node);
-  assert.equal(vote(node, 3, 6), false, 'the vote for this term is reserved for the leader');
-  assert.equal(repair.advance(node, true), true);
+  assert.equal(repair.advance(raft, false), false, 'the vote for this term is not durable yet');
+  persistAll(raft);
+  assert.equal(grantsVote(raft, 3, 6), false, 'the vote for this term is reserved for the leader');
+  assert.equal(repair.advance(raft, true), true);
   assert.deepEqual([repair.phase, repair.problem], ['whole', '']);
-  for (let i = 0; i < 20; i++) node.tick();
-  assert.equal(vote(node, 3, 99), true, 'the replica votes normally in a later term');
+  for (let i = 0; i < 20; i++) raft.tick();
+  assert.equal(grantsVote(raft, 3, 99), true, 'the replica votes normally in a later term');
 });
 
 test('a configuration entry from the leader completes the catch-up, even at an index below the old end of the log', () => {
-  const { node, repair } = damaged(1);
+  const { raft, repair } = damaged(1);
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(node, true);
-  settle(node);
+  repair.advance(raft, true);
+  persistAll(raft);
   // These replace the uncommitted entries 2 to 4.
   const entries = [2, 3].map((index) => ({ index, term: 6, bytes: 10 }));
-  hear(node, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
-  assert.deepEqual([node.lastIndex, node.commit], [3, 3]);
+  deliver(raft, repair, { ...append(6, 4, 3), index: 1, entries, last: 3 });
+  assert.deepEqual([raft.lastIndex, raft.commit], [3, 3]);
   repair.onConfAdopted(3);
-  assert.equal(repair.advance(node, true), true);
+  assert.equal(repair.advance(raft, true), true);
   assert.equal(repair.phase, 'noting');
 });
 
 test("the commit index on the replica's own disk does not complete the repair", () => {
-  const { node, repair } = damaged();
+  const { raft, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 2));
-  repair.advance(node, true);
-  settle(node);
+  repair.advance(raft, true);
+  persistAll(raft);
   // The heartbeat matches the replica's own commit index, but more entries may have been committed with its lost
   // acknowledgements.
   const heartbeat = { from: 2, to: 1, term: 3, session: 1, commit: 4, compactionLimit: 0, round: 0 } as const;
-  node.step({ type: 'heartbeat', ...heartbeat });
-  assert.deepEqual([node.leader, node.commit, repair.advance(node, true)], [2, 4, false]);
+  raft.step({ type: 'heartbeat', ...heartbeat });
+  assert.deepEqual([raft.leader, raft.commit, repair.advance(raft, true)], [2, 4, false]);
 });
 
 test("a commit index from an earlier term's leader does not complete the repair", () => {
-  const { node, repair } = damaged();
+  const { raft, repair } = damaged();
   for (const peer of [2, 3]) repair.onHello(hello(peer, 6));
-  repair.advance(node, true);
-  settle(node);
+  repair.advance(raft, true);
+  persistAll(raft);
   repair.onMessage(append(6, 6, 6));
-  hear(node, repair, append(7, 6, 4));
-  assert.equal(repair.advance(node, true), false);
+  deliver(raft, repair, append(7, 6, 4));
+  assert.equal(repair.advance(raft, true), false);
 });
 
 test('if the extent of the loss is unknown, the recovery quorum consists of all peers', () => {
-  const asked = (known: boolean): number => {
-    const repair = new LogRepair({ ...DAMAGE, known }, founders(5));
+  const peersNeeded = (known: boolean): number => {
+    const repair = new LogRepair({ ...DAMAGE, known }, initialQuorumOf(5));
     for (let peer = 2; ; peer++) {
       repair.onHello(hello(peer, 3));
-      if (repair.advance(damaged().node, true)) return peer - 1;
+      if (repair.advance(damaged().raft, true)) return peer - 1;
     }
   };
-  assert.deepEqual([asked(true), asked(false)], [3, 4]);
+  assert.deepEqual([peersNeeded(true), peersNeeded(false)], [3, 4]);
 });
 
 test('after a membership change, the recovery quorum consists of all current members and no removed ones', () => {
-  const witnesses = founders(3);
-  const repair = new LogRepair({ ...DAMAGE, known: true }, witnesses);
-  const { node } = damaged();
+  const recoveryQuorum = initialQuorumOf(3);
+  const repair = new LogRepair({ ...DAMAGE, known: true }, recoveryQuorum);
+  const { raft } = damaged();
   // Replica 3 was replaced by 4, which is unreachable. 5 has joined, but 2 does not know yet that this is committed.
   repair.onHello(hello(2, 7, { members: [1, 2, 4, 5], nextId: 5 }));
-  assert.equal(repair.advance(node, true), false);
+  assert.equal(repair.advance(raft, true), false);
   assertGolden('waiting for replicas 4 and 5', repair.problem);
   repair.onHello(hello(5, 9, { members: [1, 2, 4, 5], nextId: 6 }));
-  assert.equal(repair.advance(node, true), false);
+  assert.equal(repair.advance(raft, true), false);
   repair.onHello(hello(2, 9, { members: [1, 2, 5], nextId: 6 })); // Replica 4 has been removed since.
-  assert.equal(repair.advance(node, true), true);
-  assert.equal(node.term, 9);
+  assert.equal(repair.advance(raft, true), true);
+  assert.equal(raft.term, 9);
 });

@@ -9,9 +9,9 @@ import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { decodeSnapshotChunk, decodeSnapshotOffer, decodeSnapshotAck } from '../../ts/proto/snapshot-frames.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { Network } from '../../ts/transport/network.js';
-import { emptyDisk, MemorySnapshots, type SnapshotDisk } from './memory-snapshots.js';
+import { emptyDisk, MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
 
-export interface Sent {
+export interface SentFrame {
   readonly from: number;
   readonly to: number;
   readonly kind: number;
@@ -20,49 +20,49 @@ export interface Sent {
 }
 
 /** Replica 1 is the leader in term 5, and the others are followers. */
-export class Stage {
+export class SnapshotHarness {
   readonly time = new VirtualTime();
   readonly clock = new ProcessClock(this.time);
-  readonly wire: Sent[] = [];
-  readonly log: Sent[] = []; // Every frame sent so far, including delivered ones.
+  readonly inFlight: SentFrame[] = [];
+  readonly allSent: SentFrame[] = []; // Every frame sent so far, including delivered ones.
   readonly offered: number[] = [];
   readonly failed: number[] = [];
   readonly down = new Set<number>();
-  readonly full = new Set<number>(); // Peers whose send queue rejects frames.
+  readonly queueFull = new Set<number>(); // Peers whose send queue rejects frames.
   readonly receivers = new Map<number, SnapshotReceiver>();
-  readonly disks = new Map<number, MemorySnapshots>();
+  readonly disks = new Map<number, MemorySnapshotFiles>();
   readonly limits: NodeLimits;
-  queued = 0;
-  wants = 0;
+  queuedBytes = 0;
+  snapshotRequests = 0;
   commit = 0;
   firstIndex = 1;
   sender: SnapshotSender;
   readonly traffic: SnapshotTraffic;
-  files: MemorySnapshots;
-  readonly needy = new Set<number>();
+  files: MemorySnapshotFiles;
+  readonly needingSnapshot = new Set<number>();
 
   constructor(disk: SnapshotDisk, limits: Partial<NodeLimits> = {}, followers = [2]) {
     this.limits = { ...DEFAULT_NODE_LIMITS, snapshotBytesPerSecondMax: 1_000_000_000, ...limits };
     this.traffic = new SnapshotTraffic(this.limits.snapshotBytesPerSecondMax, this.clock.now());
-    this.files = new MemorySnapshots(disk);
+    this.files = new MemorySnapshotFiles(disk);
     this.sender = this.startSender();
     for (const id of followers) this.startReceiver(id, emptyDisk());
   }
 
   startSender(): SnapshotSender {
-    const stage = this;
-    this.files = new MemorySnapshots(this.files.disk);
+    const harness = this;
+    this.files = new MemorySnapshotFiles(this.files.disk);
     this.sender = new SnapshotSender({
       group: 1,
       raft: {
         term: 5,
         role: 'leader',
         get firstIndex() {
-          return stage.firstIndex;
+          return harness.firstIndex;
         },
         progress: () => [],
         suffixStart: () => 42,
-        needsSnapshot: (id) => this.needy.has(id),
+        needsSnapshot: (id) => this.needingSnapshot.has(id),
         offerSnapshot: (id) => this.offered.push(id) > 0,
         onSnapshotFailed: (id) => this.failed.push(id),
       },
@@ -74,20 +74,20 @@ export class Stage {
       logger: SILENT_LOGGER,
       limits: this.limits,
       snapshotTraffic: this.traffic,
-      requestSnapshot: () => this.wants++,
+      requestSnapshot: () => this.snapshotRequests++,
       requestNetworkFlush: () => undefined,
     });
     return this.sender;
   }
 
   startReceiver(id: number, disk: SnapshotDisk): SnapshotReceiver {
-    const stage = this;
-    const files = new MemorySnapshots(disk);
+    const harness = this;
+    const files = new MemorySnapshotFiles(disk);
     const raft = {
       term: 5,
       leader: 1,
       get commit() {
-        return stage.commit;
+        return harness.commit;
       },
       installing: false,
       termAt: () => 0,
@@ -99,8 +99,8 @@ export class Stage {
     return receiver;
   }
 
-  need(id: number): void {
-    this.needy.add(id);
+  requestSnapshotFor(id: number): void {
+    this.needingSnapshot.add(id);
     this.sender.enqueue(id);
   }
 
@@ -108,20 +108,20 @@ export class Stage {
    * Completes disk operations and delivers frames until none is pending, or until `frames` frames have been delivered.
    */
   run(frames = 1_000): void {
-    let left = frames;
-    for (let busy = true; busy && left > 0; ) {
+    let remaining = frames;
+    for (let busy = true; busy && remaining > 0; ) {
       this.sender.advance();
-      busy = this.files.run();
-      for (const files of this.disks.values()) busy = files.run() || busy;
-      const frame = this.wire.shift();
+      busy = this.files.runCallbacks();
+      for (const files of this.disks.values()) busy = files.runCallbacks() || busy;
+      const frame = this.inFlight.shift();
       if (frame === undefined) continue;
       busy = true;
-      left -= 1;
-      this.arrive(frame);
+      remaining -= 1;
+      this.deliver(frame);
     }
   }
 
-  arrive({ from, to, kind, head, tail }: Sent): void {
+  deliver({ from, to, kind, head, tail }: SentFrame): void {
     if (this.down.has(from) || this.down.has(to)) return;
     if (kind === PEER_FRAME.snapshotAck) this.sender.onResponse(from, decodeSnapshotAck(head));
     else if (kind === PEER_FRAME.snapshotOffer) this.receivers.get(to)?.onOffer(from, decodeSnapshotOffer(head));
@@ -129,8 +129,8 @@ export class Stage {
   }
 
   /** Returns the numbers of the chunks sent to `id`, starting at position `from` of `allSent`. */
-  chunks(id: number, from = 0): number[] {
-    return this.log
+  chunksSentTo(id: number, from = 0): number[] {
+    return this.allSent
       .slice(from)
       .filter((sent) => sent.to === id && sent.kind === PEER_FRAME.snapshotChunk)
       .map((sent) => decodeSnapshotChunk(sent.head).chunkIndex);
@@ -139,15 +139,15 @@ export class Stage {
   network(from: number): Network {
     const network = {
       send: (to: number, sealed: Uint8Array, tail: readonly Uint8Array[]) => {
-        if (this.down.has(to) || this.down.has(from) || this.full.has(to)) return false;
+        if (this.down.has(to) || this.down.has(from) || this.queueFull.has(to)) return false;
         const frame = Buffer.concat(tail);
         const sent = { from, to, kind: sealed[12] ?? 0, head: sealed.subarray(PEER_PREFIX_BYTES), tail: frame };
-        this.wire.push(sent);
-        this.log.push(sent);
+        this.inFlight.push(sent);
+        this.allSent.push(sent);
         return true;
       },
       connected: (id: number) => !this.down.has(id),
-      queuedBytes: () => this.queued,
+      queuedBytes: () => this.queuedBytes,
     };
     return network as unknown as Network;
   }

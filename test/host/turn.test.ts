@@ -21,8 +21,8 @@ test('the batches of one turn are padded and joined into one record, up to the e
   const proposals = new Proposals<string>(new BufferPool());
   proposals.add(Buffer.from('..abc..'), 2, 5, 1, 'a');
   proposals.add(Buffer.from('defghijkl'), 0, 9, 4, 'b');
-  const [record, more] = proposals.drain();
-  assert.equal(more, undefined);
+  const [record, extra] = proposals.drain();
+  assert.equal(extra, undefined);
   assert.deepEqual([record?.start, record?.end, record?.commands, record?.waiters], [0, 56 + 16 + 24, 5, ['a', 'b']]);
   const payload = Buffer.from(record?.slab.bytes.subarray(56, record.end) ?? []);
   assert.equal(payload.toString('latin1'), '\x03\0\0\0\0\0\0\0abc\0\0\0\0\0\x09\0\0\0\0\0\0\0defghijkl\0\0\0\0\0\0\0');
@@ -73,44 +73,44 @@ test('staged records with the same index are distinguished by their term', () =>
 
 test('a follower defers apply until a size limit, a timeout or a waiting request, and never passes the allowed index', () => {
   const time = new VirtualTime();
-  const runs: [number, boolean][] = [];
+  const applyCalls: [number, boolean][] = [];
   const evaluated: number[] = [];
-  let done = 0;
+  let appliedIndex = 0;
   let inline = true;
   const machine = {
     execute: (_: number, to: number) => evaluated.push(to) > 0,
     apply: (_: number, to: number, results: boolean) => {
-      runs.push([to, results]);
-      if (inline) done = to;
+      applyCalls.push([to, results]);
+      if (inline) appliedIndex = to;
       return inline;
     },
-    appliedIndex: () => done,
-    executedIndex: () => done,
+    appliedIndex: () => appliedIndex,
+    executedIndex: () => appliedIndex,
   } as unknown as StateMachine;
-  let woken = 0;
+  let wakeups = 0;
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => woken++, new CoalescingTimer(new ProcessClock(time)));
-  const nobody = (): boolean => false;
+  const applier = new Applier(machine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
+  const noWaiters = (): boolean => false;
 
   applier.allowUpTo(3, 60);
-  assert.equal(applier.run(nobody), false);
+  assert.equal(applier.run(noWaiters), false);
   time.runTo(49);
-  assert.equal(woken, 0);
+  assert.equal(wakeups, 0);
   time.runTo(51);
-  assert.deepEqual([woken, applier.run(nobody), runs], [1, true, [[3, false]]]);
+  assert.deepEqual([wakeups, applier.run(noWaiters), applyCalls], [1, true, [[3, false]]]);
 
   applier.allowUpTo(5, 100);
-  assert.ok(applier.run(nobody), 'the size limit triggers an apply');
+  assert.ok(applier.run(noWaiters), 'the size limit triggers an apply');
   applier.allowUpTo(6, 1);
   applier.requestApply();
-  assert.ok(applier.run(nobody), 'a read triggers an apply');
+  assert.ok(applier.run(noWaiters), 'a read triggers an apply');
   applier.allowUpTo(7, 1);
   applier.requestApply();
   assert.ok(
     applier.run((from, to) => from === 6 && to === 7),
     'a waiting write and a read trigger an apply',
   );
-  assert.deepEqual(runs.slice(1), [[5, false], [6, false], [7, true]]); // biome-ignore format: one line
+  assert.deepEqual(applyCalls.slice(1), [[5, false], [6, false], [7, true]]); // biome-ignore format: one line
   assert.deepEqual(evaluated, []);
   assert.equal(
     applier.run(() => true),
@@ -127,14 +127,14 @@ test('a follower defers apply until a size limit, a timeout or a waiting request
       false,
     );
   }
-  assert.equal(runs.at(-1)?.[0], 9, 'at most two apply batches are in flight');
+  assert.equal(applyCalls.at(-1)?.[0], 9, 'at most two apply batches are in flight');
   assert.deepEqual(evaluated, [10], 'execution does not wait for an apply batch');
   assert.equal(applier.applied, 7, 'a submitted batch does not count as applied');
-  done = 9;
+  appliedIndex = 9;
   assert.ok(applier.pollProgress(1));
   assert.equal(applier.applied, 9);
   applier.run(() => true);
-  assert.equal(runs.at(-1)?.[0], 10);
+  assert.equal(applyCalls.at(-1)?.[0], 10);
 });
 
 test('a leader executes each committed entry once and immediately, and applies entries later in batches', () => {
@@ -145,42 +145,42 @@ test('a leader executes each committed entry once and immediately, and applies e
     apply: (_: number, to: number, results: boolean) => calls.push(['apply', to, results]) > 0,
     appliedIndex: () => 0,
   } as unknown as StateMachine;
-  let woken = 0;
+  let wakeups = 0;
   const limits = { ...DEFAULT_NODE_LIMITS, applyLagBytesMax: 100, applyIdleMs: 50 };
-  const applier = new Applier(machine, 1, 0, limits, () => woken++, new CoalescingTimer(new ProcessClock(time)));
-  const waitsFor = (index: number) => (from: number, to: number) => from < index && index <= to;
+  const applier = new Applier(machine, 1, 0, limits, () => wakeups++, new CoalescingTimer(new ProcessClock(time)));
+  const waiterAt = (index: number) => (from: number, to: number) => from < index && index <= to;
   for (const to of [1, 2]) {
     applier.allowUpTo(to, 10);
-    assert.equal(applier.run(waitsFor(to)), false);
-    assert.equal(applier.run(waitsFor(to)), false, 'the entry is not executed twice');
+    assert.equal(applier.run(waiterAt(to)), false);
+    assert.equal(applier.run(waiterAt(to)), false, 'the entry is not executed twice');
     assert.equal(applier.applied, 0, 'an executed entry does not count as applied');
     time.runTo(20 * to);
   }
   assert.deepEqual(calls, [['evaluate', 1], ['evaluate', 2]]); // biome-ignore format: one line
   time.runTo(51);
-  assert.equal(woken, 1);
+  assert.equal(wakeups, 1);
   applier.allowUpTo(3, 10);
-  assert.ok(applier.run(waitsFor(3)), 'the timeout triggers an apply');
+  assert.ok(applier.run(waiterAt(3)), 'the timeout triggers an apply');
   applier.allowUpTo(4, 100);
-  assert.ok(applier.run(waitsFor(0)), 'the size limit triggers an apply');
+  assert.ok(applier.run(waiterAt(0)), 'the size limit triggers an apply');
   assert.deepEqual(calls.slice(2), [['apply', 3, true], ['apply', 4, false]]); // biome-ignore format: one line
   assert.equal(applier.applied, 4);
 });
 
 test('pending requests have distinct tags, and each callback runs once, even if the request is abandoned', () => {
   const tags = new RequestTags();
-  const seen: number[] = [];
-  const first = tags.register(() => seen.push(1));
-  const second = tags.register((status) => seen.push(status));
+  const results: number[] = [];
+  const first = tags.register(() => results.push(1));
+  const second = tags.register((status) => results.push(status));
   assert.notEqual(first, second);
   tags.release(first)?.(0, new Uint8Array(0), 0, 0);
   assert.equal(tags.release(first), undefined);
   tags.failAll(12, 'closed');
-  assert.deepEqual([seen, tags.count], [[1, 12], 0]);
+  assert.deepEqual([results, tags.count], [[1, 12], 0]);
 });
 
 test('each deadline fires once, not early and at most about one tick late', () => {
-  const late: number[] = [];
+  const expired: number[] = [];
   const deadlines = new DeadlineWheel(1_000);
   const from = { alive: true, reply: () => undefined };
   const times = [1_000, 1_001, 1_033, 1_500, 9_000, 9_300, 60_000, 600_000];
@@ -188,15 +188,15 @@ test('each deadline fires once, not early and at most about one tick late', () =
   for (let now = 1_000; now <= 700_000; now += 50) {
     deadlines.advance(now, (pending) => {
       assert.ok(pending.deadline <= now && now - pending.deadline <= 50 + 64, `${pending.deadline} at ${now}`);
-      late.push(pending.deadline);
+      expired.push(pending.deadline);
       pending.expire();
     });
   }
-  assert.deepEqual(late, times);
+  assert.deepEqual(expired, times);
 });
 
 test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
-  const bad = [
+  const invalid = [
     () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, inflightMessagesMax: 0 }, DEFAULT_RAFT_TIMEOUTS),
     () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, maxLogBytes: -2 }, DEFAULT_RAFT_TIMEOUTS),
     () => validateNodeOptions({ ...DEFAULT_NODE_LIMITS, proposalBytesMax: 1000 }, DEFAULT_RAFT_TIMEOUTS),
@@ -206,7 +206,7 @@ test('invalid or contradictory options are rejected with ERAFT_CONFIG', () => {
     () => validateLogSizes(2 * LIMITS.entryBytesMax, -1),
     () => validateLogSizes(64 * 1024 * 1024, 255 * 1024 * 1024),
   ];
-  for (const check of bad) assert.throws(check, (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG');
+  for (const check of invalid) assert.throws(check, (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG');
   validateNodeOptions(DEFAULT_NODE_LIMITS, DEFAULT_RAFT_TIMEOUTS);
 });
 

@@ -3,38 +3,38 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BusyPoller } from '../../ts/host/vigil.js';
 
-const ROUND_MS = 0.01;
+const POLL_MS = 0.01;
 
-class Loop {
+class FakeEventLoop {
   now = 0;
   /** The time that passes each time the poller yields the CPU. */
-  awayMs = 0;
+  yieldMs = 0;
   #immediates: (() => void)[] = [];
-  readonly vigil = new BusyPoller({
+  readonly poller = new BusyPoller({
     clock: { now: () => this.now, after: () => assert.fail(), endOfTurn: (run) => void this.#immediates.push(run) },
     pollMsMax: 1,
     yieldCpu: () => {
-      this.now += this.awayMs;
+      this.now += this.yieldMs;
     },
   });
 
   /** Simulates a wait that ends after `ms`. Returns how long the loop polled during it. */
   wait(awaited: 'request' | 'answer', ms: number, isTick = false): number {
-    const since = this.now;
-    this.vigil.beginWait(awaited);
-    while (this.#immediates.length > 0 && this.now < since + ms) {
+    const startedAt = this.now;
+    this.poller.beginWait(awaited);
+    while (this.#immediates.length > 0 && this.now < startedAt + ms) {
       assert.equal(this.#immediates.length, 1);
-      this.now += ROUND_MS;
+      this.now += POLL_MS;
       this.#immediates.shift()?.();
     }
-    const awake = this.now - since;
-    this.now = Math.max(this.now, since + ms);
-    this.vigil.endWait(isTick);
+    const polledFor = this.now - startedAt;
+    this.now = Math.max(this.now, startedAt + ms);
+    this.poller.endWait(isTick);
     this.#immediates.shift()?.(); // Runs the poll callback that is still queued before the turn.
-    return awake;
+    return polledFor;
   }
 
-  waitOften(...args: Parameters<Loop['wait']>): number[] {
+  waitRepeatedly(...args: Parameters<FakeEventLoop['wait']>): number[] {
     return Array.from({ length: 50 }, () => this.wait(...args));
   }
 }
@@ -42,42 +42,42 @@ class Loop {
 const sum = (numbers: readonly number[]): number => numbers.reduce((a, b) => a + b, 0);
 
 test('the loop polls while waits are short, and stops after a few long waits', () => {
-  const loop = new Loop();
+  const loop = new FakeEventLoop();
   assert.equal(loop.wait('request', 0.5), 0, 'the first wait does not poll');
-  assert.ok(Number(loop.waitOften('request', 0.5).at(-1)) >= 0.5);
-  const inVain = loop.waitOften('request', 100);
-  assert.ok(sum(inVain) < 2.1, `${sum(inVain)} ms`);
-  assert.ok(loop.vigil.polledMs > 20 && loop.vigil.polledMs < 25, `${loop.vigil.polledMs} ms`);
+  assert.ok(Number(loop.waitRepeatedly('request', 0.5).at(-1)) >= 0.5);
+  const longWaits = loop.waitRepeatedly('request', 100);
+  assert.ok(sum(longWaits) < 2.1, `${sum(longWaits)} ms`);
+  assert.ok(loop.poller.polledMs > 20 && loop.poller.polledMs < 25, `${loop.poller.polledMs} ms`);
 });
 
 test('when requests are rare, the loop polls only for disk responses, and only if the disk is fast', () => {
   for (const diskMs of [0.2, 5]) {
-    const loop = new Loop();
+    const loop = new FakeEventLoop();
     const pairs = Array.from({ length: 50 }, () => [loop.wait('answer', diskMs), loop.wait('request', 20)] as const);
     assert.equal(sum(pairs.map(([, request]) => request)), 0);
-    assert.equal(sum(pairs.map(([answer]) => answer)) > 0, diskMs < 1);
+    assert.equal(sum(pairs.map(([response]) => response)) > 0, diskMs < 1);
   }
 });
 
 test('frequent ticks do not keep the loop polling', () => {
-  const loop = new Loop();
-  loop.waitOften('request', 0.5);
-  assert.equal(sum(loop.waitOften('request', 0.5, true).slice(3)), 0);
+  const loop = new FakeEventLoop();
+  loop.waitRepeatedly('request', 0.5);
+  assert.equal(sum(loop.waitRepeatedly('request', 0.5, true).slice(3)), 0);
 });
 
 test('the loop stops polling when other threads compete for the CPU', () => {
-  const loop = new Loop();
-  loop.waitOften('request', 0.9);
-  loop.awayMs = 0.1;
+  const loop = new FakeEventLoop();
+  loop.waitRepeatedly('request', 0.9);
+  loop.yieldMs = 0.1;
   assert.ok(loop.wait('request', 0.9) < 0.4);
 });
 
 test('next to a CPU-bound thread, polling backs off and excludes lost time slices, and it resumes when the CPU is free', () => {
-  const loop = new Loop();
-  loop.awayMs = 3;
+  const loop = new FakeEventLoop();
+  loop.yieldMs = 3;
   const waits = (): number[] => Array.from({ length: 10_000 }, () => loop.wait('answer', 0.2));
   assert.ok(waits().filter((ms) => ms > 1).length < 20);
-  assert.ok(loop.vigil.polledMs < 1);
-  loop.awayMs = 0;
+  assert.ok(loop.poller.polledMs < 1);
+  loop.yieldMs = 0;
   assert.ok(Number(waits().at(-1)) >= 0.2);
 });

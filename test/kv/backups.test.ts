@@ -8,36 +8,36 @@ import { test } from 'node:test';
 import { type Compaction, decodeCompactReply, encodeCompactRequest, END_OF_BACKUP } from '../../ts/proto/backup-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { inspectFiles } from '../../ts/storage/files.js';
-import { codeOf, putFrame } from '../support/simulated/frames.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
-import { ask, part } from './backups.js';
+import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
+import { sendRequest, part } from './backups.js';
 
-async function revisionOf(bytes: Uint8Array): Promise<number> {
-  const folder = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
+async function snapshotRevision(bytes: Uint8Array): Promise<number> {
+  const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));
   try {
-    writeFileSync(join(folder, 'all.snap'), bytes);
-    const found = await inspectFiles(join(folder, 'all.snap'));
-    return found.kind === 'snapshot' ? found.revision : 0;
+    writeFileSync(join(directory, 'all.snap'), bytes);
+    const fileInfo = await inspectFiles(join(directory, 'all.snap'));
+    return fileInfo.kind === 'snapshot' ? fileInfo.revision : 0;
   } finally {
-    rmSync(folder, { recursive: true });
+    rmSync(directory, { recursive: true });
   }
 }
 
 test('a backup from a follower includes every acknowledged write, and other nodes forward requests for its parts', async () => {
   await using sim = await Simulation.start({ seed: 301 });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  const [follower = 0, other = 0] = sim.ids.filter((id) => id !== leader);
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  const [follower = 0, otherFollower = 0] = sim.ids.filter((id) => id !== leader);
   for (let i = 0; i < 5; i++) {
-    const written = asker.ask(leader, putFrame([{ key: `k${i}`, value: `${i}` }]));
+    const written = client.call(leader, putFrame([{ key: `k${i}`, value: `${i}` }]));
     assert.ok(written.kind === 'written');
     const { revision } = written;
-    assert.ok(sim.node(follower).service.status().revision < revision, 'the follower must not have applied the write yet');
-    const first = await part(sim, follower, { backup: 7 + i, chunkIndex: 0 });
-    assert.ok(first instanceof Buffer, String(first));
-    assert.equal(await revisionOf(first), revision);
+    assert.ok(sim.kvNode(follower).service.status().revision < revision, 'the follower must not have applied the write yet');
+    const firstPart = await part(sim, follower, { backup: 7 + i, chunkIndex: 0 });
+    assert.ok(firstPart instanceof Buffer, String(firstPart));
+    assert.equal(await snapshotRevision(firstPart), revision);
     // Simulates a client that lost the response with its connection, and retries through another node.
-    assert.deepEqual(await part(sim, other, { backup: 7 + i, chunkIndex: 0, node: follower }), first);
+    assert.deepEqual(await part(sim, otherFollower, { backup: 7 + i, chunkIndex: 0, node: follower }), firstPart);
     assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: 1, node: follower }), Buffer.alloc(0));
     assert.deepEqual(await part(sim, leader, { backup: 7 + i, chunkIndex: END_OF_BACKUP, node: follower }), Buffer.alloc(0));
     assert.equal(await part(sim, follower, { backup: 7 + i, chunkIndex: 2 }), 'ERAFT_SNAPSHOT_LOST');
@@ -46,38 +46,38 @@ test('a backup from a follower includes every acknowledged write, and other node
 
 test('a fully read backup does not count toward the limit on concurrent backups', async () => {
   await using sim = await Simulation.start({ seed: 303 });
-  const leader = sim.untilLeader();
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  const leader = sim.waitForLeader();
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   for (let backup = 1; backup <= 12; backup++) {
-    for (const number of [0, 1]) {
-      const bytes = await part(sim, leader, { backup, chunkIndex: number });
+    for (const partIndex of [0, 1]) {
+      const bytes = await part(sim, leader, { backup, chunkIndex: partIndex });
       assert.ok(bytes instanceof Buffer, `backup ${backup}: ${bytes}`);
-      assert.equal(bytes.length === 0, number === 1);
+      assert.equal(bytes.length === 0, partIndex === 1);
     }
   }
 });
 
 test('when a reader disconnects, its backup slot is available to a new backup', async () => {
   await using sim = await Simulation.start({ seed: 304 });
-  const leader = sim.untilLeader();
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  const leader = sim.waitForLeader();
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   const readers = Array.from({ length: 9 }, () => ({ alive: true }));
-  const begin = (backup: number): Promise<Buffer | string> =>
+  const startBackup = (backup: number): Promise<Buffer | string> =>
     part(sim, leader, { backup, chunkIndex: 0 }, readers[backup - 1]);
-  for (let backup = 1; backup <= 8; backup++) assert.ok((await begin(backup)) instanceof Buffer);
-  assert.equal(await begin(9), 'ERAFT_OVERLOADED');
+  for (let backup = 1; backup <= 8; backup++) assert.ok((await startBackup(backup)) instanceof Buffer);
+  assert.equal(await startBackup(9), 'ERAFT_OVERLOADED');
   for (const reader of readers.slice(2, 4)) reader.alive = false;
-  assert.ok((await begin(9)) instanceof Buffer);
+  assert.ok((await startBackup(9)) instanceof Buffer);
   assert.equal(await part(sim, leader, { backup: 3, chunkIndex: 1 }), 'ERAFT_SNAPSHOT_LOST');
   assert.ok((await part(sim, leader, { backup: 1, chunkIndex: 1 })) instanceof Buffer, 'the backup of a connected reader must stay readable');
 });
 
 test('when a stalled reader holds all backup slots, its idle backups are evicted for a new one', async () => {
   await using sim = await Simulation.start({ seed: 305 });
-  const leader = sim.untilLeader();
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
-  const frozen = { alive: true };
-  for (let backup = 1; backup <= 8; backup++) await part(sim, leader, { backup, chunkIndex: 0 }, frozen);
+  const leader = sim.waitForLeader();
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  const stalledReader = { alive: true };
+  for (let backup = 1; backup <= 8; backup++) await part(sim, leader, { backup, chunkIndex: 0 }, stalledReader);
   assert.equal(await part(sim, leader, { backup: 9, chunkIndex: 0 }), 'ERAFT_OVERLOADED');
   sim.run(2_100);
   assert.ok((await part(sim, leader, { backup: 9, chunkIndex: 0 })) instanceof Buffer);
@@ -86,19 +86,19 @@ test('when a stalled reader holds all backup slots, its idle backups are evicted
 
 test('a compaction request makes a snapshot on each live node and reports a crashed node as unreachable', async () => {
   await using sim = await Simulation.start({ seed: 302 });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  assert.equal(codeOf(asker.ask(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  assert.equal(errorCodeOrKind(client.call(leader, putFrame([{ key: 'a', value: '1' }]))), 'written');
   sim.run(100); // Followers apply slightly later than the leader.
-  const [away = 0, asked = 0] = sim.ids.filter((id) => id !== leader);
-  await sim.crash(away);
-  let found: readonly Compaction[];
-  do found = decodeCompactReply(frameBody(await ask(sim, asked, encodeCompactRequest(9))));
-  while (found.some(({ state }) => state === 'making'));
-  assert.deepEqual(Object.fromEntries(found.map(({ node, state }) => [node, state])), {
+  const [crashedFollower = 0, liveFollower = 0] = sim.ids.filter((id) => id !== leader);
+  await sim.crash(crashedFollower);
+  let compactions: readonly Compaction[];
+  do compactions = decodeCompactReply(frameBody(await sendRequest(sim, liveFollower, encodeCompactRequest(9))));
+  while (compactions.some(({ state }) => state === 'making'));
+  assert.deepEqual(Object.fromEntries(compactions.map(({ node, state }) => [node, state])), {
     [leader]: 'made',
-    [asked]: 'made',
-    [away]: 'unreachable',
+    [liveFollower]: 'made',
+    [crashedFollower]: 'unreachable',
   });
-  assert.deepEqual(decodeCompactReply(frameBody(await ask(sim, leader, encodeCompactRequest(9)))), found);
+  assert.deepEqual(decodeCompactReply(frameBody(await sendRequest(sim, leader, encodeCompactRequest(9)))), compactions);
 });

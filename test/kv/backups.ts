@@ -9,21 +9,21 @@ import type { Simulation } from '../support/simulated/simulation.js';
  * Sends `frame` to a node and returns the response. Backup files are read asynchronously, so the real event loop must
  * run between steps of virtual time.
  */
-export async function ask(sim: Simulation, to: number, frame: Uint8Array, from = { alive: true }): Promise<Buffer> {
-  let answer: Buffer | undefined;
+export async function sendRequest(sim: Simulation, nodeId: number, frame: Uint8Array, connection = { alive: true }): Promise<Buffer> {
+  let response: Buffer | undefined;
   const reply = (bytes: Uint8Array): void => {
-    answer = Buffer.from(bytes);
+    response = Buffer.from(bytes);
   };
-  sim.node(to).service.handle(frame, Object.assign(from, { reply }));
-  for (let waited = 0; answer === undefined; waited++) {
-    assert.ok(waited < 20_000, sim.describe());
+  sim.kvNode(nodeId).service.handle(frame, Object.assign(connection, { reply }));
+  for (let waitedMs = 0; response === undefined; waitedMs++) {
+    assert.ok(waitedMs < 20_000, sim.describe());
     sim.run(1);
     await new Promise((resolve) => setImmediate(resolve));
   }
-  return answer;
+  return response;
 }
 
-interface Request {
+interface BackupPartRequest {
   readonly backup: number;
   readonly chunkIndex: number;
   readonly node?: number;
@@ -32,13 +32,13 @@ interface Request {
 /** Requests one part of a backup. Returns its bytes, or the error code. */
 export async function part(
   sim: Simulation,
-  to: number,
-  request: Request,
-  from?: { alive: boolean },
+  nodeId: number,
+  request: BackupPartRequest,
+  connection?: { alive: boolean },
 ): Promise<Buffer | string> {
-  const answer = await ask(sim, to, encodeBackupRequest({ node: 0, ...request }), from);
-  if (answer[0] === FRAME.error) return decodeError(frameBody(answer)).code;
-  return Buffer.from(decodeBackupReply(frameBody(answer)).data);
+  const response = await sendRequest(sim, nodeId, encodeBackupRequest({ node: 0, ...request }), connection);
+  if (response[0] === FRAME.error) return decodeError(frameBody(response)).code;
+  return Buffer.from(decodeBackupReply(frameBody(response)).data);
 }
 
 /**
@@ -48,20 +48,20 @@ export async function part(
  */
 export async function backup(
   sim: Simulation,
-  to: number,
+  nodeId: number,
   id: number,
-  between: (parts: readonly Buffer[]) => Promise<void> = async () => {},
+  afterEachPart: (parts: readonly Buffer[]) => Promise<void> = async () => {},
 ): Promise<Buffer | string> {
   const parts: Buffer[] = [];
-  for (let number = 0; ; number++) {
-    const bytes = await part(sim, to, { backup: id, chunkIndex: number });
+  for (let partIndex = 0; ; partIndex++) {
+    const bytes = await part(sim, nodeId, { backup: id, chunkIndex: partIndex });
     if (bytes === 'ERAFT_READ_TIMEOUT') {
-      number -= 1; // Retry the same part.
+      partIndex -= 1; // Retry the same part.
       continue;
     }
     if (typeof bytes === 'string') return bytes;
     if (bytes.length === 0) return Buffer.concat(parts);
     parts.push(bytes);
-    await between(parts);
+    await afterEachPart(parts);
   }
 }

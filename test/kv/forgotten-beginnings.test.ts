@@ -2,116 +2,116 @@
 // may cause the loss of an acknowledged write.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { codeOf, putFrame, readFrame } from '../support/simulated/frames.js';
-import { groupAt, holdApply, of, pass, place, until } from '../support/simulated/shards.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
+import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
+import { replicaOn, pauseApply, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 /** The shard that has all user keys after a split at the empty key, which leaves none in the meta group. */
 const SHARD = 2;
 
-async function put(sim: Simulation, to: number, value: string, shard = SHARD): Promise<void> {
-  const asker = new Asker(sim);
-  const request = asker.send(to, of(shard, putFrame([{ key: 'a', value }], { deadlineMs: 20_000 })));
-  await until(sim, () => asker.answers.has(request), 'a response', 30_000);
-  assert.equal(codeOf(asker.answers.get(request) ?? { kind: 'other', frame: 0 }), 'written');
+async function put(sim: Simulation, nodeId: number, value: string, shard = SHARD): Promise<void> {
+  const client = new FrameClient(sim);
+  const request = client.send(nodeId, withGroup(shard, putFrame([{ key: 'a', value }], { deadlineMs: 20_000 })));
+  await runUntilAsync(sim, () => client.responses.has(request), 'a response', 30_000);
+  assert.equal(errorCodeOrKind(client.responses.get(request) ?? { kind: 'other', frame: 0 }), 'written');
 }
 
-async function demandValue(sim: Simulation, at: number, value: string): Promise<void> {
-  const asker = new Asker(sim);
-  const request = asker.send(at, of(SHARD, readFrame(['a'], { deadlineMs: 20_000 })));
-  await until(sim, () => asker.answers.has(request), 'a response', 30_000);
-  const answer = asker.answers.get(request);
-  assert.deepEqual(answer?.kind === 'values' && answer.values, [value]);
+async function assertValue(sim: Simulation, nodeId: number, value: string): Promise<void> {
+  const client = new FrameClient(sim);
+  const request = client.send(nodeId, withGroup(SHARD, readFrame(['a'], { deadlineMs: 20_000 })));
+  await runUntilAsync(sim, () => client.responses.has(request), 'a response', 30_000);
+  const response = client.responses.get(request);
+  assert.deepEqual(response?.kind === 'values' && response.values, [value]);
 }
 
 /**
  * Copies a node's data directory, then restarts the node so that its peers record a newer incarnation than the copy
  * has.
  */
-async function copyFolder(sim: Simulation, id: number): Promise<void> {
-  await sim.process(id).stop();
-  sim.process(id).copyFolder();
+async function copyDataDir(sim: Simulation, id: number): Promise<void> {
+  await sim.node(id).stop();
+  sim.node(id).copyDirectory();
   await sim.start(id);
-  await pass(sim, 1_000);
+  await runForAsync(sim, 1_000);
 }
 
-async function leads(sim: Simulation, node: number): Promise<void> {
-  const isSo = (): boolean => groupAt(sim, node, SHARD)?.raft.role === 'leader';
-  for (let i = 0; i < 20 && !isSo(); i++) {
-    sim.process(sim.untilLeader()).host?.sendPlacementCommand({ type: 'lead', group: SHARD, node });
-    await pass(sim, 100);
+async function makeLeader(sim: Simulation, node: number): Promise<void> {
+  const isLeader = (): boolean => replicaOn(sim, node, SHARD)?.raft.role === 'leader';
+  for (let i = 0; i < 20 && !isLeader(); i++) {
+    sim.node(sim.waitForLeader()).multiRaft?.sendPlacementCommand({ type: 'lead', group: SHARD, node });
+    await runForAsync(sim, 100);
   }
-  assert.ok(isSo(), `node ${node} does not lead the shard`);
+  assert.ok(isLeader(), `node ${node} does not lead the shard`);
 }
 
-interface Trio {
+interface ShardMembers {
   readonly leader: number;
-  readonly away: number;
+  readonly lagging: number;
   /** The node whose data directory will be replaced with an older copy. */
-  readonly old: number;
+  readonly rolledBack: number;
 }
 
 /**
  * Commits a write on `leader` and `rolledBack` while `lagging` is down. Then restores the old data directory of
  * `rolledBack`, and partitions `leader` from `lagging` so that `lagging` cannot catch up.
  */
-async function putBack(sim: Simulation, { leader, away, old }: Trio): Promise<void> {
-  await leads(sim, leader);
-  await sim.crash(away);
+async function writeThenRollBack(sim: Simulation, { leader, lagging, rolledBack }: ShardMembers): Promise<void> {
+  await makeLeader(sim, leader);
+  await sim.crash(lagging);
   await put(sim, leader, 'confirmed');
-  await sim.process(old).stop();
-  sim.process(old).putBack();
-  sim.hub.partitionOneWay(leader, away);
-  sim.hub.partitionOneWay(away, leader);
+  await sim.node(rolledBack).stop();
+  sim.node(rolledBack).rollBack();
+  sim.hub.partitionOneWay(leader, lagging);
+  sim.hub.partitionOneWay(lagging, leader);
 }
 
 /**
  * Asserts that the shard elects no leader while `leader`, the only node that still has the write, is down, and that the
  * write is readable after it restarts.
  */
-async function demandWaiting(sim: Simulation, { leader, away }: Trio): Promise<void> {
+async function assertNoElectionWithoutLeader(sim: Simulation, { leader, lagging }: ShardMembers): Promise<void> {
   await sim.crash(leader);
-  sim.hub.healOneWay(leader, away);
-  sim.hub.healOneWay(away, leader);
-  await pass(sim, 5_000);
-  assert.equal(groupAt(sim, away, SHARD)?.raft.leader, 0, 'elected a leader that lacks an acknowledged write');
+  sim.hub.healOneWay(leader, lagging);
+  sim.hub.healOneWay(lagging, leader);
+  await runForAsync(sim, 5_000);
+  assert.equal(replicaOn(sim, lagging, SHARD)?.raft.leader, 0, 'elected a leader that lacks an acknowledged write');
   await sim.start(leader);
-  await demandValue(sim, away, 'confirmed');
+  await assertValue(sim, lagging, 'confirmed');
 }
 
 test('a node rolled back to before a split does not recreate its replica of the child shard as a voter', async () => {
   await using sim = await Simulation.start({ seed: 941, ids: [1, 2, 3, 4, 5] });
-  const first = sim.untilLeader();
-  const [leader = 0, away = 0, old = 0] = sim.ids.filter((id) => id !== first);
-  const trio = { leader, away, old };
-  await copyFolder(sim, old);
-  await place(sim, first, { type: 'split', key: '' });
-  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, old] });
-  await putBack(sim, trio);
+  const metaLeader = sim.waitForLeader();
+  const [leader = 0, lagging = 0, rolledBack = 0] = sim.ids.filter((id) => id !== metaLeader);
+  const members = { leader, lagging, rolledBack };
+  await copyDataDir(sim, rolledBack);
+  await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
+  await writeThenRollBack(sim, members);
   await sim.crash(leader); // Restarting the leader ends its leadership, so it cannot repair the replica for a while.
-  for (const id of [leader, away, old]) await sim.start(id);
-  await until(sim, () => sim.process(old).host?.isRepairingLog === true, 'the peers to report the rollback');
-  await until(sim, () => sim.process(old).host?.isRepairingLog === false, 'the meta group replica to be repaired');
-  await pass(sim, 100);
-  await demandWaiting(sim, trio);
+  for (const id of [leader, lagging, rolledBack]) await sim.start(id);
+  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === true, 'the peers to report the rollback');
+  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === false, 'the meta group replica to be repaired');
+  await runForAsync(sim, 100);
+  await assertNoElectionWithoutLeader(sim, members);
 });
 
 test('a node rolled back to before a move does not recreate its replica as a voter, even at the request of the leader', async () => {
   await using sim = await Simulation.start({ seed: 942, ids: [1, 2, 3, 4, 5] });
-  const first = sim.untilLeader();
-  const [leader = 0, away = 0, old = 0, before = 0] = sim.ids.filter((id) => id !== first);
-  const trio = { leader, away, old };
-  await place(sim, first, { type: 'split', key: '' });
-  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, before] });
-  await until(sim, () => sim.process(old).storage?.tombstones().length === 1, 'the replica to be removed');
-  await copyFolder(sim, old);
-  await place(sim, first, { type: 'move', shard: SHARD, nodes: [leader, away, old] });
-  await putBack(sim, trio);
-  for (const id of [away, old]) await sim.start(id);
-  await until(sim, () => sim.process(old).host?.isRepairingLog === true, 'the peers to report the rollback');
-  const isOver = (): boolean => sim.process(old).host?.isRepairingLog === false || groupAt(sim, old, SHARD) !== undefined;
-  await until(sim, isOver, 'the meta group replica to be repaired');
-  await demandWaiting(sim, trio);
+  const metaLeader = sim.waitForLeader();
+  const [leader = 0, lagging = 0, rolledBack = 0, formerMember = 0] = sim.ids.filter((id) => id !== metaLeader);
+  const members = { leader, lagging, rolledBack };
+  await requestPlacement(sim, metaLeader, { type: 'split', key: '' });
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, formerMember] });
+  await runUntilAsync(sim, () => sim.node(rolledBack).storage?.tombstones().length === 1, 'the replica to be removed');
+  await copyDataDir(sim, rolledBack);
+  await requestPlacement(sim, metaLeader, { type: 'move', shard: SHARD, nodes: [leader, lagging, rolledBack] });
+  await writeThenRollBack(sim, members);
+  for (const id of [lagging, rolledBack]) await sim.start(id);
+  await runUntilAsync(sim, () => sim.node(rolledBack).multiRaft?.isRepairingLog === true, 'the peers to report the rollback');
+  const isRepairedOrRecreated = (): boolean => sim.node(rolledBack).multiRaft?.isRepairingLog === false || replicaOn(sim, rolledBack, SHARD) !== undefined;
+  await runUntilAsync(sim, isRepairedOrRecreated, 'the meta group replica to be repaired');
+  await assertNoElectionWithoutLeader(sim, members);
 });
 
 const SEGMENT_BYTES = 128 * 1024;
@@ -122,42 +122,42 @@ const SHORT_LOGS = { limits: { trailingLogBytes: 1 }, storage: { segmentBytes: S
  * applies it. The other restarts, and needs a snapshot that was taken after the split. Returns the leader and that
  * second follower.
  */
-async function passBySnapshot(sim: Simulation): Promise<readonly [leader: number, passed: number]> {
-  const leader = sim.untilLeader();
-  const [passed = 0, other = 0] = sim.ids.filter((id) => id !== leader);
-  await pass(sim, 1_000);
-  const before = groupAt(sim, passed, 1)?.raft.lastIndex ?? 0;
-  await sim.crash(passed);
+async function skipSplitWithSnapshot(sim: Simulation): Promise<readonly [leader: number, passed: number]> {
+  const leader = sim.waitForLeader();
+  const [snapshotReceiver = 0, other = 0] = sim.ids.filter((id) => id !== leader);
+  await runForAsync(sim, 1_000);
+  const lastIndexAtCrash = replicaOn(sim, snapshotReceiver, 1)?.raft.lastIndex ?? 0;
+  await sim.crash(snapshotReceiver);
   for (const letter of 'abcdefgh') await put(sim, leader, letter.repeat(SEGMENT_BYTES / 4), 1);
-  holdApply(sim, other, 1);
-  void place(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
-  await until(sim, () => groupAt(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
-  void sim.process(leader).host?.compact();
-  await until(sim, () => (groupAt(sim, leader, 1)?.raft.firstIndex ?? 0) > before + 1, 'the log to be compacted past the crashed follower');
+  pauseApply(sim, other, 1);
+  void requestPlacement(sim, leader, { type: 'split', key: '' }).catch(() => undefined);
+  await runUntilAsync(sim, () => replicaOn(sim, leader, SHARD) !== undefined, 'the leader to create the child shard');
+  void sim.node(leader).multiRaft?.compact();
+  await runUntilAsync(sim, () => (replicaOn(sim, leader, 1)?.raft.firstIndex ?? 0) > lastIndexAtCrash + 1, 'the log to be compacted past the crashed follower');
   await sim.crash(other);
-  await sim.start(passed);
-  return [leader, passed];
+  await sim.start(snapshotReceiver);
+  return [leader, snapshotReceiver];
 }
 
 test('a child shard forms a quorum with a member that skipped the split by installing a snapshot', async () => {
   await using sim = await Simulation.start({ seed: 943, options: SHORT_LOGS });
-  const [leader, passed] = await passBySnapshot(sim);
+  const [leader, snapshotReceiver] = await skipSplitWithSnapshot(sim);
   await put(sim, leader, 'after');
-  await demandValue(sim, passed, 'after');
+  await assertValue(sim, snapshotReceiver, 'after');
 });
 
 test('a replica of a child shard does not campaign while its log is empty', async () => {
   await using sim = await Simulation.start({ seed: 944, options: SHORT_LOGS });
-  const [leader, passed] = await passBySnapshot(sim);
-  await until(sim, () => groupAt(sim, passed, SHARD) !== undefined, 'the follower to create its replica of the child shard');
+  const [leader, snapshotReceiver] = await skipSplitWithSnapshot(sim);
+  await runUntilAsync(sim, () => replicaOn(sim, snapshotReceiver, SHARD) !== undefined, 'the follower to create its replica of the child shard');
   await sim.crash(leader);
-  const node = groupAt(sim, passed, SHARD)?.raft;
+  const node = replicaOn(sim, snapshotReceiver, SHARD)?.raft;
   assert.equal(node?.lastIndex, 0, 'the log must still be empty');
   for (let i = 0; i < 50; i++) {
-    await pass(sim, 100);
+    await runForAsync(sim, 100);
     assert.equal(node.role, 'follower');
   }
   await sim.start(leader);
   await put(sim, leader, 'after');
-  await demandValue(sim, passed, 'after');
+  await assertValue(sim, snapshotReceiver, 'after');
 });

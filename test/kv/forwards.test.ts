@@ -6,7 +6,7 @@ import { PendingRequest } from '../../ts/kv/pending.js';
 import { Forwarder } from '../../ts/kv/routing/forwards.js';
 import { Counters } from '../../ts/kv/status/metrics.js';
 import { FRAME } from '../../ts/proto/frame.js';
-import { codeOf, readAnswer, readFrame } from '../support/simulated/frames.js';
+import { errorCodeOrKind, decodeResponse, readFrame } from '../support/simulated/frames.js';
 
 test('a forwarded request whose response is lost frees its slot when it expires', () => {
   const context = {
@@ -20,17 +20,17 @@ test('a forwarded request whose response is lost frees its slot when it expires'
   } as unknown as KvContext;
   const forwards = new Forwarder(context);
   const codes: string[] = [];
-  const reply = (frame: Uint8Array): void => void codes.push(codeOf(readAnswer(frame)));
+  const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
   const forward = (): PendingRequest => {
     const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000);
     assert.equal(forwards.forward(readFrame(['a']), pending, 2), true);
     return pending;
   };
-  const lost = [forward(), forward()];
+  const unanswered = [forward(), forward()];
   forwards.tick();
   forward();
   assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
-  for (const pending of lost) pending.expire();
+  for (const pending of unanswered) pending.expire();
   forwards.tick();
   forward();
   assert.deepEqual(codes, ['ERAFT_OVERLOADED', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);

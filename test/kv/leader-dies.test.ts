@@ -13,26 +13,26 @@ for (const ids of [
   test(`when the leader of ${ids.length} nodes crashes, a new leader is elected within a tenth of the election timeout`, async () => {
     for (let seed = 1; seed <= 10; seed++) {
       await using simulation = await Simulation.start({ seed, ids, options: { electionTimeoutMs: ELECTION_MS } });
-      const leader = simulation.untilLeader();
+      const leader = simulation.waitForLeader();
       simulation.run(500);
       await simulation.crash(leader);
       const others = ids.filter((id) => id !== leader);
-      simulation.until(() => simulation.leader(others) !== 0, 'a new leader', ELECTION_MS / 10);
+      simulation.runUntil(() => simulation.leader(others) !== 0, 'a new leader', ELECTION_MS / 10);
     }
   });
 }
 
 test('a leader that loses its connection to one follower keeps its leadership and term', async () => {
   await using simulation = await Simulation.start({ seed: 1 });
-  const leader = simulation.untilLeader();
+  const leader = simulation.waitForLeader();
   simulation.run(500);
-  const { term } = simulation.process(leader).raft ?? assert.fail();
+  const { term } = simulation.node(leader).raft ?? assert.fail();
   const follower = simulation.ids.find((id) => id !== leader) ?? 0;
   simulation.hub.disconnect(leader, follower);
-  simulation.until(() => simulation.process(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
+  simulation.runUntil(() => simulation.node(follower).raft?.role === 'preCandidate', 'the follower to start a pre-vote');
   simulation.run(100);
   simulation.hub.heal();
-  simulation.until(() => simulation.process(follower).raft?.leader === leader, 'the follower to rejoin the leader');
-  assert.equal(simulation.process(leader).raft?.role, 'leader');
-  assert.equal(simulation.process(leader).raft?.term, term);
+  simulation.runUntil(() => simulation.node(follower).raft?.leader === leader, 'the follower to rejoin the leader');
+  assert.equal(simulation.node(leader).raft?.role, 'leader');
+  assert.equal(simulation.node(leader).raft?.term, term);
 });

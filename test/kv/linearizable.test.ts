@@ -3,15 +3,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
-import { codeOf, readFrame } from '../support/simulated/frames.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
-import { checkMarks, MarkClient } from './marks.js';
+import { errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
+import { checkAppendHistory, AppendClient } from './marks.js';
 
 for (const seed of seeds(301, 302, 303, 304)) {
   test(`reads and appends are linearizable under leader changes, crashes and partitions; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
-    const clients = ['a', 'b', 'c', 'd', 'e'].map((name) => new MarkClient(sim, name));
-    sim.untilLeader();
+    const clients = ['a', 'b', 'c', 'd', 'e'].map((name) => new AppendClient(sim, name));
+    sim.waitForLeader();
     sim.hub.lossRate = 0.03;
     for (let phase = 0; phase < 8; phase++) {
       for (let i = 0; i < 150; i++) {
@@ -20,7 +20,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
       }
       const id = sim.leader() || 1;
       const fault = Math.floor(sim.random() * 4);
-      if (fault === 0 && sim.process(id).node !== null) {
+      if (fault === 0 && sim.node(id).kvNode !== null) {
         await sim.crash(id);
         sim.run(300 * sim.random());
         await sim.start(id);
@@ -30,7 +30,7 @@ for (const seed of seeds(301, 302, 303, 304)) {
           sim.ids.filter((other) => other !== id),
         );
       else if (fault === 2) {
-        const paused = sim.process(id);
+        const paused = sim.node(id);
         paused.clock?.pause();
         sim.time.at(sim.time.now() + 2_500 * sim.random(), () => paused.resume());
       } else sim.hub.heal();
@@ -39,11 +39,11 @@ for (const seed of seeds(301, 302, 303, 304)) {
     sim.hub.lossRate = 0;
     sim.run(5_000);
     for (const client of clients) client.step();
-    const leader = sim.untilLeader();
-    const last = new Asker(sim).ask(leader, readFrame(['log']));
-    assert.equal(codeOf(last), 'values', sim.describe());
+    const leader = sim.waitForLeader();
+    const finalRead = new FrameClient(sim).call(leader, readFrame(['log']));
+    assert.equal(errorCodeOrKind(finalRead), 'values', sim.describe());
     const operations = clients.flatMap((client) => client.operations);
-    assert.ok(operations.filter((o) => o.outcome === 'ok').length > 100, 'too few operations succeeded');
-    checkMarks(operations, last.kind === 'values' ? (last.values[0] ?? '') : '');
+    assert.ok(operations.filter((operation) => operation.outcome === 'ok').length > 100, 'too few operations succeeded');
+    checkAppendHistory(operations, finalRead.kind === 'values' ? (finalRead.values[0] ?? '') : '');
   });
 }

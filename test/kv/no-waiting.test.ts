@@ -6,20 +6,20 @@ import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
 import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
 import { encodeHello, FEATURE } from '../../ts/proto/control-frames.js';
 import { FRAME, writeFrameHeader } from '../../ts/proto/frame.js';
-import { codeOf, putFrame } from '../support/simulated/frames.js';
-import { Asker, fillDisk, Simulation } from '../support/simulated/simulation.js';
+import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
+import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulation.js';
 
 /** Long enough that no request in these tests times out. */
 const deadlineMs = 600_000;
-const OPEN = new Uint8Array(0);
+const UNBOUNDED = new Uint8Array(0);
 
-function codeAt(asker: Asker, request: number): string {
-  const answer = asker.answers.get(request);
-  return answer === undefined ? 'none' : codeOf(answer);
+function responseCode(client: FrameClient, request: number): string {
+  const response = client.responses.get(request);
+  return response === undefined ? 'none' : errorCodeOrKind(response);
 }
 
 function watchFrame(): Buffer {
-  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), nextUnsentKey: OPEN, kinds: 0xff, keysOnly: false };
+  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), nextUnsentKey: UNBOUNDED, kinds: 0xff, keysOnly: false };
   const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
   const frame = Buffer.from(encodeChangeRequest(request));
   writeFrameHeader(frame, 0, FRAME.watch, 1, 1, deadlineMs);
@@ -30,9 +30,9 @@ function watchFrame(): Buffer {
  * Breaks the connection from `from` to `to`, while `from` still receives from `to`. This can happen over TCP, where
  * each direction has its own connection.
  */
-function mute(sim: Simulation, from: number, to: number): void {
+function disconnectOneWay(sim: Simulation, from: number, to: number): void {
   sim.hub.partitionOneWay(from, to);
-  const network = sim.process(from).endpoint ?? assert.fail('the node is down');
+  const network = sim.node(from).endpoint ?? assert.fail('the node is down');
   const connected = network.connected.bind(network);
   network.connected = (id) => id !== to && connected(id);
   // The simulated network delivers nothing without a connection, so deliver the other direction here.
@@ -46,54 +46,54 @@ function mute(sim: Simulation, from: number, to: number): void {
 
 test('a watch fails with ERAFT_NOT_LEADER on a follower that receives from the leader but cannot send to it', async () => {
   await using sim = await Simulation.start({ seed: 1 });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
   const follower = (leader % 3) + 1;
-  asker.ask(leader, Buffer.from(encodeSingleCommand(1, COMMAND.retainChanges, Buffer.from('x'))));
+  client.call(leader, Buffer.from(encodeSingleCommand(1, COMMAND.retainChanges, Buffer.from('x'))));
   sim.run(1_000);
-  const watch = asker.send(follower, watchFrame());
+  const watch = client.send(follower, watchFrame());
   sim.run(5_000);
-  assert.equal(codeAt(asker, watch), 'none');
-  mute(sim, follower, leader);
+  assert.equal(responseCode(client, watch), 'none');
+  disconnectOneWay(sim, follower, leader);
   sim.run(3_000);
-  assert.equal(sim.process(follower).raft?.leader, leader, 'the follower must still know its leader');
-  assert.equal(codeAt(asker, watch), 'ERAFT_NOT_LEADER');
+  assert.equal(sim.node(follower).raft?.leader, leader, 'the follower must still know its leader');
+  assert.equal(responseCode(client, watch), 'ERAFT_NOT_LEADER');
 });
 
 test('a former leader forwards requests to the transferee only while it is connected to it', async () => {
   await using sim = await Simulation.start({ seed: 2 });
-  const old = sim.untilLeader();
+  const oldLeader = sim.waitForLeader();
   sim.run(1_000);
   // A client that can connect to the leader directly, as a forwarding node can.
-  const asker = new Asker(sim);
+  const client = new FrameClient(sim);
   const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
-  sim.node(old).service.handle(encodeHello(hello), asker);
-  sim.process(old).raft?.transferLeadership();
-  sim.process(old).host?.requestTurn();
+  sim.kvNode(oldLeader).service.handle(encodeHello(hello), client);
+  sim.node(oldLeader).raft?.transferLeadership();
+  sim.node(oldLeader).multiRaft?.requestTurn();
   sim.run(100);
   const put = (): Buffer => putFrame([{ key: 'k', value: 'v' }], { deadlineMs });
-  assert.notEqual(sim.leader(), old);
-  assert.equal(codeOf(asker.ask(old, put())), 'written');
-  mute(sim, old, sim.leader());
-  assert.equal(codeAt(asker, asker.send(old, put())), 'ERAFT_NOT_LEADER');
+  assert.notEqual(sim.leader(), oldLeader);
+  assert.equal(errorCodeOrKind(client.call(oldLeader, put())), 'written');
+  disconnectOneWay(sim, oldLeader, sim.leader());
+  assert.equal(responseCode(client, client.send(oldLeader, put())), 'ERAFT_NOT_LEADER');
 });
 
 test('a committed but unapplied write fails with an unknown outcome when the leader steps down for a full disk', async () => {
   await using sim = await Simulation.start({ seed: 3 });
-  const asker = new Asker(sim);
-  const old = sim.untilLeader();
+  const client = new FrameClient(sim);
+  const oldLeader = sim.waitForLeader();
   sim.run(1_000);
-  const machine = sim.process(old).storage?.stateMachine ?? assert.fail('the node is down');
-  const { takeResults, execute, executedIndex } = machine;
-  machine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
-  machine.executedIndex = () => 0;
-  machine.execute = (group, to) => execute.call(machine, group, to) && false;
-  const write = asker.send(old, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
+  const stateMachine = sim.node(oldLeader).storage?.stateMachine ?? assert.fail('the node is down');
+  const { takeResults, execute, executedIndex } = stateMachine;
+  stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
+  stateMachine.executedIndex = () => 0;
+  stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
+  const write = client.send(oldLeader, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
   sim.run(100);
-  assert.equal(codeAt(asker, write), 'none');
-  fillDisk(sim, old);
+  assert.equal(responseCode(client, write), 'none');
+  fillDisk(sim, oldLeader);
   sim.run(1_000);
-  assert.notEqual(sim.leader(), old);
-  assert.equal(codeAt(asker, write), 'ERAFT_OUTCOME_UNKNOWN');
-  Object.assign(machine, { takeResults, execute, executedIndex });
+  assert.notEqual(sim.leader(), oldLeader);
+  assert.equal(responseCode(client, write), 'ERAFT_OUTCOME_UNKNOWN');
+  Object.assign(stateMachine, { takeResults, execute, executedIndex });
 });

@@ -12,7 +12,7 @@ import { type JoinResult, type JoinRequest, KvNode, type KvNodeOptions } from '.
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { type Answer, codeOf, membersFrame, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
+import { type DecodedResponse, errorCodeOrKind, membersFrame, putFrame, decodeResponse, readFrame } from '../support/simulated/frames.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
@@ -20,7 +20,7 @@ const goldenError = goldenErrors(assertGolden);
 const MiB = 1024 * 1024;
 const storage = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 8 * MiB, memtableBytes: 8 * MiB };
 
-async function withFolder(run: (dir: string) => Promise<void>): Promise<void> {
+async function withTempDir(run: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), 'eraft-replica-'));
   try {
     await run(dir);
@@ -37,46 +37,46 @@ function withResolvers(): { promise: Promise<string>; resolve: (value: string) =
   return { promise, resolve };
 }
 
-function ask(node: KvNode, frame: Uint8Array): Promise<Answer> {
+function sendRequest(node: KvNode, frame: Uint8Array): Promise<DecodedResponse> {
   return new Promise((resolve) => {
     node.service.handle(frame, {
       alive: true,
       reply: (reply) => {
-        const answer = readAnswer(reply);
-        if (answer.kind !== 'other') resolve(answer);
+        const response = decodeResponse(reply);
+        if (response.kind !== 'other') resolve(response);
       },
     });
   });
 }
 
 test('a standalone store becomes leader, responds to pending requests on close, and keeps its writes after a reopen', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const first = await KvNode.open({ dir, storage });
-    const states: string[] = [];
-    first.events.on('state', (role) => states.push(role));
+    const roles: string[] = [];
+    first.events.on('state', (role) => roles.push(role));
     await first.ready();
-    const writes = Array.from({ length: 200 }, (_, i) => ask(first, putFrame([{ key: `k${i}`, value: `v${i}` }])));
-    for (const answer of await Promise.all(writes)) assert.equal(codeOf(answer), 'written');
+    const writes = Array.from({ length: 200 }, (_, i) => sendRequest(first, putFrame([{ key: `k${i}`, value: `v${i}` }])));
+    for (const response of await Promise.all(writes)) assert.equal(errorCodeOrKind(response), 'written');
     assert.deepEqual(first.service.getCached(Buffer.from('k7')), new Uint8Array(Buffer.from('v7')));
     assert.equal(first.service.getCached(Buffer.from('nothing')), undefined);
-    const pending = ask(first, putFrame([{ key: 'late', value: '1' }]));
+    const pending = sendRequest(first, putFrame([{ key: 'late', value: '1' }]));
     const closing = first.close();
-    assert.match(codeOf(await pending), /ERAFT_CLOSED|written/);
+    assert.match(errorCodeOrKind(await pending), /ERAFT_CLOSED|written/);
     await Promise.all([closing, first.close()]);
-    assert.equal(codeOf(await ask(first, readFrame(['k1']))), 'ERAFT_CLOSED');
+    assert.equal(errorCodeOrKind(await sendRequest(first, readFrame(['k1']))), 'ERAFT_CLOSED');
     assert.equal(first.service.status().reachable, true);
     first.metrics();
 
-    await using again = await KvNode.open({ dir, storage });
-    assert.equal(again.clusterId, first.clusterId);
-    await again.ready();
-    const answer = await ask(again, readFrame(['k0', 'k199', 'nothing']));
-    assert.deepEqual(answer.kind === 'values' && answer.values, ['v0', 'v199', undefined]);
-    assert.ok(states.length === 0 || states.includes('leader'));
+    await using reopened = await KvNode.open({ dir, storage });
+    assert.equal(reopened.clusterId, first.clusterId);
+    await reopened.ready();
+    const response = await sendRequest(reopened, readFrame(['k0', 'k199', 'nothing']));
+    assert.deepEqual(response.kind === 'values' && response.values, ['v0', 'v199', undefined]);
+    assert.ok(roles.length === 0 || roles.includes('leader'));
   }));
 
 test('a node with keepAlive: false keeps the process alive while a ready() call is pending', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const node = await KvNode.open({
       dir,
       id: 1,
@@ -89,7 +89,7 @@ test('a node with keepAlive: false keeps the process alive while a ready() call 
   }));
 
 test('opening a data directory fails if it is in use, or with a different node id or cluster', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:1' };
     const options: KvNodeOptions = { dir, id: 1, peers, storage };
     const node = await KvNode.open(options);
@@ -107,7 +107,7 @@ test('opening a data directory fails if it is in use, or with a different node i
   }));
 
 test('invalid options fail with ERAFT_CONFIG before the data directory is accessed', async () => {
-  const bad: KvNodeOptions[] = [
+  const invalidOptions: KvNodeOptions[] = [
     { dir: '/nowhere', id: 0 },
     { dir: '/nowhere', id: 1.5 },
     { dir: '/nowhere', id: 3, peers: { 1: 'a:1', 2: 'b:2' } },
@@ -117,27 +117,27 @@ test('invalid options fail with ERAFT_CONFIG before the data directory is access
     { dir: '/nowhere', heartbeatIntervalMs: 500 },
     { dir: '/nowhere', limits: { readFramesMax: 0 } },
   ];
-  for (const options of bad) {
+  for (const options of invalidOptions) {
     await assert.rejects(
       KvNode.open(options),
-      (e) => EraftError.is(e) && e.code === 'ERAFT_CONFIG',
+      (error) => EraftError.is(error) && error.code === 'ERAFT_CONFIG',
       JSON.stringify(options),
     );
   }
 });
 
 test('a joined node whose disk is wiped does not bootstrap its own cluster', () =>
-  withFolder(async (dir) => {
-    const [one, two] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
+  withTempDir(async (dir) => {
+    const [one, secondAddress] = [`127.0.0.1:${await freePort()}`, `127.0.0.1:${await freePort()}`];
     await using first = await KvNode.open({ dir: join(dir, '1'), peerListen: one, storage });
     await first.ready();
-    const options = { dir: join(dir, '2'), peerListen: two, storage };
-    const joining = async (newcomer: JoinRequest): Promise<JoinResult> => {
-      const answer = await ask(first, membersFrame({ type: 'join', ...newcomer }, 10_000));
-      assert.ok(answer.kind === 'members', codeOf(answer));
-      return toJoinResult(answer.members, newcomer);
+    const options = { dir: join(dir, '2'), peerListen: secondAddress, storage };
+    const requestJoin = async (joinRequest: JoinRequest): Promise<JoinResult> => {
+      const response = await sendRequest(first, membersFrame({ type: 'join', ...joinRequest }, 10_000));
+      assert.ok(response.kind === 'members', errorCodeOrKind(response));
+      return toJoinResult(response.members, joinRequest);
     };
-    await (await KvNode.open({ ...options, join: joining })).close();
+    await (await KvNode.open({ ...options, join: requestJoin })).close();
     await rm(options.dir, { recursive: true });
     const { promise: refused, resolve } = withResolvers();
     let reason = '';
@@ -146,35 +146,35 @@ test('a joined node whose disk is wiped does not bootstrap its own cluster', () 
       reason ||= text;
       resolve('refused');
     };
-    await using again = await KvNode.open({
+    await using reopened = await KvNode.open({
       ...options,
       logger: { debug: log, info: log, warn: log, error: log },
     });
-    const begun = again.ready().then(
+    const readyOutcome = reopened.ready().then(
       () => 'begun', // Reached only if no peer rejects the node.
       () => 'closed',
     );
-    assert.equal(await Promise.race([refused, begun]), 'refused');
+    assert.equal(await Promise.race([refused, readyOutcome]), 'refused');
     assertGolden('called by a member that knows the old data directory', reason);
-    await again.close();
-    assert.equal(await begun, 'closed', 'close() must reject a pending ready() call');
+    await reopened.close();
+    assert.equal(await readyOutcome, 'closed', 'close() must reject a pending ready() call');
   }));
 
 test('when the peer port is in use, open fails with ERAFT_PORT_IN_USE and releases the data directory', () =>
-  withFolder(async (dir) => {
-    const taken = createServer().listen(0, '127.0.0.1');
-    await once(taken, 'listening');
-    const { port } = taken.address() as { port: number };
+  withTempDir(async (dir) => {
+    const occupyingServer = createServer().listen(0, '127.0.0.1');
+    await once(occupyingServer, 'listening');
+    const { port } = occupyingServer.address() as { port: number };
     const peers = { 1: `127.0.0.1:${port}`, 2: '127.0.0.1:1' };
     const options: KvNodeOptions = { dir, id: 1, peers, storage };
     await assert.rejects(KvNode.open(options), { code: 'ERAFT_PORT_IN_USE' });
-    taken.close();
-    await once(taken, 'close');
+    occupyingServer.close();
+    await once(occupyingServer, 'close');
     await (await KvNode.open(options)).close();
   }));
 
 test('three nodes over TCP all accept reads and writes, and a closing leader transfers leadership first', () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const ports = await Promise.all([1, 2, 3].map(freePort));
     const peers = Object.fromEntries(ports.map((port, i) => [i + 1, `127.0.0.1:${port}`]));
     const open = (id: number): Promise<KvNode> =>
@@ -189,27 +189,27 @@ test('three nodes over TCP all accept reads and writes, and a closing leader tra
     await Promise.all(nodes.map((node) => node.ready()));
     const writes = Array.from({ length: 300 }, (_, i) => {
       const node = nodes[i % 3];
-      return node === undefined ? null : ask(node, putFrame([{ key: `k${i}`, value: `v${i}` }]));
+      return node === undefined ? null : sendRequest(node, putFrame([{ key: `k${i}`, value: `v${i}` }]));
     });
-    for (const answer of await Promise.all(writes)) assert.equal(answer && codeOf(answer), 'written');
+    for (const response of await Promise.all(writes)) assert.equal(response && errorCodeOrKind(response), 'written');
     for (const node of nodes) {
-      const answer = await ask(node, readFrame(['k0', 'k299']));
-      assert.deepEqual(answer.kind === 'values' && answer.values, ['v0', 'v299']);
+      const response = await sendRequest(node, readFrame(['k0', 'k299']));
+      assert.deepEqual(response.kind === 'values' && response.values, ['v0', 'v299']);
     }
     const status = await nodes[0]?.service.clusterStatus();
     assert.deepEqual(
-      status?.nodes.map((r) => r.reachable),
+      status?.nodes.map((nodeStatus) => nodeStatus.reachable),
       [true, true, true],
     );
     const leader = nodes.find((node) => node.service.status().role === 'leader');
     await leader?.close();
-    const rest = nodes.filter((node) => node !== leader);
-    const [one] = rest;
+    const remaining = nodes.filter((node) => node !== leader);
+    const [one] = remaining;
     assert.ok(one !== undefined);
     assert.ok(
-      rest.some((node) => node.service.status().role === 'leader'),
+      remaining.some((node) => node.service.status().role === 'leader'),
       'leadership must be transferred before close() returns',
     );
-    assert.equal(codeOf(await ask(one, putFrame([{ key: 'after', value: '1' }]))), 'written');
-    await Promise.all(rest.map((node) => node.close()));
+    assert.equal(errorCodeOrKind(await sendRequest(one, putFrame([{ key: 'after', value: '1' }]))), 'written');
+    await Promise.all(remaining.map((node) => node.close()));
   }));

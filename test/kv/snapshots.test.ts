@@ -3,194 +3,194 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/replica.js';
-import { codeOf, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
+import { errorCodeOrKind, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
 const MiB = 1024 * 1024;
-const BIG = 'x'.repeat(400_000);
+const LARGE_VALUE = 'x'.repeat(400_000);
 
 /** Small log limits, so that a follower that is down only briefly needs a snapshot. */
-const SMALL: Partial<KvNodeOptions> = {
+const SMALL_LOG: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: 4 * MiB, trailingLogBytes: 1 * MiB },
   storage: { segmentBytes: 16 * MiB, flushLogBytes: 4 * MiB },
 };
 
-const write = (asker: Asker, to: number, key: string, value: string): void =>
-  assert.equal(codeOf(asker.ask(to, putFrame([{ key, value }], { deadlineMs: 20_000 }))), 'written');
+const write = (client: FrameClient, nodeId: number, key: string, value: string): void =>
+  assert.equal(errorCodeOrKind(client.call(nodeId, putFrame([{ key, value }], { deadlineMs: 20_000 }))), 'written');
 
-const status = (sim: Simulation, id: number) => sim.node(id).service.status();
+const status = (sim: Simulation, id: number) => sim.kvNode(id).service.status();
 
-function values(asker: Asker, from: number, keys: string[], stale = false): (string | undefined)[] {
-  const answer = asker.ask(from, readFrame(keys, { stale }));
-  assert.equal(answer.kind, 'values', JSON.stringify(answer).slice(0, 300));
-  return answer.kind === 'values' ? answer.values.map((v) => v?.slice(0, 8)) : [];
+function readValuePrefixes(client: FrameClient, nodeId: number, keys: string[], stale = false): (string | undefined)[] {
+  const response = client.call(nodeId, readFrame(keys, { stale }));
+  assert.equal(response.kind, 'values', JSON.stringify(response).slice(0, 300));
+  return response.kind === 'values' ? response.values.map((v) => v?.slice(0, 8)) : [];
 }
 
 /** Writes until the leader has compacted its log past `index`. Returns the number of the last write. */
-function outrun(sim: Simulation, asker: Asker, leader: number, beyond: number): number {
+function writeUntilCompacted(sim: Simulation, client: FrameClient, leader: number, index: number): number {
   for (let i = 0; i < 500; i++) {
-    write(asker, leader, `k${i % 7}`, `${i}-${BIG}`);
+    write(client, leader, `k${i % 7}`, `${i}-${LARGE_VALUE}`);
     sim.run(20);
-    if (status(sim, leader).firstIndex > beyond) return i;
+    if (status(sim, leader).firstIndex > index) return i;
   }
   assert.fail(`the log was never compacted\n${sim.describe()}`);
 }
 
-const caughtUp = (sim: Simulation, id: number, leader: number): void =>
-  sim.until(() => status(sim, id).appliedIndex === status(sim, leader).commitIndex, `node ${id} to catch up`, 60_000);
+const waitForCatchUp = (sim: Simulation, id: number, leader: number): void =>
+  sim.runUntil(() => status(sim, id).appliedIndex === status(sim, leader).commitIndex, `node ${id} to catch up`, 60_000);
 
 describe('a follower that was down while the log was compacted', () => {
   test('catches up from a snapshot and the log, and drops the keys that were deleted while it was down', async () => {
-    await using sim = await Simulation.start({ seed: 201, options: SMALL });
-    const asker = new Asker(sim);
-    const leader = sim.untilLeader();
-    write(asker, leader, 'deleted', 'soon');
-    write(asker, leader, 'kept', 'all along');
+    await using sim = await Simulation.start({ seed: 201, options: SMALL_LOG });
+    const client = new FrameClient(sim);
+    const leader = sim.waitForLeader();
+    write(client, leader, 'deleted', 'soon');
+    write(client, leader, 'kept', 'all along');
     sim.run(500);
-    const away = sim.ids.find((id) => id !== leader) ?? 0;
-    await sim.crash(away);
-    assert.equal(codeOf(asker.ask(leader, deleteFrame('deleted'))), 'written');
-    const last = outrun(sim, asker, leader, status(sim, leader).commitIndex);
-    await sim.start(away);
-    caughtUp(sim, away, leader);
-    assert.equal(sim.node(away).metrics().snapshotsInstalled, 1, sim.describe());
-    assert.deepEqual(values(asker, away, ['deleted', 'kept', `k${last % 7}`], true), [
+    const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+    await sim.crash(lagging);
+    assert.equal(errorCodeOrKind(client.call(leader, deleteFrame('deleted'))), 'written');
+    const lastWrite = writeUntilCompacted(sim, client, leader, status(sim, leader).commitIndex);
+    await sim.start(lagging);
+    waitForCatchUp(sim, lagging, leader);
+    assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 1, sim.describe());
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', `k${lastWrite % 7}`], true), [
       undefined,
       'all alon',
-      `${last}-xxxxxx`.slice(0, 8),
+      `${lastWrite}-xxxxxx`.slice(0, 8),
     ]);
-    write(asker, leader, 'after', 'wards');
-    caughtUp(sim, away, leader);
-    await sim.crash(away);
-    await sim.start(away);
-    caughtUp(sim, away, leader);
-    assert.deepEqual(values(asker, away, ['deleted', 'kept', 'after'], true), [undefined, 'all alon', 'wards']);
+    write(client, leader, 'after', 'wards');
+    waitForCatchUp(sim, lagging, leader);
+    await sim.crash(lagging);
+    await sim.start(lagging);
+    waitForCatchUp(sim, lagging, leader);
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'kept', 'after'], true), [undefined, 'all alon', 'wards']);
     // The installed state must also be correct after a leader change.
     await sim.crash(leader);
-    sim.untilLeader(sim.ids.filter((id) => id !== leader));
-    assert.deepEqual(values(asker, away, ['deleted', 'after']), [undefined, 'wards']);
+    sim.waitForLeader(sim.ids.filter((id) => id !== leader));
+    assert.deepEqual(readValuePrefixes(client, lagging, ['deleted', 'after']), [undefined, 'wards']);
   });
 
-  for (const who of ['receiver', 'sender'] as const) {
-    test(`resumes the snapshot transfer where it stopped when the ${who} restarts`, async () => {
-      const limits = { ...SMALL.limits, snapshotBytesPerSecondMax: 8 * MiB };
-      await using sim = await Simulation.start({ seed: 202, options: { ...SMALL, limits } });
-      const asker = new Asker(sim);
-      const leader = sim.untilLeader();
+  for (const restartedRole of ['receiver', 'sender'] as const) {
+    test(`resumes the snapshot transfer where it stopped when the ${restartedRole} restarts`, async () => {
+      const limits = { ...SMALL_LOG.limits, snapshotBytesPerSecondMax: 8 * MiB };
+      await using sim = await Simulation.start({ seed: 202, options: { ...SMALL_LOG, limits } });
+      const client = new FrameClient(sim);
+      const leader = sim.waitForLeader();
       sim.run(500);
-      const away = sim.ids.find((id) => id !== leader) ?? 0;
-      await sim.crash(away);
-      outrun(sim, asker, leader, status(sim, leader).commitIndex);
-      for (let i = 0; i < 20; i++) write(asker, leader, `random${i}`, noise(sim));
+      const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+      await sim.crash(lagging);
+      writeUntilCompacted(sim, client, leader, status(sim, leader).commitIndex);
+      for (let i = 0; i < 20; i++) write(client, leader, `random${i}`, randomValue(sim));
       sim.run(1_000);
-      await sim.start(away);
-      sim.until(() => sim.node(away).metrics().snapshotReceivedBytes > 4 * MiB, 'part of the snapshot to arrive');
-      const victim = who === 'receiver' ? away : leader;
-      const { snapshotReceivedBytes } = sim.node(away).metrics();
-      await sim.process(victim).stop();
+      await sim.start(lagging);
+      sim.runUntil(() => sim.kvNode(lagging).metrics().snapshotReceivedBytes > 4 * MiB, 'part of the snapshot to arrive');
+      const victim = restartedRole === 'receiver' ? lagging : leader;
+      const { snapshotReceivedBytes } = sim.kvNode(lagging).metrics();
+      await sim.node(victim).stop();
       await sim.start(victim);
       // Pause the third node so that the same leader is elected: only it has this snapshot.
-      for (const id of sim.ids) if (id !== leader && id !== away) sim.process(id).clock?.pause();
-      sim.until(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
-      for (const id of sim.ids) sim.process(id).clock?.resume();
-      caughtUp(sim, away, sim.untilLeader());
-      const { snapshotReceivedBytes: rest, snapshotsInstalled } = sim.node(away).metrics();
-      const whole = status(sim, leader).snapshotBytes;
+      for (const id of sim.ids) if (id !== leader && id !== lagging) sim.node(id).clock?.pause();
+      sim.runUntil(() => status(sim, leader).role === 'leader', 'the same node to be elected again', 60_000);
+      for (const id of sim.ids) sim.node(id).clock?.resume();
+      waitForCatchUp(sim, lagging, sim.waitForLeader());
+      const { snapshotReceivedBytes: receivedAtEnd, snapshotsInstalled } = sim.kvNode(lagging).metrics();
+      const snapshotSize = status(sim, leader).snapshotBytes;
       assert.equal(snapshotsInstalled, 1);
-      const all = who === 'receiver' ? snapshotReceivedBytes + rest : rest;
-      assert.ok(all < whole + 2.5 * MiB, `received ${all} bytes for a snapshot of ${whole} bytes`);
+      const totalReceived = restartedRole === 'receiver' ? snapshotReceivedBytes + receivedAtEnd : receivedAtEnd;
+      assert.ok(totalReceived < snapshotSize + 2.5 * MiB, `received ${totalReceived} bytes for a snapshot of ${snapshotSize} bytes`);
     });
   }
 
   for (const seed of [211, 212]) {
     test(`catches up although sender and receiver crash at random times; seed ${seed}`, async () => {
-      const limits = { ...SMALL.limits, snapshotBytesPerSecondMax: 8 * MiB };
-      await using sim = await Simulation.start({ seed, options: { ...SMALL, limits } });
-      const asker = new Asker(sim);
-      let leader = sim.untilLeader();
-      write(asker, leader, 'first', 'write');
+      const limits = { ...SMALL_LOG.limits, snapshotBytesPerSecondMax: 8 * MiB };
+      await using sim = await Simulation.start({ seed, options: { ...SMALL_LOG, limits } });
+      const client = new FrameClient(sim);
+      let leader = sim.waitForLeader();
+      write(client, leader, 'first', 'write');
       sim.run(500);
-      const away = sim.ids.find((id) => id !== leader) ?? 0;
-      await sim.crash(away);
-      outrun(sim, asker, leader, status(sim, leader).commitIndex);
-      await sim.start(away);
+      const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+      await sim.crash(lagging);
+      writeUntilCompacted(sim, client, leader, status(sim, leader).commitIndex);
+      await sim.start(lagging);
       for (let i = 0; i < 6; i++) {
         sim.run(20 + 400 * sim.random());
-        const victim = sim.random() < 0.7 ? away : sim.leader() || away;
+        const victim = sim.random() < 0.7 ? lagging : sim.leader() || lagging;
         await sim.crash(victim);
         sim.run(200 * sim.random());
         await sim.start(victim);
       }
-      leader = sim.untilLeader();
-      write(asker, leader, 'last', `${seed}`);
-      caughtUp(sim, away, leader);
-      assert.deepEqual(values(asker, away, ['first', 'last'], true), ['write', `${seed}`]);
+      leader = sim.waitForLeader();
+      write(client, leader, 'last', `${seed}`);
+      waitForCatchUp(sim, lagging, leader);
+      assert.deepEqual(readValuePrefixes(client, lagging, ['first', 'last'], true), ['write', `${seed}`]);
     });
   }
 });
 
 test('while a follower installs a snapshot, it serves stale reads from the old state and forwards other requests', async () => {
-  await using sim = await Simulation.start({ seed: 221, options: SMALL });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  write(asker, leader, 'kept', 'all along');
+  await using sim = await Simulation.start({ seed: 221, options: SMALL_LOG });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  write(client, leader, 'kept', 'all along');
   sim.run(500);
-  write(asker, leader, 'another', 'with which the commit of the first becomes durable');
+  write(client, leader, 'another', 'with which the commit of the first becomes durable');
   sim.run(500);
-  const away = sim.ids.find((id) => id !== leader) ?? 0;
-  await sim.crash(away);
-  outrun(sim, asker, leader, status(sim, leader).commitIndex);
-  write(asker, leader, 'kept', 'since then');
-  await sim.start(away);
-  sim.until(() => status(sim, away).installing, 'the installation to begin', 30_000);
-  sim.process(away).stalled = true;
-  assert.deepEqual(values(asker, away, ['kept'], true), ['all alon']);
-  assert.deepEqual(values(asker, away, ['kept']), ['since th'], 'the leader must serve the linearizable read');
-  write(asker, away, 'through', 'the leader');
-  sim.process(away).stalled = false;
-  caughtUp(sim, away, leader);
-  assert.equal(status(sim, away).installing, false);
-  assert.deepEqual(values(asker, away, ['kept', 'through'], true), ['since th', 'the lead']);
+  const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+  await sim.crash(lagging);
+  writeUntilCompacted(sim, client, leader, status(sim, leader).commitIndex);
+  write(client, leader, 'kept', 'since then');
+  await sim.start(lagging);
+  sim.runUntil(() => status(sim, lagging).installing, 'the installation to begin', 30_000);
+  sim.node(lagging).isDiskStalled = true;
+  assert.deepEqual(readValuePrefixes(client, lagging, ['kept'], true), ['all alon']);
+  assert.deepEqual(readValuePrefixes(client, lagging, ['kept']), ['since th'], 'the leader must serve the linearizable read');
+  write(client, lagging, 'through', 'the leader');
+  sim.node(lagging).isDiskStalled = false;
+  waitForCatchUp(sim, lagging, leader);
+  assert.equal(status(sim, lagging).installing, false);
+  assert.deepEqual(readValuePrefixes(client, lagging, ['kept', 'through'], true), ['since th', 'the lead']);
 });
 
 test('while a follower stays down, the log size on the leader stays bounded by maxLogBytes', async () => {
   const limits = { maxLogBytes: 16 * MiB, trailingLogBytes: 2 * MiB };
-  await using sim = await Simulation.start({ seed: 231, options: { ...SMALL, limits } });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  const away = sim.ids.find((id) => id !== leader) ?? 0;
-  await sim.crash(away);
-  let most = 0;
+  await using sim = await Simulation.start({ seed: 231, options: { ...SMALL_LOG, limits } });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+  await sim.crash(lagging);
+  let peakLogBytes = 0;
   for (let i = 0; i < 250; i++) {
-    write(asker, leader, `k${i % 7}`, `${i}-${BIG}`);
+    write(client, leader, `k${i % 7}`, `${i}-${LARGE_VALUE}`);
     sim.run(20);
-    most = Math.max(most, sim.node(leader).metrics().logBytes);
+    peakLogBytes = Math.max(peakLogBytes, sim.kvNode(leader).metrics().logBytes);
   }
   assert.ok(status(sim, leader).firstIndex > 150, sim.describe());
   // The WAL is deleted in whole segments, and one more segment is preallocated.
-  assert.ok(most <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${most / MiB} MiB of log`);
-  await sim.start(away);
-  caughtUp(sim, away, leader);
+  assert.ok(peakLogBytes <= 2 * limits.maxLogBytes + 2 * 16 * MiB, `${peakLogBytes / MiB} MiB of log`);
+  await sim.start(lagging);
+  waitForCatchUp(sim, lagging, leader);
 });
 
 test('with maxLogBytes: -1, the leader keeps its log for a crashed follower, which needs no snapshot', async () => {
   const limits = { maxLogBytes: -1, trailingLogBytes: 1 * MiB };
-  await using sim = await Simulation.start({ seed: 232, options: { ...SMALL, limits } });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  const away = sim.ids.find((id) => id !== leader) ?? 0;
-  await sim.crash(away);
+  await using sim = await Simulation.start({ seed: 232, options: { ...SMALL_LOG, limits } });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  const lagging = sim.ids.find((id) => id !== leader) ?? 0;
+  await sim.crash(lagging);
   for (let i = 0; i < 120; i++) {
-    write(asker, leader, `k${i % 7}`, `${i}-${BIG}`);
+    write(client, leader, `k${i % 7}`, `${i}-${LARGE_VALUE}`);
     sim.run(20);
   }
   assert.equal(status(sim, leader).firstIndex, 1);
-  await sim.start(away);
-  caughtUp(sim, away, leader);
-  assert.equal(sim.node(away).metrics().snapshotsInstalled, 0);
+  await sim.start(lagging);
+  waitForCatchUp(sim, lagging, leader);
+  assert.equal(sim.kvNode(lagging).metrics().snapshotsInstalled, 0);
 });
 
-function noise(sim: Simulation): string {
+function randomValue(sim: Simulation): string {
   let text = '';
   while (text.length < 400_000) text += String.fromCharCode(33 + Math.floor(sim.random() * 94));
   return text;
@@ -198,17 +198,17 @@ function noise(sim: Simulation): string {
 
 test('after a crash, the commit index is restored from a snapshot that is ahead of the persisted commit index', async () => {
   await using sim = await Simulation.start({ seed: 215 });
-  const asker = new Asker(sim);
-  const leader = sim.untilLeader();
-  for (let i = 0; i < 5; i++) write(asker, leader, 'key', `${i}`);
-  caughtUp(sim, leader, leader);
-  let made = 0;
-  sim.process(leader).host?.snapshots.create((_, info) => {
-    made = info?.index ?? 0;
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  for (let i = 0; i < 5; i++) write(client, leader, 'key', `${i}`);
+  waitForCatchUp(sim, leader, leader);
+  let snapshotIndex = 0;
+  sim.node(leader).multiRaft?.snapshots.create((_, info) => {
+    snapshotIndex = info?.index ?? 0;
   });
-  sim.until(() => made > 0, 'a snapshot');
-  assert.equal(made, status(sim, leader).commitIndex);
+  sim.runUntil(() => snapshotIndex > 0, 'a snapshot');
+  assert.equal(snapshotIndex, status(sim, leader).commitIndex);
   for (const id of sim.ids) await sim.crash(id);
   await sim.start(leader);
-  assert.equal(status(sim, leader).commitIndex, made, 'the commit index must come from the snapshot, because no peer is running');
+  assert.equal(status(sim, leader).commitIndex, snapshotIndex, 'the commit index must come from the snapshot, because no peer is running');
 });

@@ -5,36 +5,36 @@ import { LIMITS } from '../../ts/base/limits.js';
 import type { SendCapacity } from '../../ts/base/room.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
-import { codeOf, putFrame, readAnswer, readFrame } from '../support/simulated/frames.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
+import { errorCodeOrKind, putFrame, decodeResponse, readFrame } from '../support/simulated/frames.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 
-const NONE = new Uint8Array(0);
+const UNBOUNDED = new Uint8Array(0);
 
 /** A client connection with a controllable send capacity. */
 class Client {
   alive = true;
   /** The connection has no send capacity once this many response bytes are unread. */
-  patience = Number.POSITIVE_INFINITY;
+  unreadBytesMax = Number.POSITIVE_INFINITY;
   /**
    * Simulates a connection that has read everything, but can take only small responses because other connections have
    * used up the response memory.
    */
-  squeezed = false;
-  readonly answers: string[] = [];
+  onlySmallResponses = false;
+  readonly responses: string[] = [];
   bytes = 0;
-  view = 0;
+  readSnapshotId = 0;
   readonly #sim: Simulation;
-  readonly #to: number;
-  #request = 0;
+  readonly #nodeId: number;
+  #lastRequestId = 0;
 
-  constructor(sim: Simulation, to: number) {
+  constructor(sim: Simulation, nodeId: number) {
     this.#sim = sim;
-    this.#to = to;
+    this.#nodeId = nodeId;
   }
 
   get sendCapacity(): SendCapacity {
-    if (this.bytes >= this.patience) return 'none';
-    return this.squeezed ? 'small' : 'any';
+    if (this.bytes >= this.unreadBytesMax) return 'none';
+    return this.onlySmallResponses ? 'small' : 'any';
   }
 
   reply(frame: Uint8Array): void {
@@ -42,228 +42,228 @@ class Client {
     if (kind === FRAME.leader) return;
     this.bytes += frame.length;
     if (kind === FRAME.scanPage) {
-      this.view = decodeScanPage(frameBody(frame)).snapshot;
-      this.answers.push('page');
-    } else this.answers.push(codeOf(readAnswer(frame)));
+      this.readSnapshotId = decodeScanPage(frameBody(frame)).snapshot;
+      this.responses.push('page');
+    } else this.responses.push(errorCodeOrKind(decodeResponse(frame)));
   }
 
   send(frame: Uint8Array): void {
     const copy = Buffer.from(frame);
-    copy.writeUInt32LE(++this.#request, 8);
-    this.#sim.node(this.#to).service.handle(copy, this);
+    copy.writeUInt32LE(++this.#lastRequestId, 8);
+    this.#sim.kvNode(this.#nodeId).service.handle(copy, this);
   }
 
-  async answered(count = this.#request): Promise<readonly string[]> {
-    this.#sim.until(() => this.answers.length >= count, 'the responses');
-    return this.answers;
+  async waitForResponses(count = this.#lastRequestId): Promise<readonly string[]> {
+    this.#sim.runUntil(() => this.responses.length >= count, 'the responses');
+    return this.responses;
   }
 }
 
 test('a client that does not read large responses is throttled, and other clients are not blocked', async () => {
   await using sim = await Simulation.start({ seed: 301 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
-  const greedy = new Client(sim, leader);
-  const modest = new Client(sim, leader);
-  greedy.patience = 8 * LIMITS.valueBytesMax;
-  for (let n = 0; n < 64; n += 1) greedy.send(readFrame(['large', 'large', 'large']));
-  modest.send(readFrame(['large']));
-  assert.deepEqual(await modest.answered(), ['values']);
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
+  const heavyClient = new Client(sim, leader);
+  const lightClient = new Client(sim, leader);
+  heavyClient.unreadBytesMax = 8 * LIMITS.valueBytesMax;
+  for (let n = 0; n < 64; n += 1) heavyClient.send(readFrame(['large', 'large', 'large']));
+  lightClient.send(readFrame(['large']));
+  assert.deepEqual(await lightClient.waitForResponses(), ['values']);
   sim.run(500);
-  assert.ok(greedy.bytes >= greedy.patience && greedy.bytes < 2 * greedy.patience, `${greedy.bytes} bytes unread`);
-  greedy.patience = Number.POSITIVE_INFINITY;
-  sim.node(leader).service.resumeReads();
-  assert.deepEqual(new Set(await greedy.answered()), new Set(['values']));
-  assert.equal(sim.node(leader).metrics().readsWaiting, 0);
+  assert.ok(heavyClient.bytes >= heavyClient.unreadBytesMax && heavyClient.bytes < 2 * heavyClient.unreadBytesMax, `${heavyClient.bytes} bytes unread`);
+  heavyClient.unreadBytesMax = Number.POSITIVE_INFINITY;
+  sim.kvNode(leader).service.resumeReads();
+  assert.deepEqual(new Set(await heavyClient.waitForResponses()), new Set(['values']));
+  assert.equal(sim.kvNode(leader).metrics().readsWaiting, 0);
 });
 
 test('when response memory is exhausted, small responses are still sent and large ones wait', async () => {
   await using sim = await Simulation.start({ seed: 308 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const puts = [
     { key: 'large', value: new Uint8Array(LIMITS.valueBytesMax) },
     { key: 'small', value: 'x' },
   ];
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame(puts))), 'written');
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
   const client = new Client(sim, leader);
-  client.squeezed = true;
+  client.onlySmallResponses = true;
   client.send(readFrame(['large']));
   for (let n = 0; n < 3; n += 1) client.send(readFrame(['small']));
-  await client.answered(3);
+  await client.waitForResponses(3);
   sim.run(500);
-  assert.deepEqual([client.answers.length, client.bytes < 1_000], [3, true]);
-  client.squeezed = false;
-  sim.node(leader).service.resumeReads();
-  assert.deepEqual(new Set(await client.answered()), new Set(['values']));
+  assert.deepEqual([client.responses.length, client.bytes < 1_000], [3, true]);
+  client.onlySmallResponses = false;
+  sim.kvNode(leader).service.resumeReads();
+  assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
   assert.ok(client.bytes > LIMITS.valueBytesMax);
 });
 
 test('small responses are not delayed by a blocked or an earlier large response', async () => {
   await using sim = await Simulation.start({ seed: 309 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const puts = [
     { key: 'large', value: new Uint8Array(LIMITS.valueBytesMax) },
     { key: 'small', value: 'x' },
   ];
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame(puts))), 'written');
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
   const client = new Client(sim, leader);
   client.send(readFrame(['large']));
-  await client.answered();
-  client.squeezed = true;
+  await client.waitForResponses();
+  client.onlySmallResponses = true;
   client.send(readFrame(['large']));
   for (let n = 0; n < 10; n += 1) client.send(readFrame(['small']));
-  assert.equal((await client.answered(11)).length, 11);
+  assert.equal((await client.waitForResponses(11)).length, 11);
 });
 
 test('when only small responses fit, large responses from the read threads wait too', async () => {
   await using sim = await Simulation.start({ seed: 310 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
   const client = new Client(sim, leader);
-  client.squeezed = true;
+  client.onlySmallResponses = true;
   const keys = Array.from({ length: 9 }, () => 'large'); // Too many keys for a synchronous read.
   for (let n = 0; n < 10; n += 1) client.send(readFrame(keys));
   sim.run(1_000);
   assert.equal(client.bytes, 0);
-  client.squeezed = false;
-  sim.node(leader).service.resumeReads();
-  assert.deepEqual(new Set(await client.answered()), new Set(['values']));
+  client.onlySmallResponses = false;
+  sim.kvNode(leader).service.resumeReads();
+  assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
 });
 
 test('a read blocked by backpressure times out at its deadline, and is dropped if its client disconnects', async () => {
   await using sim = await Simulation.start({ seed: 302 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const slow = new Client(sim, leader);
-  slow.patience = 0;
+  slow.unreadBytesMax = 0;
   slow.send(readFrame(['a'], { deadlineMs: 200 }));
-  assert.deepEqual(await slow.answered(), ['ERAFT_READ_TIMEOUT']);
+  assert.deepEqual(await slow.waitForResponses(), ['ERAFT_READ_TIMEOUT']);
   slow.send(readFrame(['a'], { deadlineMs: 200 }));
   sim.run(100);
   slow.alive = false;
   sim.run(1_000);
-  assert.equal(slow.answers.length, 1);
-  assert.equal(sim.node(leader).metrics().readsWaiting, 0);
+  assert.equal(slow.responses.length, 1);
+  assert.equal(sim.kvNode(leader).metrics().readsWaiting, 0);
 });
 
 test('reads blocked by their own backpressure or minRevision do not use the read slots of other clients', async () => {
   await using sim = await Simulation.start({ seed: 305, options: { limits: { readFramesMax: 4 } } });
-  const leader = sim.untilLeader();
-  const modest = new Client(sim, leader);
+  const leader = sim.waitForLeader();
+  const lightClient = new Client(sim, leader);
   for (const options of [{}, { stale: true, minRevision: 1_000_000 }]) {
-    const selfish = new Client(sim, leader);
-    selfish.patience = options.stale === true ? Number.POSITIVE_INFINITY : 0;
+    const blockedClient = new Client(sim, leader);
+    blockedClient.unreadBytesMax = options.stale === true ? Number.POSITIVE_INFINITY : 0;
     for (let n = 0; n < 5; n += 1) {
-      selfish.send(readFrame(['a'], { deadlineMs: 60_000, ...options }));
+      blockedClient.send(readFrame(['a'], { deadlineMs: 60_000, ...options }));
       sim.run(100);
     }
-    modest.send(readFrame(['a']));
-    assert.equal((await modest.answered()).at(-1), 'values');
-    assert.deepEqual(selfish.answers, ['ERAFT_OVERLOADED']); // Its blocked reads are still limited.
-    selfish.alive = false;
+    lightClient.send(readFrame(['a']));
+    assert.equal((await lightClient.waitForResponses()).at(-1), 'values');
+    assert.deepEqual(blockedClient.responses, ['ERAFT_OVERLOADED']); // Its blocked reads are still limited.
+    blockedClient.alive = false;
     sim.run(100);
-    assert.equal(sim.node(leader).metrics().readsWaiting, 0);
+    assert.equal(sim.kvNode(leader).metrics().readsWaiting, 0);
   }
 });
 
 test('a client with 500 queued scans does not starve the reads and scans of other clients', async () => {
   await using sim = await Simulation.start({ seed: 306 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const scan = encodeScanRequest({
     ...{ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.none },
-    ...{ first: NONE, end: NONE, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 },
+    ...{ first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 },
   });
-  const [greedy, reader, scanner] = [new Client(sim, leader), new Client(sim, leader), new Client(sim, leader)];
-  for (let n = 0; n < 500; n += 1) greedy.send(scan);
+  const [heavyClient, reader, scanner] = [new Client(sim, leader), new Client(sim, leader), new Client(sim, leader)];
+  for (let n = 0; n < 500; n += 1) heavyClient.send(scan);
   reader.send(readFrame(['a']));
   scanner.send(scan);
-  await reader.answered();
-  await scanner.answered();
-  assert.ok(greedy.answers.length < 100, `${greedy.answers.length} scans were served first`);
-  assert.equal((await greedy.answered()).length, 500);
+  await reader.waitForResponses();
+  await scanner.waitForResponses();
+  assert.ok(heavyClient.responses.length < 100, `${heavyClient.responses.length} scans were served first`);
+  assert.equal((await heavyClient.waitForResponses()).length, 500);
 });
 
 test('reads that wait for a quorum share a bounded number of ReadIndex rounds', async () => {
   await using sim = await Simulation.start({ seed: 304 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   sim.run(1_000);
   const client = new Client(sim, leader);
-  const before = sim.node(leader).metrics().readRounds;
+  const before = sim.kvNode(leader).metrics().readRounds;
   sim.hub.partition(...sim.ids.map((id) => [id]));
   for (let n = 0; n < 300; n += 1) {
     client.send(readFrame(['a'], { deadlineMs: 60_000 }));
     sim.run(1);
   }
-  const rounds = sim.node(leader).metrics().readRounds - before;
+  const rounds = sim.kvNode(leader).metrics().readRounds - before;
   assert.ok(rounds <= 64, `${rounds} rounds`);
   sim.hub.heal();
-  assert.equal((await client.answered()).length, 300);
+  assert.equal((await client.waitForResponses()).length, 300);
 });
 
 test('a leader that steps down releases the read snapshots of forwarded scans', async () => {
   await using sim = await Simulation.start({ seed: 307, options: { storage: { viewsMax: 4 } } });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const follower = sim.ids.find((id) => id !== leader) ?? 0;
   const puts = ['a', 'b', 'c'].map((key) => ({ key, value: key }));
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame(puts))), 'written');
-  const range = { first: NONE, end: NONE, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
-  const open = { minRevision: 0, snapshot: SNAPSHOT.open, ...range };
-  const distant = new Client(sim, follower);
-  distant.send(encodeScanRequest({ linearizable: true, ...open }));
-  distant.send(encodeScanRequest({ linearizable: true, ...open }));
-  assert.deepEqual(await distant.answered(), ['page', 'page']);
-  distant.send(encodeScanRequest({ linearizable: true, ...open })); // This page arrives after the leader change.
-  sim.process(leader).raft?.transferLeadership();
-  sim.process(leader).host?.requestTurn();
-  sim.until(() => ![0, leader].includes(sim.leader()), 'a new leader');
-  await distant.answered();
-  distant.alive = false;
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
+  const range = { first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
+  const openScan = { minRevision: 0, snapshot: SNAPSHOT.open, ...range };
+  const followerClient = new Client(sim, follower);
+  followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
+  followerClient.send(encodeScanRequest({ linearizable: true, ...openScan }));
+  assert.deepEqual(await followerClient.waitForResponses(), ['page', 'page']);
+  followerClient.send(encodeScanRequest({ linearizable: true, ...openScan })); // This page arrives after the leader change.
+  sim.node(leader).raft?.transferLeadership();
+  sim.node(leader).multiRaft?.requestTurn();
+  sim.runUntil(() => ![0, leader].includes(sim.leader()), 'a new leader');
+  await followerClient.waitForResponses();
+  followerClient.alive = false;
   sim.run(1_000);
-  assert.equal(sim.node(leader).metrics().storage?.storeViews, 0);
-  const near = new Client(sim, leader);
-  near.send(encodeScanRequest({ linearizable: false, ...open }));
-  near.send(encodeScanRequest({ linearizable: false, ...open }));
-  assert.deepEqual(await near.answered(), ['page', 'page']);
+  assert.equal(sim.kvNode(leader).metrics().storage?.storeViews, 0);
+  const localClient = new Client(sim, leader);
+  localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
+  localClient.send(encodeScanRequest({ linearizable: false, ...openScan }));
+  assert.deepEqual(await localClient.waitForResponses(), ['page', 'page']);
 });
 
-for (const place of ['leader', 'follower'] as const) {
-  test(`read snapshots opened through a ${place} are limited per client, and released when the client disconnects`, async () => {
+for (const role of ['leader', 'follower'] as const) {
+  test(`read snapshots opened through a ${role} are limited per client, and released when the client disconnects`, async () => {
     await using sim = await Simulation.start({ seed: 303, options: { storage: { viewsMax: 4 } } });
-    const leader = sim.untilLeader();
-    const to = place === 'leader' ? leader : (sim.ids.find((id) => id !== leader) ?? 0);
+    const leader = sim.waitForLeader();
+    const nodeId = role === 'leader' ? leader : (sim.ids.find((id) => id !== leader) ?? 0);
     const puts = ['a', 'b', 'c'].map((key) => ({ key, value: key }));
-    assert.equal(codeOf(new Asker(sim).ask(leader, putFrame(puts))), 'written');
-    const range = { first: NONE, end: NONE, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
-    const open = encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.open, ...range });
-    const forgetful = new Client(sim, to);
-    for (let n = 0; n < 4; n += 1) forgetful.send(open);
-    const refused = 'ERAFT_OVERLOADED';
-    assert.deepEqual([...(await forgetful.answered())].sort(), [refused, refused, 'page', 'page']);
-    const other = new Client(sim, to);
-    other.send(open);
-    assert.deepEqual(await other.answered(), ['page']);
+    assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame(puts))), 'written');
+    const range = { first: UNBOUNDED, end: UNBOUNDED, reverse: false, keysOnly: false, pageBytes: 1_000, limit: 1 };
+    const openScan = encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: SNAPSHOT.open, ...range });
+    const leakyClient = new Client(sim, nodeId);
+    for (let n = 0; n < 4; n += 1) leakyClient.send(openScan);
+    const overloaded = 'ERAFT_OVERLOADED';
+    assert.deepEqual([...(await leakyClient.waitForResponses())].sort(), [overloaded, overloaded, 'page', 'page']);
+    const other = new Client(sim, nodeId);
+    other.send(openScan);
+    assert.deepEqual(await other.waitForResponses(), ['page']);
     sim.run(60_000); // The read snapshots are idle, but their clients are still connected.
-    for (const client of [forgetful, other]) {
-      client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: client.view, ...range }));
-      assert.equal((await client.answered()).at(-1), 'page');
+    for (const client of [leakyClient, other]) {
+      client.send(encodeScanRequest({ linearizable: true, minRevision: 0, snapshot: client.readSnapshotId, ...range }));
+      assert.equal((await client.waitForResponses()).at(-1), 'page');
     }
-    forgetful.alive = false;
+    leakyClient.alive = false;
     sim.run(1_000);
-    const next = new Client(sim, to);
-    next.send(open);
-    assert.deepEqual(await next.answered(), ['page']);
-    assert.equal(sim.node(leader).metrics().storage?.storeViews, 2);
+    const newClient = new Client(sim, nodeId);
+    newClient.send(openScan);
+    assert.deepEqual(await newClient.waitForResponses(), ['page']);
+    assert.equal(sim.kvNode(leader).metrics().storage?.storeViews, 2);
   });
 }
 
 test('large forwarded responses are throttled by the peer connection, and none is lost', async () => {
   await using sim = await Simulation.start({ seed: 311 });
-  const leader = sim.untilLeader();
+  const leader = sim.waitForLeader();
   const value = new Uint8Array(LIMITS.valueBytesMax);
-  assert.equal(codeOf(new Asker(sim).ask(leader, putFrame([{ key: 'large', value }]))), 'written');
+  assert.equal(errorCodeOrKind(new FrameClient(sim).call(leader, putFrame([{ key: 'large', value }]))), 'written');
   sim.hub.faultModel = () => ({ delays: [50], inOrder: true });
   const client = new Client(sim, sim.ids.find((id) => id !== leader) ?? 0);
   for (let n = 0; n < 128; n += 1) client.send(readFrame(['large']));
-  assert.deepEqual(new Set(await client.answered()), new Set(['values']));
+  assert.deepEqual(new Set(await client.waitForResponses()), new Set(['values']));
 });

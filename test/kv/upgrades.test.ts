@@ -6,174 +6,174 @@ import { type Build, highestLevel, toBuildInfo } from '../../ts/base/feature-lev
 import { BUILD } from '../../ts/base/version.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
-import { codeOf, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
-import { change, join } from '../support/simulated/members.js';
-import { Asker, Simulation } from '../support/simulated/simulation.js';
-import { checkMarks, MarkClient } from './marks.js';
+import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
+import { changeMembership, joinNode } from '../support/simulated/members.js';
+import { FrameClient, Simulation } from '../support/simulated/simulation.js';
+import { checkAppendHistory, AppendClient } from './marks.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
-const OLD = highestLevel(BUILD.levels).number;
-const NEW = OLD + 1;
-const NEXT: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW, since: '99.0.0' }] };
+const OLD_LEVEL = highestLevel(BUILD.levels).number;
+const NEW_LEVEL = OLD_LEVEL + 1;
+const NEXT_BUILD: Build = { version: '99.0.0', levels: [...BUILD.levels, { number: NEW_LEVEL, since: '99.0.0' }] };
 
 /** Returns the active feature level, as a node knows it. */
-function level(sim: Simulation, id = sim.untilLeader()): number {
-  return sim.process(id).host?.membership.conf.level.number ?? 0;
+function featureLevel(sim: Simulation, id = sim.waitForLeader()): number {
+  return sim.node(id).multiRaft?.membership.conf.level.number ?? 0;
 }
 
 async function restart(sim: Simulation, id: number, build: Build): Promise<void> {
-  if (sim.process(id).node !== null) await sim.crash(id);
-  sim.process(id).build = build;
+  if (sim.node(id).kvNode !== null) await sim.crash(id);
+  sim.node(id).build = build;
   await sim.start(id);
 }
 
 test('the feature level rises when the last node is upgraded, and a node can be downgraded until then', async () => {
   await using sim = await Simulation.start({ seed: 601 });
-  const asker = new Asker(sim);
+  const adminClient = new FrameClient(sim);
   const write = (): void =>
-    assert.equal(codeOf(asker.ask(sim.untilLeader(), putFrame([{ key: 'k', value: 'v' }]))), 'written');
+    assert.equal(errorCodeOrKind(adminClient.call(sim.waitForLeader(), putFrame([{ key: 'k', value: 'v' }]))), 'written');
   for (const [id, build] of [
-    [1, NEXT],
-    [2, NEXT],
+    [1, NEXT_BUILD],
+    [2, NEXT_BUILD],
     [2, BUILD],
-    [3, NEXT],
+    [3, NEXT_BUILD],
   ] as const) {
-    sim.untilLeader();
+    sim.waitForLeader();
     await restart(sim, id, build);
     write();
     sim.run(3_000);
-    assert.equal(level(sim), OLD);
+    assert.equal(featureLevel(sim), OLD_LEVEL);
   }
   await sim.crash(2);
   sim.run(3_000);
-  assert.equal(level(sim), OLD, 'the level must not rise while a node with the old version is down');
-  await restart(sim, 2, NEXT);
-  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
+  assert.equal(featureLevel(sim), OLD_LEVEL, 'the level must not rise while a node with the old version is down');
+  await restart(sim, 2, NEXT_BUILD);
+  sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
   for (const id of sim.ids) {
-    const said = sim.process(id).log.filter((line) => line.includes(`"featureLevel":${NEW}`));
-    assert.equal(said.length, 1, said.join('\n'));
+    const logLines = sim.node(id).log.filter((line) => line.includes(`"featureLevel":${NEW_LEVEL}`));
+    assert.equal(logLines.length, 1, logLines.join('\n'));
   }
   write();
 });
 
 test('after the feature level rises, the old version is rejected at startup, when it joins, and by its peers', async () => {
   await using sim = await Simulation.start({ seed: 602 });
-  const asker = new Asker(sim);
-  sim.untilLeader();
+  const adminClient = new FrameClient(sim);
+  sim.waitForLeader();
   sim.run(1_000);
   await sim.crash(1);
-  sim.process(1).copyFolder();
-  for (const id of sim.ids) await restart(sim, id, NEXT);
-  sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
+  sim.node(1).copyDirectory();
+  for (const id of sim.ids) await restart(sim, id, NEXT_BUILD);
+  sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
 
-  const refused = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
-  await assert.rejects(restart(sim, 1, BUILD), refused);
-  const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-  const answer = asker.ask(sim.untilLeader(), membersFrame({ type: 'join', ...newcomer, ...toBuildInfo(BUILD) }));
-  assert.ok(answer.kind === 'error');
-  assert.match(`${answer.error.code} ${answer.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
+  const versionError = { code: 'ERAFT_VERSION', message: /\b99\.0\.0\b/ };
+  await assert.rejects(restart(sim, 1, BUILD), versionError);
+  const joiningNode = { uid: '0123456789abcdef', address: 'replica-4:2470' };
+  const response = adminClient.call(sim.waitForLeader(), membersFrame({ type: 'join', ...joiningNode, ...toBuildInfo(BUILD) }));
+  assert.ok(response.kind === 'error');
+  assert.match(`${response.error.code} ${response.error.message}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
 
   // An older copy of the data directory does not record the new level, so the peers must reject the node.
-  sim.process(1).putBack();
+  sim.node(1).rollBack();
   await restart(sim, 1, BUILD);
   for (const id of [2, 3]) {
-    const trouble = sim.process(1).host?.peers.get(id)?.error;
-    assert.equal(trouble?.source, 'them');
-    assert.match(`${trouble.code} ${trouble.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
+    const peerError = sim.node(1).multiRaft?.peers.get(id)?.error;
+    assert.equal(peerError?.source, 'them');
+    assert.match(`${peerError.code} ${peerError.reason}`, /^ERAFT_VERSION .*\b99\.0\.0\b/);
   }
-  await restart(sim, 1, NEXT);
-  sim.until(() => level(sim, 1) === NEW, 'node 1 to learn the feature level');
+  await restart(sim, 1, NEXT_BUILD);
+  sim.runUntil(() => featureLevel(sim, 1) === NEW_LEVEL, 'node 1 to learn the feature level');
 });
 
 test('a version that requires a higher feature level than the active one is rejected', async () => {
   await using sim = await Simulation.start({ seed: 603 });
-  sim.untilLeader();
+  sim.waitForLeader();
   sim.run(1_000);
-  const far: Build = { version: '100.0.0', levels: [{ number: NEW, since: '99.0.0' }] };
-  const refused = goldenError('version skips a feature level', 'ERAFT_VERSION', { mask: maskNumbers });
-  await assert.rejects(restart(sim, 1, far), refused);
-  const answer = new Asker(sim).ask(
-    sim.untilLeader(),
-    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(far) }),
+  const futureBuild: Build = { version: '100.0.0', levels: [{ number: NEW_LEVEL, since: '99.0.0' }] };
+  const versionError = goldenError('version skips a feature level', 'ERAFT_VERSION', { mask: maskNumbers });
+  await assert.rejects(restart(sim, 1, futureBuild), versionError);
+  const response = new FrameClient(sim).call(
+    sim.waitForLeader(),
+    membersFrame({ type: 'join', uid: '0123456789abcdef', address: 'replica-4:2470', ...toBuildInfo(futureBuild) }),
   );
-  assert.equal(codeOf(answer), 'ERAFT_VERSION');
+  assert.equal(errorCodeOrKind(response), 'ERAFT_VERSION');
 });
 
 test('a learner with the old version holds back the feature level until it is upgraded or removed', async () => {
   await using sim = await Simulation.start({ seed: 604 });
-  const asker = new Asker(sim);
-  const learners = [await join(sim, asker), await join(sim, asker)];
-  for (const id of [1, 2, 3]) await restart(sim, id, NEXT);
+  const adminClient = new FrameClient(sim);
+  const learners = [await joinNode(sim, adminClient), await joinNode(sim, adminClient)];
+  for (const id of [1, 2, 3]) await restart(sim, id, NEXT_BUILD);
   sim.run(3_000);
-  assert.equal(level(sim), OLD);
-  await restart(sim, learners[0] ?? 0, NEXT);
+  assert.equal(featureLevel(sim), OLD_LEVEL);
+  await restart(sim, learners[0] ?? 0, NEXT_BUILD);
   sim.run(3_000);
-  assert.equal(level(sim), OLD);
-  change(sim, asker, { type: 'remove', id: learners[1] ?? 0 });
-  sim.until(() => level(sim) === NEW, 'the feature level to rise');
+  assert.equal(featureLevel(sim), OLD_LEVEL);
+  changeMembership(sim, adminClient, { type: 'remove', id: learners[1] ?? 0 });
+  sim.runUntil(() => featureLevel(sim) === NEW_LEVEL, 'the feature level to rise');
 });
 
 for (let seed = 611; seed < 619; seed++) {
   test(`when an old node joins during the last upgrade, it is rejected or the feature level does not rise; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
-    const asker = new Asker(sim);
-    for (const id of [1, 2]) await restart(sim, id, NEXT);
-    sim.untilLeader();
+    const adminClient = new FrameClient(sim);
+    for (const id of [1, 2]) await restart(sim, id, NEXT_BUILD);
+    sim.waitForLeader();
     sim.run(1_000);
-    await restart(sim, 3, NEXT);
+    await restart(sim, 3, NEXT_BUILD);
     sim.run(12 * sim.random());
-    const newcomer = { uid: '0123456789abcdef', address: 'replica-4:2470' };
-    const request = { type: 'join', ...newcomer, ...toBuildInfo(BUILD) } as const;
-    const answer = asker.ask(sim.untilLeader(), membersFrame(request, 10_000));
+    const joiningNode = { uid: '0123456789abcdef', address: 'replica-4:2470' };
+    const request = { type: 'join', ...joiningNode, ...toBuildInfo(BUILD) } as const;
+    const response = adminClient.call(sim.waitForLeader(), membersFrame(request, 10_000));
     sim.run(3_000);
-    assert.equal(level(sim), answer.kind === 'members' ? OLD : NEW, codeOf(answer));
-    if (answer.kind !== 'members') assert.equal(codeOf(answer), 'ERAFT_VERSION');
+    assert.equal(featureLevel(sim), response.kind === 'members' ? OLD_LEVEL : NEW_LEVEL, errorCodeOrKind(response));
+    if (response.kind !== 'members') assert.equal(errorCodeOrKind(response), 'ERAFT_VERSION');
   });
 }
 
 for (let seed = 621; seed < 627; seed++) {
   test(`under random upgrades, downgrades and crashes, no node runs at an unsupported feature level; seed ${seed}`, async () => {
     await using sim = await Simulation.start({ seed });
-    const clients = ['a', 'b', 'c'].map((name) => new MarkClient(sim, name));
+    const clients = ['a', 'b', 'c'].map((name) => new AppendClient(sim, name));
     // A node that is downgraded just as the level rises closes the connection on which it receives that entry, and its
     // peers then reject it. This protocol error is expected.
     const { onInvalidFrame } = sim.hub;
     sim.hub.onInvalidFrame = (from, to, error) => {
-      const asksForUpgrade = String(error).includes(NEXT.version);
-      if (!asksForUpgrade) onInvalidFrame?.(from, to, error);
+      const isVersionError = String(error).includes(NEXT_BUILD.version);
+      if (!isVersionError) onInvalidFrame?.(from, to, error);
     };
-    const work = (times: number): void => {
-      for (let i = 0; i < times; i++) {
+    const runWorkload = (steps: number): void => {
+      for (let i = 0; i < steps; i++) {
         sim.run(8 * sim.random());
         for (const client of clients) client.step();
         for (const id of sim.ids) {
-          const { host, build } = sim.process(id);
-          if (host !== null) assert.ok(host.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
+          const { multiRaft, build } = sim.node(id);
+          if (multiRaft !== null) assert.ok(multiRaft.group.level.number <= highestLevel(build.levels).number, `node ${id}`);
         }
       }
     };
-    sim.untilLeader();
+    sim.waitForLeader();
     for (let phase = 0; phase < 25; phase++) {
       const id = sim.ids[Math.floor(sim.random() * 3)] ?? 1;
       await sim.crash(id);
-      work(Math.floor(60 * sim.random()));
+      runWorkload(Math.floor(60 * sim.random()));
       try {
-        await restart(sim, id, sim.random() < 0.7 ? NEXT : BUILD);
+        await restart(sim, id, sim.random() < 0.7 ? NEXT_BUILD : BUILD);
       } catch (error) {
-        assertMentions(String(error), NEXT.version);
-        await restart(sim, id, NEXT);
+        assertMentions(String(error), NEXT_BUILD.version);
+        await restart(sim, id, NEXT_BUILD);
       }
-      work(Math.floor(60 * sim.random()));
+      runWorkload(Math.floor(60 * sim.random()));
     }
-    for (const id of sim.ids) await restart(sim, id, NEXT);
-    sim.until(() => sim.ids.every((id) => level(sim, id) === NEW), 'the feature level to rise');
-    work(50);
-    const final = clients[0]?.asker.ask(sim.untilLeader(), readFrame(['log']));
-    assert.ok(final?.kind === 'values');
-    checkMarks(
+    for (const id of sim.ids) await restart(sim, id, NEXT_BUILD);
+    sim.runUntil(() => sim.ids.every((id) => featureLevel(sim, id) === NEW_LEVEL), 'the feature level to rise');
+    runWorkload(50);
+    const finalRead = clients[0]?.client.call(sim.waitForLeader(), readFrame(['log']));
+    assert.ok(finalRead?.kind === 'values');
+    checkAppendHistory(
       clients.flatMap((client) => client.operations),
-      final.values[0] ?? '',
+      finalRead.values[0] ?? '',
     );
   });
 }

@@ -27,57 +27,57 @@ function pageOf(keys: readonly number[], from: number, to: number): Buffer {
   const changes = keys
     .slice(from, to)
     .flatMap((key, i) => [CHANGE.put, 0, 1, ...Buffer.alloc(13), from + i, ...Buffer.alloc(7), key]);
-  const b = new Builder();
-  b.finish(ChangePage.createChangePage(b, BigInt(to), BigInt(CHANGES), 0, ChangePage.createChangesVector(b, changes)));
-  return Buffer.from(b.asUint8Array());
+  const builder = new Builder();
+  builder.finish(ChangePage.createChangePage(builder, BigInt(to), BigInt(CHANGES), 0, ChangePage.createChangesVector(builder, changes)));
+  return Buffer.from(builder.asUint8Array());
 }
 
 test('each watcher is woken at its first matching change, for any order of pages', () => {
   const key = fc.integer({ min: 240, max: 255 });
-  const place = fc.nat(CHANGES);
-  const asking = fc.array(fc.tuple(key, fc.option(key), place), { minLength: 30 });
-  const history = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
+  const positionArbitrary = fc.nat(CHANGES);
+  const watchesArbitrary = fc.array(fc.tuple(key, fc.option(key), positionArbitrary), { minLength: 30 });
+  const historyArbitrary = fc.array(key, { minLength: CHANGES, maxLength: CHANGES });
   fc.assert(
-    fc.property(asking, history, fc.array(fc.tuple(place, place)), (asked, keys, pages) => {
+    fc.property(watchesArbitrary, historyArbitrary, fc.array(fc.tuple(positionArbitrary, positionArbitrary)), (watches, keys, pages) => {
       const watchers = new WatcherSet();
-      for (const [i, [first, end, position]] of asked.entries()) {
+      for (const [i, [first, end, position]] of watches.entries()) {
         const range = { first: Uint8Array.of(first), end: Uint8Array.from(end === null ? [] : [end]) };
         watchers.add({ ...REQUEST, ...range, position }, new PendingRequest(DISCARD_RESPONSE, 0, 1, i, 0));
       }
-      const woken = asked.map(() => -1);
-      for (const ends of [...pages, [0, CHANGES]]) {
-        watchers.advanceThrough(pageOf(keys, Math.min(...ends), Math.max(...ends)), ({ pending }, position) => {
-          woken[pending.requestId] = position;
+      const wokenAt = watches.map(() => -1);
+      for (const bounds of [...pages, [0, CHANGES]]) {
+        watchers.advanceThrough(pageOf(keys, Math.min(...bounds), Math.max(...bounds)), ({ pending }, position) => {
+          wokenAt[pending.requestId] = position;
         });
       }
       assert.deepEqual(
-        woken,
-        asked.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
+        wokenAt,
+        watches.map(([first, end, from]) => keys.findIndex((k, at) => at >= from && k >= first && k < (end ?? 256))),
       );
-      assert.equal(watchers.atPosition(CHANGES).length, woken.filter((at) => at < 0).length);
+      assert.equal(watchers.atPosition(CHANGES).length, wokenAt.filter((at) => at < 0).length);
     }),
   );
 });
 
-const mayHave = (stems: PrefixFilter, key: string): boolean =>
-  stems.mayContain(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
+const mayHave = (filter: PrefixFilter, key: string): boolean =>
+  filter.mayContain(Buffer.from(`-${key}-`, 'latin1'), 1, 1 + key.length);
 
 test('the prefix filter never rules out a key in a watched range after other ranges are added and deleted', () => {
   const text = fc.string({ unit: fc.constantFrom('\0', '\x01', '\xfe', '\xff'), maxLength: 3 });
   const range = fc.record({ first: text, end: text.map((end) => end || UNBOUNDED_END), id: fc.nat() });
-  const keepsKey = fc.property(range, range, text, (stays, goes, key) => {
-    const stems = new PrefixFilter();
-    stems.add(goes);
-    stems.add(stays);
-    stems.delete(goes);
-    return mayHave(stems, key) || key < stays.first || key >= stays.end;
+  const noFalseNegatives = fc.property(range, range, text, (keptRange, deletedRange, key) => {
+    const filter = new PrefixFilter();
+    filter.add(deletedRange);
+    filter.add(keptRange);
+    filter.delete(deletedRange);
+    return mayHave(filter, key) || key < keptRange.first || key >= keptRange.end;
   });
-  fc.assert(keepsKey, { numRuns: 10_000 });
+  fc.assert(noFalseNegatives, { numRuns: 10_000 });
 });
 
 test('with 10,000 watched prefixes, the prefix filter rules out almost all keys between them', () => {
-  const stems = new PrefixFilter();
+  const filter = new PrefixFilter();
   const ids = Array.from({ length: 10_000 }, (_, id) => id);
-  for (const id of ids) stems.add({ first: `user/${id}/`, end: `user/${id}0`, id });
-  assert.ok(ids.filter((id) => mayHave(stems, `user/${id}:name`)).length < 10);
+  for (const id of ids) filter.add({ first: `user/${id}/`, end: `user/${id}0`, id });
+  assert.ok(ids.filter((id) => mayHave(filter, `user/${id}:name`)).length < 10);
 });

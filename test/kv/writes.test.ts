@@ -14,7 +14,7 @@ import { WritePipeline } from '../../ts/kv/writes.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import type { StateMachine } from '../../ts/storage/index.js';
 import { SEED } from '../support/seeds.js';
-import { codeOf, readAnswer } from '../support/simulated/frames.js';
+import { errorCodeOrKind, decodeResponse } from '../support/simulated/frames.js';
 
 /** Encodes results in the storage engine's format: one entry at (`index`, `term`) with one opaque batch. */
 function results(index: number, term: number, batch: Uint8Array): Buffer {
@@ -32,11 +32,11 @@ function results(index: number, term: number, batch: Uint8Array): Buffer {
 
 function setUp(): {
   writes: WritePipeline;
-  answers: string[];
+  responses: string[];
   apply: (bytes: Buffer) => void;
   propose: (index: number, term: number) => void;
 } {
-  const answers: string[] = [];
+  const responses: string[] = [];
   let queue: Buffer[] = [];
   const context = {
     clock: { now: () => 0 },
@@ -50,7 +50,7 @@ function setUp(): {
     { proposalBudget: new RequestBudget(10, 1000), txnStepBudget: new RequestBudget(10, 1000) },
     new LoadMeter(seededRandom(SEED)),
   );
-  const machine = {
+  const stateMachine = {
     takeResults: (out: Uint8Array) => {
       const next = queue.shift();
       if (next === undefined) return 0;
@@ -58,10 +58,10 @@ function setUp(): {
       return next.length;
     },
   } as unknown as StateMachine;
-  const taker = new ResultDispatcher(machine, (group) => (group === 1 ? writes : undefined));
+  const resultDispatcher = new ResultDispatcher(stateMachine, (group) => (group === 1 ? writes : undefined));
   const reply = (frame: Uint8Array): void => {
     const body = Buffer.from(frame.subarray(16)).toString();
-    answers.push(frame[0] === FRAME.writeReply ? body : codeOf(readAnswer(frame)));
+    responses.push(frame[0] === FRAME.writeReply ? body : errorCodeOrKind(decodeResponse(frame)));
   };
   const propose = (index: number, term: number): void => {
     const waiter = new PendingRequest({ alive: true, reply }, FRAME.write, 1, index, 1_000);
@@ -69,38 +69,38 @@ function setUp(): {
   };
   const apply = (bytes: Buffer): void => {
     queue = [bytes];
-    taker.drain(bytes.length);
+    resultDispatcher.drain(bytes.length);
   };
-  return { writes, answers, apply, propose };
+  return { writes, responses, apply, propose };
 }
 
 test('a result is delivered to the pending write with the same index and term', () => {
-  const { answers, apply, propose } = setUp();
+  const { responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
   apply(results(4, 2, Buffer.from('not ours')));
   apply(results(5, 2, Buffer.from('five')));
   apply(results(6, 2, Buffer.from('six')));
-  assert.deepEqual(answers, ['five', 'six']);
+  assert.deepEqual(responses, ['five', 'six']);
 });
 
 test('a result with a different term at the same index fails the pending write with an unknown outcome', () => {
-  const { answers, apply, propose } = setUp();
+  const { responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 2);
   apply(results(5, 3, Buffer.from('of another client')));
-  assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN']);
+  assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN']);
 });
 
 test('on a leadership change, writes from earlier terms get an unknown outcome and writes from the current term are kept', () => {
-  const { writes, answers, apply, propose } = setUp();
+  const { writes, responses, apply, propose } = setUp();
   propose(5, 2);
   propose(6, 3);
   writes.onLeadershipChange(true, 3);
-  assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN']);
+  assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN']);
   apply(results(6, 3, Buffer.from('six')));
   writes.onLeadershipChange(false, 4);
-  assert.deepEqual(answers, ['ERAFT_OUTCOME_UNKNOWN', 'six']);
+  assert.deepEqual(responses, ['ERAFT_OUTCOME_UNKNOWN', 'six']);
   assert.equal(writes.hasPendingProposals, false);
 });
 

@@ -16,13 +16,13 @@ import { Redis } from 'ioredis';
 import { type InstrumentOptions, instrument } from '../../ts/adapters/opentelemetry.js';
 import { Client } from '../../ts/client.js';
 import { ReplicatedStateMachine, Store } from '../../ts/index.js';
-import { until } from '../support/until.js';
+import { eventually } from '../support/until.js';
 
 const exporter = new InMemorySpanExporter();
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();
 
 /** Runs `work` in a new trace, and returns the id of its root span. */
-function within(work: () => Promise<unknown>): Promise<string> {
+function inNewTrace(work: () => Promise<unknown>): Promise<string> {
   return trace.getTracer('test').startActiveSpan('caller', async (span) => {
     await work();
     assert.equal(trace.getActiveSpan(), span);
@@ -30,8 +30,8 @@ function within(work: () => Promise<unknown>): Promise<string> {
   });
 }
 
-const folder = mkdtempSync(join(tmpdir(), 'eraft-spans-'));
-const store = await Store.open({ dir: join(folder, 'store'), timeoutMs: 60_000 });
+const dir = mkdtempSync(join(tmpdir(), 'eraft-spans-'));
+const store = await Store.open({ dir: join(dir, 'store'), timeoutMs: 60_000 });
 // A span that is active while the server starts must not become the parent of the server's requests.
 const serving = await trace
   .getTracer('test')
@@ -40,10 +40,10 @@ const client = await Client.connect(serving.address, { timeoutMs: 60_000 });
 after(async () => {
   await client.close();
   await store.close();
-  rmSync(folder, { recursive: true });
+  rmSync(dir, { recursive: true });
 });
 
-function listen(t: TestContext, options?: InstrumentOptions): readonly ReadableSpan[] {
+function recordSpans(t: TestContext, options?: InstrumentOptions): readonly ReadableSpan[] {
   exporter.reset();
   t.after(instrument(options));
   return exporter.getFinishedSpans();
@@ -57,10 +57,10 @@ for (const [name, kv, kind] of [
 ] as const) {
   test(`${name}: calls that share a batch keep their own parent spans`, async (t) => {
     await kv.put('session', 'is open');
-    const spans = listen(t, { keys: true });
+    const spans = recordSpans(t, { keys: true });
     const before = (await store.metrics()).proposedBatches;
     const keys = Array.from({ length: 100 }, (_, i) => `key:${i}`);
-    const parents = await Promise.all(keys.map((key) => within(() => kv.put(key, '').then(() => kv.get(key)))));
+    const parents = await Promise.all(keys.map((key) => inNewTrace(() => kv.put(key, '').then(() => kv.get(key)))));
     assert.equal((await store.metrics()).proposedBatches, before + 1);
     assert.equal(spans.length, 200);
     for (const [i, key] of keys.entries()) {
@@ -78,7 +78,7 @@ for (const [name, kv, kind] of [
 }
 
 test('each method call creates one span, which by default contains no key or value', async (t) => {
-  const spans = listen(t);
+  const spans = recordSpans(t);
   const kv = client.as('utf8', 'utf8');
   const key = 'secret';
   const calls = {
@@ -95,10 +95,10 @@ test('each method call creates one span, which by default contains no key or val
     transact: () => kv.transact([{ delete: key }]),
     delete: () => kv.delete(key),
     deleteRange: () => kv.deleteRange({ prefix: key }),
-    lock: () => kv.lock(key).then((held) => held.release()),
+    lock: () => kv.lock(key).then((lock) => lock.release()),
   };
   const expected: string[][] = [];
-  for (const [name, call] of Object.entries(calls)) expected.push([`eraft ${name}`, await within(call)]);
+  for (const [name, call] of Object.entries(calls)) expected.push([`eraft ${name}`, await inNewTrace(call)]);
   assert.deepEqual(
     spans.map((span) => [span.name, parentOf(span)]),
     expected,
@@ -123,7 +123,7 @@ test('each method call creates one span, which by default contains no key or val
 });
 
 test('a call with invalid arguments still rejects with a TypeError, which its span records', async (t) => {
-  const spans = listen(t, { keys: true });
+  const spans = recordSpans(t, { keys: true });
   await assert.rejects(client.get(7 as never), TypeError);
   await assert.rejects(client.compareAndSwap(null as never, ''), TypeError);
   assert.deepEqual(
@@ -134,15 +134,15 @@ test('a call with invalid arguments still rejects with a TypeError, which its sp
 
 test('a replicated state machine creates spans for propose and query, but not for its internal writes', async (t) => {
   const stateMachine = {
-    apply: (all: readonly Uint8Array[]) => all.map(() => 0),
+    apply: (commands: readonly Uint8Array[]) => commands.map(() => 0),
     query: () => 0,
     snapshot: () => [],
     restore: async () => undefined,
   };
-  const spans = listen(t);
-  await using replica = await ReplicatedStateMachine.open({ dir: join(folder, 'engine'), stateMachine, timeoutMs: 60_000 });
-  const [a, b] = await Promise.all([within(() => replica.propose('a')), within(() => replica.propose('b'))]);
-  const c = await within(() => replica.query(null));
+  const spans = recordSpans(t);
+  await using replica = await ReplicatedStateMachine.open({ dir: join(dir, 'engine'), stateMachine, timeoutMs: 60_000 });
+  const [a, b] = await Promise.all([inNewTrace(() => replica.propose('a')), inNewTrace(() => replica.propose('b'))]);
+  const c = await inNewTrace(() => replica.query(null));
   assert.deepEqual(
     spans.map((span) => [span.name, parentOf(span)]),
     [
@@ -154,7 +154,7 @@ test('a replicated state machine creates spans for propose and query, but not fo
 });
 
 test("an HTTP request continues its caller's trace, and Redis commands and health probes create no spans", async (t) => {
-  const spans = listen(t);
+  const spans = recordSpans(t);
   const redis = new Redis(`redis://${serving.redisAddress}`);
   await redis.set('a', 'b').finally(() => redis.disconnect());
   const traceparent = `00-${'a'.repeat(32)}-${'b'.repeat(16)}-01`;
@@ -162,7 +162,7 @@ test("an HTTP request continues its caller's trace, and Redis commands and healt
   for (const probe of ['health', 'ready', 'metrics']) await (await fetch(`${url}/${probe}`)).text();
   await (await fetch(`${url}/v1/kv/secret`, { method: 'PUT', body: '1', headers: { traceparent } })).text();
   await (await fetch(`${url}/v1/secret`, { headers: { traceparent: 'nonsense' } })).text();
-  await until(() => assert.ok(spans.length >= 2));
+  await eventually(() => assert.ok(spans.length >= 2));
   assert.deepEqual(
     spans.map((span) => [span.name, parentOf(span), span.attributes['http.response.status_code']]),
     [
@@ -173,7 +173,7 @@ test("an HTTP request continues its caller's trace, and Redis commands and healt
 });
 
 test('after instrumentation is stopped, open spans still end and a call allocates only one promise', async () => {
-  const promisesOfCall = async (): Promise<number> => {
+  const countPromisesOfCall = async (): Promise<number> => {
     let count = 0;
     const hook = createHook({ init: (_, type) => (type === 'PROMISE' ? count++ : 0) }).enable();
     const call = client.put('a', 'b');
@@ -183,9 +183,9 @@ test('after instrumentation is stopped, open spans still end and a call allocate
   };
   exporter.reset();
   const stop = instrument();
-  const begun = promisesOfCall();
+  const instrumentedCall = countPromisesOfCall();
   stop();
-  assert.ok((await begun) > 1);
-  assert.equal(await promisesOfCall(), 1);
+  assert.ok((await instrumentedCall) > 1);
+  assert.equal(await countPromisesOfCall(), 1);
   assert.equal(exporter.getFinishedSpans().length, 1);
 });

@@ -5,7 +5,7 @@ import { cpSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { ROOT } from '../support/sources.js';
 
 interface Mutant {
@@ -38,7 +38,7 @@ test('every mutant has a complete header, changes only the product, and applies'
 });
 
 test('a saved mutant follows a renamed file and a renamed identifier, but not a change to the same words', () =>
-  withFolder(async (root) => {
+  withTempDir(async (root) => {
     const env = { PATH: process.env.PATH, GIT_CONFIG_NOSYSTEM: '1' };
     const git = (...args: string[]) =>
       execFileSync('git', ['-c', 'user.name=a', '-c', 'user.email=a@b', ...args], { cwd: root, env, stdio: 'pipe' });

@@ -7,12 +7,12 @@ import { type Diagnosis, diagnose } from '../../ts/doctor/diagnose.js';
 import type { Finding } from '../../ts/doctor/finding.js';
 import type { TrendPoint } from '../../ts/doctor/trend.js';
 import { parseClusterStatus } from '../../ts/proto/status.js';
-import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
+import { assertAccessible, button, confirmDialog, textbox, PHONE_CONTEXT, waitForText, createPageVisitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { until } from '../support/until.js';
+import { eventually } from '../support/until.js';
 import { textOf } from './text.js';
 
 const assertGolden = goldenFile(import.meta.url);
@@ -28,13 +28,13 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
     url = `http://${cluster.endpoints[0]}/`;
   });
   after(() => cluster.stop());
-  const visit = visitor();
+  const visit = createPageVisitor();
 
   /** Waits until the status of node 1 produces a finding with `code`, and returns that finding. */
-  const finding = (code: string): Promise<Finding> =>
-    until(async () => {
+  const waitForFinding = (code: string): Promise<Finding> =>
+    eventually(async () => {
       const { findings } = diagnose(parseClusterStatus(await (await fetch(`${url}v1/status`)).text()));
-      return findings.find((each) => each.code === code) ?? assert.fail(`no ${code} in ${JSON.stringify(findings)}`);
+      return findings.find((candidate) => candidate.code === code) ?? assert.fail(`no ${code} in ${JSON.stringify(findings)}`);
     });
 
   test('shows the leader, and the activity of other nodes from before it was opened', async () => {
@@ -44,9 +44,9 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       points = (await (await fetch(`${url}v1/trend`)).json()) as TrendPoint[];
     }
     await visit(url, async (page) => {
-      await sees(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
-      const some = 'up to (0\\.0*)?[1-9]';
-      for (const name of [`writes/s ${some}.*reads/s ${some}`, `median ${some}`, `Log.*${some}`, 'Store'])
+      await waitForText(page, /Leader\s*Node 2\s*Nodes up\s*3 of 3/);
+      const nonZeroPeak = 'up to (0\\.0*)?[1-9]';
+      for (const name of [`writes/s ${nonZeroPeak}.*reads/s ${nonZeroPeak}`, `median ${nonZeroPeak}`, `Log.*${nonZeroPeak}`, 'Store'])
         await page
           .getByRole('img', { name: new RegExp(name) })
           .locator('canvas')
@@ -54,7 +54,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await assertAccessible(page);
       await button(page, 'Dark theme').click();
       await page.reload();
-      await sees(page, 'Nodes up');
+      await waitForText(page, 'Nodes up');
       assert.equal(await page.evaluate('getComputedStyle(document.body).colorScheme'), 'dark');
     });
   });
@@ -71,16 +71,16 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       await page.getByRole('dialog', { name: 'Transfer leadership to node 3' }).waitFor();
       assert.deepEqual(posted, []);
       for (const key of ['Tab', 'Enter']) await page.keyboard.press(key);
-      await sees(page, /Leader\s*Node 3/);
+      await waitForText(page, /Leader\s*Node 3/);
 
       await page.getByRole('link', { name: 'Shards' }).click();
       await button(page, 'Split a shard').click();
-      await field(page, 'First key of the new shard').fill('m&<b>\\xff');
-      await confirm(page, 'Split');
+      await textbox(page, 'First key of the new shard').fill('m&<b>\\xff');
+      await confirmDialog(page, 'Split');
       const row = page.getByRole('row', { name: 'm&<b>\\xff' });
       await row.getByText('Lead', { exact: true }).click();
       await page.getByRole('combobox').selectOption('Node 2');
-      await confirm(page, 'Lead');
+      await confirmDialog(page, 'Lead');
       await row.getByRole('img', { name: 'node 2 leads' }).waitFor();
     }));
 
@@ -89,18 +89,18 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
       url,
       async (page) => {
         await cluster.kill(3);
-        const away = await finding('node-away');
-        assertMentions(away.summary, 3);
-        await sees(page, away.summary);
+        const unreachable = await waitForFinding('node-away');
+        assertMentions(unreachable.summary, 3);
+        await waitForText(page, unreachable.summary);
         await cluster.kill(2);
-        const lost = await finding('no-majority');
-        assertMentions(lost.summary, 2, 3);
-        await page.getByRole('heading', { name: lost.summary }).waitFor();
+        const noQuorum = await waitForFinding('no-majority');
+        assertMentions(noQuorum.summary, 2, 3);
+        await page.getByRole('heading', { name: noQuorum.summary }).waitFor();
         const { stdout } = await eraft(['doctor', '--json', '-e', cluster.endpoints.join(',')]);
         const [first, second] = (JSON.parse(stdout) as Diagnosis).findings;
         assert.deepEqual([first?.code, second?.code], ['no-majority', 'shards-down']);
-        await sees(page.locator('.health .notice'), `${first?.remedy.replaceAll('`', '')}`);
-        await sees(page, `${second?.summary}. ${second?.explanation}`);
+        await waitForText(page.locator('.health .notice'), `${first?.remedy.replaceAll('`', '')}`);
+        await waitForText(page, `${second?.summary}. ${second?.explanation}`);
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Shards' }).click();
         await page
@@ -109,7 +109,7 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
           .waitFor();
         await assertAccessible(page);
         await page.getByRole('link', { name: 'Keys' }).click();
-        await sees(page, 'hello');
+        await waitForText(page, 'hello');
         assertGolden('stale keys', await textOf(page.locator('p[role=alert]').last()));
 
         await cluster.kill(1);
@@ -120,8 +120,8 @@ describe('the web console of a cluster', { timeout: 240_000 }, () => {
         );
         await page.getByRole('link', { name: 'Overview' }).click();
         await Promise.all([cluster.start(1), cluster.start(2)]);
-        await sees(page, /Nodes up\s*2 of 3\s*Shards available\s*2 of 2/);
+        await waitForText(page, /Nodes up\s*2 of 3\s*Shards available\s*2 of 2/);
       },
-      { ...PHONE, colorScheme: 'dark' },
+      { ...PHONE_CONTEXT, colorScheme: 'dark' },
     ));
 });

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { Server } from '../../ts/server/server.js';
-import { FRONTS, http } from '../support/http.js';
+import { HTTP_BACKENDS, http } from '../support/http.js';
 
-for (const kind of FRONTS) {
-  test(`the web console's files are under 60 kB gzipped, and are served before the node has started: ${kind}`, async () => {
-    await using server = await Server.listen({ server: kind });
+for (const backend of HTTP_BACKENDS) {
+  test(`the web console's files are under 60 kB gzipped, and are served before the node has started: ${backend}`, async () => {
+    await using server = await Server.listen({ server: backend });
     let bytes = 0;
     for (const path of ['/', '/page.js', '/page.css', '/icon.svg']) {
       const { body, headers } = await http(server.port, path, { headers: { 'Accept-Encoding': 'gzip, br' } });

@@ -9,9 +9,9 @@ import { describe, test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
 import { diagnose } from '../../ts/doctor/diagnose.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
-import { assertAccessible, button, confirm, field, PHONE, sees, visitor } from '../support/browser.js';
+import { assertAccessible, button, confirmDialog, textbox, PHONE_CONTEXT, waitForText, createPageVisitor } from '../support/browser.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, maskNumbers } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
@@ -25,7 +25,7 @@ function withStore(
   body: (store: Store, url: string) => Promise<void>,
   options: Partial<StoreOptions> = {},
 ): Promise<void> {
-  return withFolder(async (dir) => {
+  return withTempDir(async (dir) => {
     await using store = await Store.open({ ...options, dir });
     const { address } = await store.serve({ listen: '127.0.0.1:0' });
     await body(store, `${options.tls ? 'https' : 'http'}://${address}/`);
@@ -33,7 +33,7 @@ function withStore(
 }
 
 describe('the web console of a store', { timeout: 240_000 }, () => {
-  const visit = visitor();
+  const visit = createPageVisitor();
 
   test('lists, watches and edits keys, and does not overwrite a concurrent change without confirmation', () =>
     withStore(async (store, url) => {
@@ -42,40 +42,40 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
         ['a', 'z', ...Array.from({ length: 52 }, (_, i) => `user:${10 + i}`)].map((key) => kv.put(key, 'old')),
       );
       await visit(`${url}#keys`, async (page) => {
-        await field(page, 'Prefix').fill('user:');
+        await textbox(page, 'Prefix').fill('user:');
         await page.keyboard.press('Enter');
-        await sees(page, 'user:59');
+        await waitForText(page, 'user:59');
         await button(page, 'Next').click();
-        await sees(page, 'user:61');
+        await waitForText(page, 'user:61');
         assert.deepEqual(await page.getByRole('rowheader').allInnerTexts(), ['user:60', 'user:61']);
         await button(page, 'Watch').click();
-        await sees(page, 'Watching.');
+        await waitForText(page, 'Watching.');
 
         await button(page, 'user:60').click();
-        await field(page, 'Value').fill('mine');
+        await textbox(page, 'Value').fill('mine');
         await Promise.all([kv.put('z', 'elsewhere'), kv.put('user:60', 'theirs')]);
-        await sees(page.locator('table'), 'theirs');
+        await waitForText(page.locator('table'), 'theirs');
         await button(page, 'Save').click();
-        await sees(dialogAlertIn(page), 'theirs');
+        await waitForText(dialogAlertIn(page), 'theirs');
         assertGolden('key changed concurrently', await textOf(dialogAlertIn(page)));
         assert.equal(await kv.get('user:60'), 'theirs');
         await assertAccessible(page);
-        await confirm(page, 'Overwrite');
+        await confirmDialog(page, 'Overwrite');
         assert.equal(await kv.get('user:60'), 'mine');
 
         await button(page, 'user:61').click();
         await button(page, 'Delete…').click();
-        await confirm(page, 'Delete');
-        await sees(page, /3 changes.*user:61.*deleted.*mine.*theirs/);
+        await confirmDialog(page, 'Delete');
+        await waitForText(page, /3 changes.*user:61.*deleted.*mine.*theirs/);
 
         await button(page, 'New key').click();
-        await field(page, 'Key').fill('user:60');
+        await textbox(page, 'Key').fill('user:60');
         await button(page, 'Save').click();
         assertGolden('key exists', await textOf(dialogAlertIn(page)));
-        await field(page, 'Key').fill('user:brief');
+        await textbox(page, 'Key').fill('user:brief');
         await page.getByLabel('Expires').fill('1');
-        await confirm(page, 'Save');
-        await sees(page, /5 changes.*user:brief.*deleted/);
+        await confirmDialog(page, 'Save');
+        await waitForText(page, /5 changes.*user:brief.*deleted/);
       });
     }));
 
@@ -93,18 +93,18 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
       await visit(
         `${url}#keys`,
         async (page) => {
-          for (const [shown, key, value] of cases) {
-            await button(page, shown).click();
-            await confirm(page, 'Save');
+          for (const [displayed, key, value] of cases) {
+            await button(page, displayed).click();
+            await confirmDialog(page, 'Save');
             const saved = await store.getEntry(key);
-            assert.ok(saved !== undefined && saved.revision > revision, shown);
+            assert.ok(saved !== undefined && saved.revision > revision, displayed);
             assert.deepEqual(Buffer.from(saved.value), Buffer.from(value));
           }
           await assertAccessible(page);
           await button(page, 'large').click();
           assertGolden('value too large', await textOf(page.getByRole('dialog').locator('.notice')));
         },
-        PHONE,
+        PHONE_CONTEXT,
       );
     }));
 
@@ -112,18 +112,18 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
     withStore(async (store, url) => {
       await store.put('code', 'window.stolen = true');
       const html = `<script src="${url}v1/kv/code"></script><iframe src="${url}"></iframe>`;
-      await using stranger = createServer((_, out) => out.setHeader('Content-Type', 'text/html').end(html)).listen(
+      await using attackerSite = createServer((_, response) => response.setHeader('Content-Type', 'text/html').end(html)).listen(
         0,
         '127.0.0.1',
       );
-      await once(stranger, 'listening');
+      await once(attackerSite, 'listening');
       await visit(
         url,
         async (page) => {
           await assert.rejects(page.evaluate(`document.body.innerHTML = '<b>'`), /TrustedHTML/);
           await assert.rejects(page.evaluate(`import('/v1/kv/code')`));
           for (const host of ['127.0.0.1', 'evil.example']) {
-            await page.goto(`http://${host}:${(stranger.address() as AddressInfo).port}/`);
+            await page.goto(`http://${host}:${(attackerSite.address() as AddressInfo).port}/`);
             await page.evaluate(
               `fetch('${url}v1/kv/count?op=increment', { method: 'POST', mode: 'no-cors' }).catch(() => {})`,
             );
@@ -136,12 +136,12 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
           for (const path of ['/v1/kv/code', '/v1/status'])
             assert.equal(await page.evaluate(`fetch('${path}').then(({ status }) => status)`), 403);
         },
-        { isHostile: true },
+        { allowViolations: true },
       );
     }));
 
   test('asks for a token over HTTPS, and offers each user only the permitted actions', () =>
-    withFolder(async (dir) => {
+    withTempDir(async (dir) => {
       await eraft(['cert', 'init', '--dir', dir, '--days', '10', '127.0.0.1']);
       const tls = { ca: join(dir, 'ca.crt'), cert: join(dir, 'node-1.crt'), key: join(dir, 'node-1.key') };
       await withStore(
@@ -157,27 +157,27 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
                 await page.getByLabel('Token').fill(token);
                 await page.keyboard.press('Enter');
               };
-              const refusal = page.waitForResponse((response) => response.status() === 401);
+              const unauthorized = page.waitForResponse((response) => response.status() === 401);
               await signIn('wrong');
               // Any other scheme would make the browser prompt for a password.
-              assert.match((await refusal).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/);
+              assert.match((await unauthorized).headers()['www-authenticate'] ?? '', /^Bearer[^,]*$/);
               assertGolden('token refused', await textOf(signInAlertIn(page)));
               await signIn(eve.token);
               const expiry = diagnose(await store.status()).findings.find(({ code }) => code === 'certificate-expiry');
               assert.ok(expiry);
               assertMentions(expiry.summary, 1, 10);
-              await sees(page, expiry.summary);
+              await waitForText(page, expiry.summary);
               await page.getByRole('link', { name: 'Shards' }).click();
-              await sees(page, 'Start key');
+              await waitForText(page, 'Start key');
               assert.equal(await page.getByRole('main').getByRole('button').count(), 0);
               await button(page, 'Sign out eve').click();
               await signIn(ada.token);
               await button(page, 'app/a').click();
               const hint = page.getByRole('dialog').locator('span:has(+ button)');
               assertGolden('read-only key', maskNumbers(await textOf(hint)));
-              await confirm(page, 'Close');
+              await confirmDialog(page, 'Close');
               await button(page, 'app/own/b').click();
-              await confirm(page, 'Save');
+              await confirmDialog(page, 'Save');
               await store.users.revoke('ada', ada.id);
               assertGolden('token refused', await textOf(signInAlertIn(page)));
               assert.doesNotMatch(await page.content(), /app\//);
@@ -196,7 +196,7 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
   test('an operator can move a shard, release it and remove a node', async () =>
     withStore(
       (store, url) =>
-        withFolder(async (dir) => {
+        withTempDir(async (dir) => {
           await using _second = await Store.open({
             dir,
             listen: `127.0.0.1:${await freePort()}`,
@@ -210,15 +210,15 @@ describe('the web console of a store', { timeout: 240_000 }, () => {
             await button(page, 'Move').click();
             assertGolden('move to no node', await textOf(dialogAlertIn(page)));
             await page.getByRole('checkbox', { name: 'Node 2' }).check();
-            await confirm(page, 'Move');
+            await confirmDialog(page, 'Move');
             assert.deepEqual((await store.cluster.shards()).shards[1]?.nodes, [2]);
             await button(page, `Release shard ${id}`).click();
-            await confirm(page, 'Release');
+            await confirmDialog(page, 'Release');
             assert.equal((await store.cluster.shards()).shards[1]?.pinned, false);
             await page.getByRole('link', { name: 'Overview' }).click();
             await button(page, 'Remove node 2').click();
-            await field(page, 'Type 2 to confirm').fill('2');
-            await confirm(page, 'Remove');
+            await textbox(page, 'Type 2 to confirm').fill('2');
+            await confirmDialog(page, 'Remove');
             assert.equal((await store.cluster.nodes()).length, 1);
           });
         }),

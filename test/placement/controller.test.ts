@@ -6,7 +6,7 @@ import { ShardMapCache } from '../../ts/cluster/atlas.js';
 import { PlacementController } from '../../ts/cluster/controller.js';
 import { initialConf } from '../../ts/proto/group-conf.js';
 import type { ControlMessage, ShardDescriptor } from '../../ts/proto/group-words.js';
-import { MemoryRows } from './rows.js';
+import { MemorySystemKeys } from './rows.js';
 
 const MINUTE_MS = 60_000;
 
@@ -14,45 +14,45 @@ const MINUTE_MS = 60_000;
  * Creates a controller for shards that are all on node 1. `targetNodes` maps each group to the node on which it is
  * pinned.
  */
-function cluster(wanted: Readonly<Record<number, number>>) {
-  const atlas = new ShardMapCache(1);
-  const groups = Object.keys(wanted).map(Number);
+function setUpController(targetNodes: Readonly<Record<number, number>>) {
+  const shardMap = new ShardMapCache(1);
+  const groups = Object.keys(targetNodes).map(Number);
   for (const [i, group] of groups.entries()) {
     const [start, end] = [i, i + 1].map((at) => (at === 0 || at === groups.length ? '' : `${at}`));
-    const facts = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
-    atlas.merge({ ...facts, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
+    const descriptor = { group, start: start ?? '', end: end ?? '', nodes: [1], learners: [], leader: 1, bytes: 0 };
+    shardMap.merge({ ...descriptor, term: 1, index: 1, confIndex: 1, hasSteppedDown: false, system: false } satisfies ShardDescriptor);
   }
-  const pins = Object.entries(wanted).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
+  const pins = Object.entries(targetNodes).map(([group, node]) => [`pin/${group}`, `[${node}]`] as const);
   const nodes = [1, 2, 3].map((id) => ({ id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }));
-  let orders: ControlMessage[] = [];
+  let commands: ControlMessage[] = [];
   const controller = new PlacementController({
-    shardMap: atlas,
-    systemKeys: new MemoryRows({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
+    shardMap,
+    systemKeys: new MemorySystemKeys({ 'setting/replicas': '1', ...Object.fromEntries(pins) }),
     metaGroup: 1,
     shardsPerNodeMax: 100,
     conf: () => initialConf([1, 2, 3]),
     isSharded: () => true,
     isLeader: () => true,
     nodes: () => nodes,
-    sendCommand: (word) => orders.push(word),
+    sendCommand: (command) => commands.push(command),
     scheduleTick: () => undefined,
     logger: { info: () => undefined, warn: (what, fields) => assert.fail(`${what}: ${fields?.error}`) },
   });
   let now = 0;
   /** Advances time by `ms`, and returns the groups that received a move command during that time. */
-  const pass = async (ms: number): Promise<number[]> => {
-    orders = [];
+  const runFor = async (ms: number): Promise<number[]> => {
+    commands = [];
     for (const end = now + ms; now < end; now += 1_000) {
       controller.tick(now);
       await new Promise(setImmediate);
     }
-    return [...new Set(orders.filter(({ type }) => type === 'place').map(({ group }) => group))].sort();
+    return [...new Set(commands.filter(({ type }) => type === 'place').map(({ group }) => group))].sort();
   };
-  return { pass };
+  return { runFor };
 }
 
 test('at most two shards move at a time, and a stuck move stops blocking others after ten minutes', async () => {
-  const { pass } = cluster({ 2: 2, 3: 2, 4: 3 });
-  assert.deepEqual(await pass(9 * MINUTE_MS), [2, 3]);
-  assert.deepEqual(await pass(2 * MINUTE_MS), [2, 3, 4]);
+  const { runFor } = setUpController({ 2: 2, 3: 2, 4: 3 });
+  assert.deepEqual(await runFor(9 * MINUTE_MS), [2, 3]);
+  assert.deepEqual(await runFor(2 * MINUTE_MS), [2, 3, 4]);
 });

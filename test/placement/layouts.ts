@@ -10,10 +10,10 @@ export interface Layout {
   readonly replicas: number;
 }
 
-export interface Kinds {
+export interface LayoutFeatures {
   readonly labels?: boolean;
   /** Whether some nodes may be unhealthy or leaving the cluster. */
-  readonly troubles?: boolean;
+  readonly faults?: boolean;
   readonly pins?: boolean;
   readonly nodesMax?: number;
   readonly shardsMax?: number;
@@ -23,76 +23,76 @@ export interface Kinds {
  * Generates clusters with randomly placed shards. With `faults`, a shard can also be on a node that is not in the
  * cluster.
  */
-export function layouts({ labels, troubles, pins, nodesMax = 5, shardsMax = 5 }: Kinds): fc.Arbitrary<Layout> {
+export function layouts({ labels, faults, pins, nodesMax = 5, shardsMax = 5 }: LayoutFeatures): fc.Arbitrary<Layout> {
   const label = fc.nat(labels ? 3 : 0);
   const node = fc.record({
     machine: label,
     zone: label,
-    trouble: troubles ? fc.constantFrom('none', 'none', 'none', 'unhealthy', 'leaving') : fc.constant('none'),
+    fault: faults ? fc.constantFrom('none', 'none', 'none', 'unhealthy', 'leaving') : fc.constant('none'),
   });
-  const places = fc.uniqueArray(fc.nat(troubles ? nodesMax : nodesMax - 1), { maxLength: 4 });
+  const nodeIndexes = fc.uniqueArray(fc.nat(faults ? nodesMax : nodesMax - 1), { maxLength: 4 });
   const shard = fc.record({
-    places,
+    nodeIndexes,
     leader: fc.nat(4),
-    pinned: pins ? fc.option(places, { freq: 2 }) : fc.constant(null),
+    pinned: pins ? fc.option(nodeIndexes, { freq: 2 }) : fc.constant(null),
   });
   return fc
     .record({
-      nodes: fc.array(node, { minLength: troubles ? 0 : 1, maxLength: nodesMax }),
+      nodes: fc.array(node, { minLength: faults ? 0 : 1, maxLength: nodesMax }),
       zones: fc.array(label, { minLength: 4, maxLength: 4 }),
       shards: fc.array(shard, { maxLength: shardsMax }),
       replicas: fc.integer({ min: 1, max: 4 }),
     })
     .map(({ nodes, zones, shards, replicas }) => {
-      const idOf = (place: number): number => (troubles ? place : place % nodes.length) + 1;
+      const idOf = (nodeIndex: number): number => (faults ? nodeIndex : nodeIndex % nodes.length) + 1;
       return {
-        nodes: nodes.map(({ machine, zone, trouble }, i) => ({
+        nodes: nodes.map(({ machine, zone, fault }, i) => ({
           id: i + 1,
           machine: machine === 0 ? '' : `m${machine}`,
-          zone: named('z', machine === 0 ? zone : (zones[machine] ?? 0)), // All nodes of a machine share a zone.
-          remainsInCluster: trouble !== 'leaving',
-          isHealthy: trouble === 'none',
+          zone: labelName('z', machine === 0 ? zone : (zones[machine] ?? 0)), // All nodes of a machine share a zone.
+          remainsInCluster: fault !== 'leaving',
+          isHealthy: fault === 'none',
         })),
-        shards: shards.map((each, i) => {
-          const at = [...new Set(each.places.map(idOf))];
-          return { group: i + 1, nodes: at, leader: at[each.leader] ?? 0, pinned: each.pinned?.map(idOf) ?? null };
+        shards: shards.map((spec, i) => {
+          const nodeIds = [...new Set(spec.nodeIndexes.map(idOf))];
+          return { group: i + 1, nodes: nodeIds, leader: nodeIds[spec.leader] ?? 0, pinned: spec.pinned?.map(idOf) ?? null };
         }),
         replicas,
       };
     });
 }
 
-const named = (prefix: string, number: number): string => (number === 0 ? '' : `${prefix}${number}`);
+const labelName = (prefix: string, number: number): string => (number === 0 ? '' : `${prefix}${number}`);
 
 /**
  * Returns the layout after the plan has been executed. A shard whose leader was removed without a transfer has no
  * leader.
  */
-export function carriedOut({ nodes, shards, replicas }: Layout, plan: Plan): Layout {
+export function applyPlan({ nodes, shards, replicas }: Layout, plan: Plan): Layout {
   const after = shards.map((shard) => {
-    const holders = plan.placements.get(shard.group) ?? shard.nodes;
+    const nodeIds = plan.placements.get(shard.group) ?? shard.nodes;
     const leader = plan.leaders.get(shard.group) ?? shard.leader;
-    return { ...shard, nodes: holders, leader: holders.includes(leader) ? leader : 0 };
+    return { ...shard, nodes: nodeIds, leader: nodeIds.includes(leader) ? leader : 0 };
   });
   return { nodes, shards: after, replicas };
 }
 
 /** Makes the first node of each leaderless shard its leader. */
-export function elected({ nodes, shards, replicas }: Layout): Layout {
-  const led = shards.map((shard) => ({ ...shard, leader: shard.leader || (shard.nodes[0] ?? 0) }));
-  return { nodes, shards: led, replicas };
+export function withLeaders({ nodes, shards, replicas }: Layout): Layout {
+  const shardsWithLeaders = shards.map((shard) => ({ ...shard, leader: shard.leader || (shard.nodes[0] ?? 0) }));
+  return { nodes, shards: shardsWithLeaders, replicas };
 }
 
 /** Pairs each shard of `before` with the same shard of `after`. */
-export function changes(before: Layout, after: Layout): { readonly was: PlanShard; readonly is: PlanShard }[] {
-  return before.shards.flatMap((was) =>
-    after.shards.filter(({ group }) => group === was.group).map((is) => ({ was, is })),
+export function pairShards(before: Layout, after: Layout): { readonly oldShard: PlanShard; readonly newShard: PlanShard }[] {
+  return before.shards.flatMap((oldShard) =>
+    after.shards.filter(({ group }) => group === oldShard.group).map((newShard) => ({ oldShard, newShard })),
   );
 }
 
 /** Returns the id of the receiving node for each replica that must be copied. */
-export function copies(before: Layout, after: Layout): number[] {
-  return changes(before, after).flatMap(({ was, is }) => is.nodes.filter((id) => !was.nodes.includes(id)));
+export function copyTargets(before: Layout, after: Layout): number[] {
+  return pairShards(before, after).flatMap(({ oldShard, newShard }) => newShard.nodes.filter((id) => !oldShard.nodes.includes(id)));
 }
 
 export function subsets<T>(items: readonly T[], size: number): T[][] {
@@ -105,7 +105,7 @@ const machineOf = (node: PlanNode): string => node.machine || `node ${node.id}`;
 const zoneOf = (node: PlanNode): string => node.zone || machineOf(node);
 
 /** Counts the distinct machines and zones of the nodes. */
-export function reach(nodes: readonly PlanNode[]): { readonly machines: number; readonly zones: number } {
+export function countFailureDomains(nodes: readonly PlanNode[]): { readonly machines: number; readonly zones: number } {
   return { machines: new Set(nodes.map(machineOf)).size, zones: new Set(nodes.map(zoneOf)).size };
 }
 
@@ -113,28 +113,28 @@ export function reach(nodes: readonly PlanNode[]): { readonly machines: number; 
  * Scores the pairs of nodes that would fail together. One pair on the same machine outweighs any number of pairs in the
  * same zone.
  */
-export function closePairs(nodes: readonly PlanNode[]): number {
+export function colocationPenalty(nodes: readonly PlanNode[]): number {
   const pairs = subsets(nodes, 2);
-  const alike = (label: (node: PlanNode) => string): number =>
+  const pairsSharing = (label: (node: PlanNode) => string): number =>
     pairs.filter(([a, b]) => a !== undefined && b !== undefined && label(a) === label(b)).length;
-  return 1_000 * alike(machineOf) + alike(zoneOf);
+  return 1_000 * pairsSharing(machineOf) + pairsSharing(zoneOf);
 }
 
-export interface Best {
+export interface Optimum {
   /** The sum of the squared per-node counts. Lower is more balanced. */
-  readonly squares: number;
+  readonly sumOfSquares: number;
   /** The fewest moves that reach this balance. */
   readonly moves: number;
 }
 
-export const squares = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count ** 2, 0);
+export const sumOfSquares = (counts: readonly number[]): number => counts.reduce((sum, count) => sum + count ** 2, 0);
 
 /**
  * Finds the most balanced per-node counts by exhaustive search, and the fewest moves that reach them.
  *
  * @param choices - For each shard, the node sets that it may be assigned to, each with its cost in moves.
  */
-export function mostEven(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Best {
+export function findOptimum(nodes: readonly number[], choices: readonly (readonly Choice[])[]): Optimum {
   let reachable = new Map([[nodes.map(() => 0).join(), 0]]);
   for (const sets of choices) {
     const next = new Map<string, number>();
@@ -147,8 +147,8 @@ export function mostEven(nodes: readonly number[], choices: readonly (readonly C
     }
     reachable = next;
   }
-  const all = [...reachable].map(([key, moves]) => ({ squares: squares(key.split(',').map(Number)), moves }));
-  return all.reduce((a, b) => ((b.squares - a.squares || b.moves - a.moves) < 0 ? b : a));
+  const all = [...reachable].map(([key, moves]) => ({ sumOfSquares: sumOfSquares(key.split(',').map(Number)), moves }));
+  return all.reduce((a, b) => ((b.sumOfSquares - a.sumOfSquares || b.moves - a.moves) < 0 ? b : a));
 }
 
 export interface Choice {

@@ -6,61 +6,61 @@ import type { PlanNode, PlanShard } from '../../ts/cluster/plan-input.js';
 import { fc } from '../support/fast-check.js';
 import {
   type Choice,
-  carriedOut,
-  changes,
-  closePairs,
-  copies,
-  elected,
-  type Kinds,
+  applyPlan,
+  pairShards,
+  colocationPenalty,
+  copyTargets,
+  withLeaders,
+  type LayoutFeatures,
   type Layout,
   layouts,
-  mostEven,
-  reach,
-  squares,
+  findOptimum,
+  countFailureDomains,
+  sumOfSquares,
   subsets,
 } from './layouts.js';
 
 const options = { numRuns: 2_000 };
 
 /** Checks a property on random layouts. A failure is shrunk to the smallest failing cluster. */
-function always(kinds: Kinds, holds: (layout: Layout) => void): void {
-  fc.assert(fc.property(layouts(kinds), holds), options);
+function forAllLayouts(features: LayoutFeatures, check: (layout: Layout) => void): void {
+  fc.assert(fc.property(layouts(features), check), options);
 }
 
-const ANY: Kinds = { labels: true, troubles: true, pins: true };
+const ALL_FEATURES: LayoutFeatures = { labels: true, faults: true, pins: true };
 
 const plan = ({ nodes, shards, replicas }: Layout): Plan => planPlacement(nodes, shards, replicas);
-const planned = (layout: Layout): Layout => carriedOut(layout, plan(layout));
+const afterPlan = (layout: Layout): Layout => applyPlan(layout, plan(layout));
 /** Returns the layout after elections and planning have converged. */
-const settled = (layout: Layout): Layout => planned(elected(planned(elected(layout))));
+const converged = (layout: Layout): Layout => afterPlan(withLeaders(afterPlan(withLeaders(layout))));
 
-const isOpen = (node: PlanNode): boolean => node.remainsInCluster && node.isHealthy;
-const openIds = ({ nodes }: Layout): readonly number[] => nodes.filter(isOpen).map(({ id }) => id);
+const isAvailable = (node: PlanNode): boolean => node.remainsInCluster && node.isHealthy;
+const availableIds = ({ nodes }: Layout): readonly number[] => nodes.filter(isAvailable).map(({ id }) => id);
 /**
  * Returns the nodes that may have a replica of the shard: available nodes, and unhealthy ones that already have a
  * replica and are not leaving.
  */
-const able = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[] =>
-  nodes.filter((node) => isOpen(node) || (node.remainsInCluster && shard.nodes.includes(node.id)));
+const eligibleNodes = ({ nodes }: Layout, shard: PlanShard): readonly PlanNode[] =>
+  nodes.filter((node) => isAvailable(node) || (node.remainsInCluster && shard.nodes.includes(node.id)));
 
 const counts = (layout: Layout, has: (shard: PlanShard, id: number) => boolean): number[] =>
-  openIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
+  availableIds(layout).map((id) => layout.shards.filter((shard) => has(shard, id)).length);
 const replicaCounts = (layout: Layout): number[] => counts(layout, ({ nodes }, id) => nodes.includes(id));
 const leaderCounts = (layout: Layout): number[] => counts(layout, ({ leader }, id) => leader === id);
-const difference = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
+const spread = (values: readonly number[]): number => Math.max(...values) - Math.min(...values);
 
 /**
  * Returns, for each shard, the node sets with the lowest colocation penalty. Replicas that the plan left on unhealthy
  * nodes are treated as fixed.
  */
 function placementChoices(before: Layout, after: Layout): Choice[][] {
-  return changes(before, after).map(({ was, is }) => {
-    const candidates = able(before, was);
-    const unfit = candidates.filter(({ id, isHealthy }) => !isHealthy && is.nodes.includes(id));
-    const sets = subsets(candidates.filter(isOpen), is.nodes.length - unfit.length).map((fit) => [...unfit, ...fit]);
-    const least = Math.min(...sets.map(closePairs));
-    const ids = sets.filter((set) => closePairs(set) === least).map((set) => set.map(({ id }) => id));
-    return ids.map((set) => ({ ids: set, cost: set.filter((id) => !was.nodes.includes(id)).length }));
+  return pairShards(before, after).map(({ oldShard, newShard }) => {
+    const candidates = eligibleNodes(before, oldShard);
+    const unhealthy = candidates.filter(({ id, isHealthy }) => !isHealthy && newShard.nodes.includes(id));
+    const sets = subsets(candidates.filter(isAvailable), newShard.nodes.length - unhealthy.length).map((healthy) => [...unhealthy, ...healthy]);
+    const minimum = Math.min(...sets.map(colocationPenalty));
+    const ids = sets.filter((set) => colocationPenalty(set) === minimum).map((set) => set.map(({ id }) => id));
+    return ids.map((set) => ({ ids: set, cost: set.filter((id) => !oldShard.nodes.includes(id)).length }));
   });
 }
 
@@ -69,72 +69,72 @@ function placementChoices(before: Layout, after: Layout): Choice[][] {
  * replica is not changed.
  */
 function leaderChoices(before: Layout, after: Layout): Choice[][] {
-  const led = changes(before, after).filter(({ was }) => was.leader !== 0);
-  return led.map(({ was, is }) => {
-    const kept = was.nodes.filter((id) => is.nodes.includes(id));
-    const fit = kept.filter((id) => openIds(before).includes(id));
-    const next = kept.includes(was.leader) && !fit.includes(was.leader) ? [was.leader] : fit;
+  const withLeader = pairShards(before, after).filter(({ oldShard }) => oldShard.leader !== 0);
+  return withLeader.map(({ oldShard, newShard }) => {
+    const kept = oldShard.nodes.filter((id) => newShard.nodes.includes(id));
+    const healthy = kept.filter((id) => availableIds(before).includes(id));
+    const next = kept.includes(oldShard.leader) && !healthy.includes(oldShard.leader) ? [oldShard.leader] : healthy;
     return next.length === 0
       ? [{ ids: [], cost: 1 }]
-      : next.map((id) => ({ ids: [id], cost: Number(id !== was.leader) }));
+      : next.map((id) => ({ ids: [id], cost: Number(id !== oldShard.leader) }));
   });
 }
 
 describe('replica placement', () => {
   test('each shard gets distinct eligible nodes, up to the replication factor', () => {
-    always({ labels: true, troubles: true }, (before) => {
-      for (const { was, is } of changes(before, planned(before))) {
-        const candidates = able(before, was).map(({ id }) => id);
+    forAllLayouts({ labels: true, faults: true }, (before) => {
+      for (const { oldShard, newShard } of pairShards(before, afterPlan(before))) {
+        const candidates = eligibleNodes(before, oldShard).map(({ id }) => id);
         if (candidates.length === 0) {
-          assert.deepEqual(is.nodes, was.nodes, 'a shard without eligible nodes does not move');
+          assert.deepEqual(newShard.nodes, oldShard.nodes, 'a shard without eligible nodes does not move');
           continue;
         }
-        assert.equal(is.nodes.length, Math.min(before.replicas, candidates.length));
-        assert.equal(new Set(is.nodes).size, is.nodes.length);
-        assert.ok(is.nodes.every((id) => candidates.includes(id)));
+        assert.equal(newShard.nodes.length, Math.min(before.replicas, candidates.length));
+        assert.equal(new Set(newShard.nodes).size, newShard.nodes.length);
+        assert.ok(newShard.nodes.every((id) => candidates.includes(id)));
       }
     });
   });
 
   test("a shard's replicas are spread evenly over as many machines and zones as possible", () => {
-    always({ labels: true, troubles: true, nodesMax: 7 }, (before) => {
-      for (const { was, is } of changes(before, planned(before))) {
-        const got = able(before, was).filter(({ id }) => is.nodes.includes(id));
-        const sets = subsets(able(before, was), got.length);
-        assert.equal(reach(got).machines, Math.max(...sets.map((set) => reach(set).machines)));
-        assert.equal(reach(got).zones, Math.max(...sets.map((set) => reach(set).zones)));
-        assert.equal(closePairs(got), Math.min(...sets.map(closePairs)));
+    forAllLayouts({ labels: true, faults: true, nodesMax: 7 }, (before) => {
+      for (const { oldShard, newShard } of pairShards(before, afterPlan(before))) {
+        const assigned = eligibleNodes(before, oldShard).filter(({ id }) => newShard.nodes.includes(id));
+        const sets = subsets(eligibleNodes(before, oldShard), assigned.length);
+        assert.equal(countFailureDomains(assigned).machines, Math.max(...sets.map((set) => countFailureDomains(set).machines)));
+        assert.equal(countFailureDomains(assigned).zones, Math.max(...sets.map((set) => countFailureDomains(set).zones)));
+        assert.equal(colocationPenalty(assigned), Math.min(...sets.map(colocationPenalty)));
       }
     });
   });
 
   test('replica counts are as balanced as the machine and zone constraints allow', () => {
-    always({ labels: true, troubles: true }, (before) => {
-      if (openIds(before).length === 0) return;
-      const after = planned(before);
-      assert.equal(squares(replicaCounts(after)), mostEven(openIds(before), placementChoices(before, after)).squares);
+    forAllLayouts({ labels: true, faults: true }, (before) => {
+      if (availableIds(before).length === 0) return;
+      const after = afterPlan(before);
+      assert.equal(sumOfSquares(replicaCounts(after)), findOptimum(availableIds(before), placementChoices(before, after)).sumOfSquares);
     });
   });
 
   test('without labels, replica counts differ by at most one, reached with the fewest possible copies', () => {
-    always({}, (before) => {
-      const after = planned(before);
-      assert.ok(difference(replicaCounts(after)) <= 1);
-      const { moves } = mostEven(openIds(before), placementChoices(before, after));
-      assert.equal(copies(before, after).length, moves);
+    forAllLayouts({}, (before) => {
+      const after = afterPlan(before);
+      assert.ok(spread(replicaCounts(after)) <= 1);
+      const { moves } = findOptimum(availableIds(before), placementChoices(before, after));
+      assert.equal(copyTargets(before, after).length, moves);
     });
   });
 
   test('a pinned shard is placed on its pinned nodes, and ineligible ones are replaced', () => {
-    always(ANY, (before) => {
-      for (const { was, is } of changes(before, planned(before))) {
-        if (was.pinned === null) continue;
-        const possible = was.pinned.filter((id) => able(before, was).some((node) => node.id === id));
-        assert.ok(possible.every((id) => is.nodes.includes(id)));
-        const isKept = possible.length > 0 && possible.length === was.pinned.length;
-        const most = able(before, was).length;
-        const size = isKept ? possible.length : Math.min(most, Math.max(before.replicas, possible.length));
-        assert.equal(is.nodes.length, most === 0 ? was.nodes.length : size);
+    forAllLayouts(ALL_FEATURES, (before) => {
+      for (const { oldShard, newShard } of pairShards(before, afterPlan(before))) {
+        if (oldShard.pinned === null) continue;
+        const possible = oldShard.pinned.filter((id) => eligibleNodes(before, oldShard).some((node) => node.id === id));
+        assert.ok(possible.every((id) => newShard.nodes.includes(id)));
+        const isFullyPinned = possible.length > 0 && possible.length === oldShard.pinned.length;
+        const eligibleCount = eligibleNodes(before, oldShard).length;
+        const size = isFullyPinned ? possible.length : Math.min(eligibleCount, Math.max(before.replicas, possible.length));
+        assert.equal(newShard.nodes.length, eligibleCount === 0 ? oldShard.nodes.length : size);
       }
     });
   });
@@ -142,24 +142,24 @@ describe('replica placement', () => {
 
 describe('leader placement', () => {
   test('leadership moves only from an existing leader to a healthy node that has and keeps a replica', () => {
-    always(ANY, (before) => {
+    forAllLayouts(ALL_FEATURES, (before) => {
       const { placements, leaders } = plan(before);
       for (const shard of before.shards) {
         const next = leaders.get(shard.group);
         if (next === undefined) continue;
         assert.ok(shard.leader !== 0 && next !== shard.leader);
-        assert.ok(openIds(before).includes(next) && shard.nodes.includes(next));
+        assert.ok(availableIds(before).includes(next) && shard.nodes.includes(next));
         assert.ok(placements.get(shard.group)?.includes(next) ?? true);
       }
     });
   });
 
   test('leader counts are as balanced as the replica placement allows', () => {
-    always(ANY, (before) => {
-      if (openIds(before).length === 0) return;
-      const after = planned(before);
-      const { squares: least } = mostEven(openIds(before), leaderChoices(before, after));
-      assert.equal(squares(leaderCounts(after)), least);
+    forAllLayouts(ALL_FEATURES, (before) => {
+      if (availableIds(before).length === 0) return;
+      const after = afterPlan(before);
+      const { sumOfSquares: minimum } = findOptimum(availableIds(before), leaderChoices(before, after));
+      assert.equal(sumOfSquares(leaderCounts(after)), minimum);
     });
   });
 
@@ -175,40 +175,40 @@ describe('leader placement', () => {
 
 describe('minimal movement', () => {
   test('after a plan is applied, the next plan moves no replica, and the one after that is empty', () => {
-    always(ANY, (before) => {
-      const once = planned(before);
+    forAllLayouts(ALL_FEATURES, (before) => {
+      const once = afterPlan(before);
       assert.deepEqual([...plan(once).placements], []);
-      const twice = planned(once);
+      const twice = afterPlan(once);
       assert.deepEqual(plan(twice), { placements: new Map(), leaders: new Map() });
     });
   });
 
   test('when a node joins, it receives its share of replicas and no other replica moves', () => {
-    always({ nodesMax: 8, shardsMax: 12 }, (layout) => {
-      const before = settled(layout);
+    forAllLayouts({ nodesMax: 8, shardsMax: 12 }, (layout) => {
+      const before = converged(layout);
       if (before.nodes.length < before.replicas) return; // With too few nodes, the new node would receive every shard.
       const id = before.nodes.length + 1;
       const joined = { ...before, nodes: [...before.nodes, { id, machine: '', zone: '', remainsInCluster: true, isHealthy: true }] };
-      const after = planned(joined);
-      assert.ok(copies(joined, after).every((to) => to === id));
-      assert.ok(difference(replicaCounts(after)) <= 1);
+      const after = afterPlan(joined);
+      assert.ok(copyTargets(joined, after).every((to) => to === id));
+      assert.ok(spread(replicaCounts(after)) <= 1);
       const { leaders } = plan(joined);
-      for (const { was, is } of changes(joined, after)) {
-        if (!leaders.has(was.group) || !is.nodes.includes(was.leader)) continue;
-        const kept = after.shards.map((shard) => (shard === is ? { ...is, leader: was.leader } : shard));
-        const lessEven = squares(leaderCounts({ ...after, shards: kept })) > squares(leaderCounts(after));
+      for (const { oldShard, newShard } of pairShards(joined, after)) {
+        if (!leaders.has(oldShard.group) || !newShard.nodes.includes(oldShard.leader)) continue;
+        const kept = after.shards.map((shard) => (shard === newShard ? { ...newShard, leader: oldShard.leader } : shard));
+        const lessEven = sumOfSquares(leaderCounts({ ...after, shards: kept })) > sumOfSquares(leaderCounts(after));
         assert.ok(lessEven, 'a leader that keeps its replica changes only if that improves the leader balance');
       }
     });
   });
 
   test('when a node leaves, the plan uses the fewest possible copies', () => {
-    always({ nodesMax: 6, shardsMax: 6 }, (layout) => {
-      const before = settled(layout);
-      const left = { ...before, nodes: before.nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 })) };
-      if (openIds(left).length === 0) return;
-      const after = planned(left);
-      assert.equal(copies(left, after).length, mostEven(openIds(left), placementChoices(left, after)).moves);
+    forAllLayouts({ nodesMax: 6, shardsMax: 6 }, (layout) => {
+      const before = converged(layout);
+      const withLeavingNode = { ...before, nodes: before.nodes.map((node) => ({ ...node, remainsInCluster: node.id !== 1 })) };
+      if (availableIds(withLeavingNode).length === 0) return;
+      const after = afterPlan(withLeavingNode);
+      assert.equal(copyTargets(withLeavingNode, after).length, findOptimum(availableIds(withLeavingNode), placementChoices(withLeavingNode, after)).moves);
     });
   });
 
@@ -216,22 +216,22 @@ describe('minimal movement', () => {
     const node = (id: number): PlanNode => ({ id, machine: '', zone: `z${id % 3}`, remainsInCluster: true, isHealthy: true });
     const nodes = Array.from({ length: 9 }, (_, i) => node(i + 1));
     const shards = Array.from({ length: 360 }, (_, i) => ({ group: i + 1, nodes: [], leader: 0, pinned: null }));
-    const start = settled({ nodes, shards, replicas: 3 });
+    const start = converged({ nodes, shards, replicas: 3 });
     assert.deepEqual([replicaCounts(start), leaderCounts(start)], [Array(9).fill(120), Array(9).fill(40)]);
 
-    const left = { ...start, nodes: nodes.map((each) => ({ ...each, remainsInCluster: each.id !== 9 })) };
-    const without = settled(left);
-    assert.deepEqual(replicaCounts(without), [120, 120, 180, 120, 120, 180, 120, 120], 'the two remaining nodes of the zone take over the replicas');
-    assert.equal(copies(left, without).length, 120);
+    const withLeavingNode = { ...start, nodes: nodes.map((entry) => ({ ...entry, remainsInCluster: entry.id !== 9 })) };
+    const afterLeave = converged(withLeavingNode);
+    assert.deepEqual(replicaCounts(afterLeave), [120, 120, 180, 120, 120, 180, 120, 120], 'the two remaining nodes of the zone take over the replicas');
+    assert.equal(copyTargets(withLeavingNode, afterLeave).length, 120);
 
     const joined = { ...start, nodes: [...nodes, node(10)] };
-    const withIt = settled(joined);
-    assert.deepEqual(replicaCounts(withIt), [90, 120, 120, 90, 120, 120, 90, 120, 120, 90], 'the new node takes replicas only from its zone');
-    assert.deepEqual(copies(joined, withIt), Array(90).fill(10));
-    assert.equal(difference(leaderCounts(withIt)), 0);
+    const afterJoin = converged(joined);
+    assert.deepEqual(replicaCounts(afterJoin), [90, 120, 120, 90, 120, 120, 90, 120, 120, 90], 'the new node takes replicas only from its zone');
+    assert.deepEqual(copyTargets(joined, afterJoin), Array(90).fill(10));
+    assert.equal(spread(leaderCounts(afterJoin)), 0);
 
-    const away = { ...start, nodes: nodes.map((each) => ({ ...each, isHealthy: each.zone !== 'z0' })) };
-    assert.deepEqual([...plan(away).placements], [], 'replicas stay on unhealthy nodes, which may recover');
+    const withZoneDown = { ...start, nodes: nodes.map((entry) => ({ ...entry, isHealthy: entry.zone !== 'z0' })) };
+    assert.deepEqual([...plan(withZoneDown).placements], [], 'replicas stay on unhealthy nodes, which may recover');
   });
 });
 
@@ -239,7 +239,7 @@ describe('planPlacement', () => {
   test('returns the same plan for any order of nodes and shards', () => {
     const shuffled = <T>(items: readonly T[]): fc.Arbitrary<T[]> =>
       fc.shuffledSubarray([...items], { minLength: items.length });
-    const twice = layouts({ ...ANY, labels: true }).chain((layout) =>
+    const twice = layouts({ ...ALL_FEATURES, labels: true }).chain((layout) =>
       fc.record({
         layout: fc.constant(layout),
         nodes: shuffled(layout.nodes),
@@ -251,7 +251,7 @@ describe('planPlacement', () => {
                   nodes: shuffled(shard.nodes),
                   pinned: shard.pinned === null ? fc.constant(null) : shuffled(shard.pinned),
                 })
-                .map((named) => ({ ...shard, ...named })),
+                .map((reordered) => ({ ...shard, ...reordered })),
             ),
           ),
         ),
@@ -267,18 +267,18 @@ describe('planPlacement', () => {
   });
 
   test('orders moves by urgency: missing replicas first, then colocated replicas, then imbalance', () => {
-    always({ labels: true, troubles: true }, (before) => {
-      const after = planned(before);
-      const shards = new Map(changes(before, after).map((change) => [change.is.group, change]));
-      const turns = [...plan(before).placements.keys()].map((group) => {
-        const { was, is } = shards.get(group) ?? assert.fail();
-        const kept = before.nodes.filter(({ id, remainsInCluster }) => remainsInCluster && was.nodes.includes(id));
-        if (kept.length < Math.max(was.nodes.length, is.nodes.length)) return kept.length;
-        return closePairs(kept) > closePairs(before.nodes.filter(({ id }) => is.nodes.includes(id))) ? 10 : 20;
+    forAllLayouts({ labels: true, faults: true }, (before) => {
+      const after = afterPlan(before);
+      const shards = new Map(pairShards(before, after).map((change) => [change.newShard.group, change]));
+      const priorities = [...plan(before).placements.keys()].map((group) => {
+        const { oldShard, newShard } = shards.get(group) ?? assert.fail();
+        const kept = before.nodes.filter(({ id, remainsInCluster }) => remainsInCluster && oldShard.nodes.includes(id));
+        if (kept.length < Math.max(oldShard.nodes.length, newShard.nodes.length)) return kept.length;
+        return colocationPenalty(kept) > colocationPenalty(before.nodes.filter(({ id }) => newShard.nodes.includes(id))) ? 10 : 20;
       });
       assert.deepEqual(
-        turns,
-        [...turns].sort((a, b) => a - b),
+        priorities,
+        [...priorities].sort((a, b) => a - b),
       );
     });
   });

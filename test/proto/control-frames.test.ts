@@ -53,9 +53,9 @@ test('an error with any code keeps its code, message, outcome and details when e
         bytes: 5,
         bytesMax: 4,
       });
-      const back = decodeError(frameBody(encodeError(error, 1, 7)));
+      const decoded = decodeError(frameBody(encodeError(error, 1, 7)));
       assert.deepEqual(
-        [back.code, back.message, back.outcome, back.leader, back.bytes, back.bytesMax],
+        [decoded.code, decoded.message, decoded.outcome, decoded.leader, decoded.bytes, decoded.bytesMax],
         [code, error.message, error.outcome, error.leader, 5, 4],
       );
     }
@@ -64,9 +64,9 @@ test('an error with any code keeps its code, message, outcome and details when e
 
 test('an error with an unknown code keeps its outcome', () => {
   const body = (outcome: number): Uint8Array => {
-    const b = new Builder(64);
-    b.finish(ErrorReply.createErrorReply(b, 999, outcome, b.createString('new'), 0, b.createString(''), 0n, 0n, 0));
-    return b.asUint8Array();
+    const builder = new Builder(64);
+    builder.finish(ErrorReply.createErrorReply(builder, 999, outcome, builder.createString('new'), 0, builder.createString(''), 0n, 0n, 0));
+    return builder.asUint8Array();
   };
   assert.equal(decodeError(body(1)).outcome, 'not-applied');
   assert.equal(decodeError(body(2)).outcome, 'unknown');
@@ -75,23 +75,23 @@ test('an error with an unknown code keeps its outcome', () => {
 
 test('an error with a very long message is still encoded, and keeps the start of the message', () => {
   for (const text of ['€'.repeat(30_000), 'x'.repeat(16_384), '😀'.repeat(9_000)]) {
-    const back = decodeError(frameBody(encodeError(new EraftError('ERAFT_IO', text), 1, 1)));
-    assert.ok(text.startsWith(back.message.slice(0, 1_000)));
+    const decoded = decodeError(frameBody(encodeError(new EraftError('ERAFT_IO', text), 1, 1)));
+    assert.ok(text.startsWith(decoded.message.slice(0, 1_000)));
   }
 });
 
 test('a malformed cluster status is rejected with ERAFT_BAD_REQUEST', () => {
-  const replica = { id: 1, address: 'a:1', reachable: true, role: 'leader' };
-  const good = { clusterId: 'c', leader: null, nodes: [replica] };
-  assert.deepEqual(parseClusterStatus(JSON.stringify(good)), good);
-  for (const bad of [
+  const nodeStatus = { id: 1, address: 'a:1', reachable: true, role: 'leader' };
+  const valid = { clusterId: 'c', leader: null, nodes: [nodeStatus] };
+  assert.deepEqual(parseClusterStatus(JSON.stringify(valid)), valid);
+  for (const invalid of [
     '',
     'null',
     '[]',
     '{}',
-    JSON.stringify({ ...good, nodes: [{ ...replica, id: '1' }] }),
-    JSON.stringify({ ...good, leader: 'x' }),
+    JSON.stringify({ ...valid, nodes: [{ ...nodeStatus, id: '1' }] }),
+    JSON.stringify({ ...valid, leader: 'x' }),
   ]) {
-    assert.throws(() => parseClusterStatus(bad), { code: 'ERAFT_BAD_REQUEST' });
+    assert.throws(() => parseClusterStatus(invalid), { code: 'ERAFT_BAD_REQUEST' });
   }
 });

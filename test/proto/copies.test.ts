@@ -12,19 +12,19 @@ test('copied ranges are unaffected by later changes to the source, and retain on
       const bytes = Buffer.from(Array.from({ length: total + padding }, (_, i) => (i * 31) >> 3));
       const expected = Buffer.from(bytes);
       const copies = new SliceCopier(bytes, total);
-      let at = 0;
-      const taken = sizes.map((size) => {
-        const range = copies.copy(at, size);
-        at += size;
+      let offset = 0;
+      const ranges = sizes.map((size) => {
+        const range = copies.copy(offset, size);
+        offset += size;
         return range;
       });
       bytes.fill(0xff);
-      at = 0;
-      for (const range of taken) {
+      offset = 0;
+      for (const range of ranges) {
         assert.equal(Object.getPrototypeOf(range), Uint8Array.prototype);
-        assert.ok(expected.subarray(at, at + range.length).equals(range));
+        assert.ok(expected.subarray(offset, offset + range.length).equals(range));
         assert.ok(range.buffer.byteLength <= (range.length > 1024 ? range.length : 4096));
-        at += range.length;
+        offset += range.length;
       }
     }),
   );

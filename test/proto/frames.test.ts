@@ -22,7 +22,7 @@ import { decodeReadSummary, decodeReadKeys, decodeReadResult, ReadKeyBuffer } fr
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
-import { readResult, resultBatch, scanPage } from '../support/read-results.js';
+import { buildReadResult, buildResultBatch, buildScanPage } from '../support/read-results.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();
@@ -49,7 +49,7 @@ function batchFrame(
   }[],
 ): Buffer {
   const scratch = new CommandBuffer();
-  for (const c of commands) scratch.add(c.kind, c.flags, c.parts, c.key, c.value, c.number);
+  for (const cmd of commands) scratch.add(cmd.kind, cmd.flags, cmd.parts, cmd.key, cmd.value, cmd.number);
   const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
   scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
@@ -101,16 +101,16 @@ test('a command batch from the hand-written encoder is read correctly by the gen
           [BigInt(session), BigInt(sequence), BigInt(acknowledged), 0x0807060504030201n],
         );
         assert.deepEqual(decodeBatchSummary(body), { session, sequence, acknowledged, headerCount: commands.length });
-        const plain = (c: DecodedCommand) => ({ ...c, key: [...c.key], value: [...c.value] });
-        assert.deepEqual(decodeCommands(body).map(plain), commands.map(plain));
-        for (const [i, c] of commands.entries()) {
-          const h = batch.commands(i);
+        const comparable = (cmd: DecodedCommand) => ({ ...cmd, key: [...cmd.key], value: [...cmd.value] });
+        assert.deepEqual(decodeCommands(body).map(comparable), commands.map(comparable));
+        for (const [i, cmd] of commands.entries()) {
+          const header = batch.commands(i);
           assert.deepEqual(
-            [h?.kind(), h?.flags(), h?.parts(), h?.keyLength(), h?.valueLength(), h?.reserved(), h?.number()],
-            [c.kind, c.flags, c.parts, c.key.length, c.value.length, 0, BigInt(c.number)],
+            [header?.kind(), header?.flags(), header?.parts(), header?.keyLength(), header?.valueLength(), header?.reserved(), header?.number()],
+            [cmd.kind, cmd.flags, cmd.parts, cmd.key.length, cmd.value.length, 0, BigInt(cmd.number)],
           );
         }
-        const data = Buffer.concat(commands.flatMap((c) => [c.key, c.value]));
+        const data = Buffer.concat(commands.flatMap((cmd) => [cmd.key, cmd.value]));
         assert.deepEqual(Buffer.from(batch.dataArray() ?? []), data);
         assert.ok(body.length - 24 * commands.length - data.length <= 128, 'the framing overhead is at most 128 bytes');
       },
@@ -190,11 +190,11 @@ test('any scan request decodes to the encoded values', () => {
     snapshot: u53,
   });
   fc.assert(
-    fc.property(request, (r) => {
-      const back = decodeScanRequest(frameBody(encodeScanRequest(r)));
+    fc.property(request, (scan) => {
+      const decoded = decodeScanRequest(frameBody(encodeScanRequest(scan)));
       assert.deepEqual(
-        { ...back, first: [...back.first], end: [...back.end] },
-        { ...r, first: [...r.first], end: [...r.end] },
+        { ...decoded, first: [...decoded.first], end: [...decoded.end] },
+        { ...scan, first: [...scan.first], end: [...scan.end] },
       );
     }),
     { numRuns: 200 },
@@ -202,7 +202,7 @@ test('any scan request decodes to the encoded values', () => {
 });
 
 test('ResultReader returns each result of a valid batch in order', () => {
-  const answer = resultBatch({
+  const response = buildResultBatch({
     status: 0,
     firstRevision: 7,
     count: 4,
@@ -216,14 +216,14 @@ test('ResultReader returns each result of a valid batch in order', () => {
       { flags: 1, value: Buffer.from('x'), revision: 1 },
     ],
   });
-  const result = new ResultReader(answer);
+  const result = new ResultReader(response);
   assert.deepEqual(
     [result.status, result.firstRevision, result.count, result.lastSequence, result.hasResults],
     [0, 7, 4, 3, true],
   );
-  const seen = [];
+  const decodedRows = [];
   while (result.next()) {
-    seen.push([
+    decodedRows.push([
       result.commandStatus,
       result.present,
       result.isValueOmitted,
@@ -233,7 +233,7 @@ test('ResultReader returns each result of a valid batch in order', () => {
       Buffer.from(result.copyValue()).toString(),
     ]);
   }
-  assert.deepEqual(seen, [
+  assert.deepEqual(decodedRows, [
     [0, false, false, 0, 0, -5, ''],
     [0, true, false, 0, 2, 0, 'old'],
     [1, false, false, 2, 0, 0, ''],
@@ -244,7 +244,7 @@ test('ResultReader returns each result of a valid batch in order', () => {
 });
 
 test('an inconsistent result batch is rejected before any result is read', () => {
-  const wrong = [
+  const invalid = [
     { status: 7 },
     { count: 2, results: [{}] },
     { count: 1, results: [{ status: 9 }] },
@@ -254,36 +254,36 @@ test('an inconsistent result batch is rejected before any result is read', () =>
     { count: 1, results: [{}, { flags: 2, status: 1 }] },
     { count: 2, results: [{ status: 1, count: 1 }, {}] },
   ];
-  for (const answer of wrong)
-    assert.throws(() => new ResultReader(resultBatch(answer)), { code: 'ERAFT_BAD_REQUEST' }, JSON.stringify(answer));
+  for (const response of invalid)
+    assert.throws(() => new ResultReader(buildResultBatch(response)), { code: 'ERAFT_BAD_REQUEST' }, JSON.stringify(response));
 });
 
 test('read results and scan pages return their entries in order, and inconsistent ones are rejected', () => {
   const { revision, entries } = decodeReadResult(
-    readResult(12, [
+    buildReadResult(12, [
       { present: true, value: Buffer.from('v'), revision: 3 },
       { present: false },
-      { present: true, leftOut: true, valueLength: 500, revision: 4 },
+      { present: true, valueOmitted: true, valueLength: 500, revision: 4 },
     ]),
   );
   assert.equal(revision, 12);
   assert.equal(entries.peekOmittedBytes(3), 501);
-  const seen = [];
+  const decodedRows = [];
   while (entries.next())
-    seen.push([
+    decodedRows.push([
       entries.present,
       entries.isValueOmitted,
       entries.valueBytes,
       entries.revision,
       Buffer.from(entries.copyValue()).toString(),
     ]);
-  assert.deepEqual(seen, [
+  assert.deepEqual(decodedRows, [
     [true, false, 1, 3, 'v'],
     [false, false, 0, 0, ''],
     [true, true, 500, 4, ''],
   ]);
   const page = decodeScanPage(
-    scanPage({
+    buildScanPage({
       revision: 9,
       more: true,
       snapshot: 5,
@@ -295,13 +295,13 @@ test('read results and scan pages return their entries in order, and inconsisten
     [Buffer.from(page.entries.copyKey()).toString(), Buffer.from(page.entries.copyValue()).toString()],
     ['k', 'v'],
   );
-  const bad = [
+  const invalidEntries = [
     [{ present: false, valueLength: 1 }],
     [{ present: true, valueLength: 2 }],
     [{ present: true, key: Buffer.from('k'), value: Buffer.from('v') }],
   ];
-  for (const list of bad) assert.throws(() => decodeReadResult(readResult(1, list)), { code: 'ERAFT_BAD_REQUEST' });
-  assert.throws(() => decodeScanPage(scanPage({ revision: 1, more: true, snapshot: 0, entries: [] })), {
+  for (const list of invalidEntries) assert.throws(() => decodeReadResult(buildReadResult(1, list)), { code: 'ERAFT_BAD_REQUEST' });
+  assert.throws(() => decodeScanPage(buildScanPage({ revision: 1, more: true, snapshot: 0, entries: [] })), {
     code: 'ERAFT_BAD_REQUEST',
   });
 });

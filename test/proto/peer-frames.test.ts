@@ -30,7 +30,7 @@ import { fc } from '../support/fast-check.js';
 const number = fc.nat({ max: Number.MAX_SAFE_INTEGER });
 const id = fc.integer({ min: 1, max: 0xffff_ffff });
 const envelope = { from: id, to: id, term: number };
-const leader = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
+const leaderFields = { ...envelope, session: number, commit: number, compactionLimit: number, round: number };
 
 const message: fc.Arbitrary<Message> = fc.oneof(
   fc.record({
@@ -47,10 +47,10 @@ const message: fc.Arbitrary<Message> = fc.oneof(
     granted: fc.boolean(),
   }),
   fc
-    .record({ ...leader, index: fc.nat(), logTerm: number, count: fc.nat({ max: 9 }) })
+    .record({ ...leaderFields, index: fc.nat(), logTerm: number, count: fc.nat({ max: 9 }) })
     .map(({ count, ...m }): Message => ({ type: 'append', ...m, entries: [], last: m.index + count })),
-  fc.record({ type: fc.constant('heartbeat' as const), ...leader }),
-  fc.record({ type: fc.constant('snapshot' as const), ...leader, index: number, logTerm: number }),
+  fc.record({ type: fc.constant('heartbeat' as const), ...leaderFields }),
+  fc.record({ type: fc.constant('snapshot' as const), ...leaderFields, index: number, logTerm: number }),
   fc.record({
     type: fc.constant('appendReply' as const),
     ...envelope,
@@ -74,14 +74,14 @@ const message: fc.Arbitrary<Message> = fc.oneof(
 
 const outgoing: fc.Arbitrary<OutgoingMessage> = fc
   .record({ group: id, message, recordBytes: fc.integer({ min: 1, max: 5000 }) })
-  .map((o) => ({
-    ...o,
-    recordBytes: o.message.type === 'append' && o.message.last > o.message.index ? o.recordBytes : 0,
+  .map((item) => ({
+    ...item,
+    recordBytes: item.message.type === 'append' && item.message.last > item.message.index ? item.recordBytes : 0,
   }));
 
-const NOTHING = new Uint8Array(0);
+const EMPTY = new Uint8Array(0);
 
-function headOf(frame: Uint8Array, tail = NOTHING): Uint8Array {
+function headOf(frame: Uint8Array, tail = EMPTY): Uint8Array {
   stampPeerFrameSequence(frame, 5);
   const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
   assert.equal(prefix.sequence, 5);
@@ -97,12 +97,12 @@ test('Raft messages decode to the encoded values, with the offsets of their reco
     fc.property(fc.array(outgoing, { maxLength: 20 }), (messages) => {
       const frame = encodeRaftFrame(messages);
       const tail = messages.reduce((sum, m) => sum + m.recordBytes, 0);
-      const back = decodeRaftFrame(headOf(frame), tail);
+      const decoded = decodeRaftFrame(headOf(frame), tail);
       assert.deepEqual(
-        back.map(({ group, message, start, end }) => ({ group, message, recordBytes: end - start })),
+        decoded.map(({ group, message, start, end }) => ({ group, message, recordBytes: end - start })),
         messages.map((m) => ({ ...m, message: { ...m.message } })),
       );
-      assert.equal(back.at(-1)?.end ?? 0, tail);
+      assert.equal(decoded.at(-1)?.end ?? 0, tail);
     }),
   );
 });
@@ -122,7 +122,7 @@ test('Raft and forward frames from the hand-written encoders are read correctly 
     }),
   );
   const forward = Forward.getRootAsForward(
-    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { request: 2 ** 52 + 7, deadlineMs: 9 }, NOTHING))),
+    new ByteBuffer(headOf(encodeForward(PEER_FRAME.forwardRequest, { request: 2 ** 52 + 7, deadlineMs: 9 }, EMPTY))),
   );
   assert.deepEqual([forward.request(), forward.deadlineMs()], [2n ** 52n + 7n, 9]);
 });
@@ -140,7 +140,7 @@ test('a corrupt frame head fails its checksum, and decoding it anyway throws not
         const prefix = readPeerPrefix(frame, 0, 0xffff_ffff);
         const head = frame.slice(PEER_PREFIX_BYTES);
         head[at % head.length] = (head[at % head.length] ?? 0) ^ flip;
-        assert.throws(() => checkPeerBody(prefix, head, NOTHING), isMalformed);
+        assert.throws(() => checkPeerBody(prefix, head, EMPTY), isMalformed);
         try {
           decodeRaftFrame(head, tail);
         } catch (error) {

@@ -11,7 +11,7 @@ import { FRAME } from '../../ts/proto/frame.js';
 const TEXT = readFileSync('docs/protocol.md', 'utf8');
 
 /** Returns the cells of the table row whose first cell is `first`. */
-function row(first: string): string[] {
+function tableRow(first: string): string[] {
   const line = TEXT.split('\n').find((text) => text.startsWith(`| ${first} |`));
   assert.ok(line, `no row '${first}' in docs/protocol.md`);
   return line
@@ -20,17 +20,17 @@ function row(first: string): string[] {
     .map((cell) => cell.trim());
 }
 
-function count(n: number): string {
+function formatCount(n: number): string {
   return n.toLocaleString('en-US');
 }
 
 test('docs/protocol.md lists every frame kind with its number', () => {
-  const named = [
+  const matches = [
     ...TEXT.matchAll(
       /\| (\d+) \| (?:hello|cross-shard snapshot|users|watch|changes|write|read|scan|status|close read snapshot|backup|compact|compacted|change members|members|shards|shard map|place shards|configuration|welcome|written|values|page|read snapshot closed|leader \(unsolicited\)|error) /g,
     ),
   ];
-  const kinds = named.map((match) => Number(match[1]));
+  const kinds = matches.map((match) => Number(match[1]));
   assert.deepEqual(new Set(kinds), new Set(Object.values(FRAME)));
 });
 
@@ -44,19 +44,19 @@ test('docs/protocol.md lists the command kinds with their numbers', () => {
 test('the limits in docs/protocol.md equal the limits in the code', () => {
   const limits: Record<string, string> = {
     'frame, either way': `${LIMITS.clientFrameBytesMax / MiB} MiB`,
-    key: `${count(LIMITS.keyBytesMax)} bytes, at least 1`,
+    key: `${formatCount(LIMITS.keyBytesMax)} bytes, at least 1`,
     value: `${LIMITS.valueBytesMax / MiB} MiB`,
-    'headers of a CommandBatch': count(LIMITS.batchCommandsMax),
-    'deleteRange commands of a CommandBatch': count(LIMITS.batchRangesMax),
+    'headers of a CommandBatch': formatCount(LIMITS.batchCommandsMax),
+    'deleteRange commands of a CommandBatch': formatCount(LIMITS.batchRangesMax),
     'bytes of a CommandBatch': `${LIMITS.batchBytesMax / MiB} MiB`,
-    'keys of a ReadBatch': count(LIMITS.readKeysMax),
-    'entries, bytes of a page': `${count(LIMITS.scanPageEntriesMax)}, ${LIMITS.scanPageBytesMax / MiB} MiB`,
-    'keys of one deleteRange': count(LIMITS.deleteRangeKeysMax),
-    'pending batches of a session': count(LIMITS.sessionWindow),
+    'keys of a ReadBatch': formatCount(LIMITS.readKeysMax),
+    'entries, bytes of a page': `${formatCount(LIMITS.scanPageEntriesMax)}, ${LIMITS.scanPageBytesMax / MiB} MiB`,
+    'keys of one deleteRange': formatCount(LIMITS.deleteRangeKeysMax),
+    'pending batches of a session': formatCount(LIMITS.sessionWindow),
     'pending write bytes, and read bytes, of a `Client`': `${INFLIGHT_BYTES_MAX / MiB} MiB`,
-    'queued calls in a `Client`': `${count(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
+    'queued calls in a `Client`': `${formatCount(CALL_DEFAULTS.queueCommandsMax)}, ${CALL_DEFAULTS.queueBytesMax / MiB} MiB`,
     'stored results of one batch': `${LIMITS.sessionResultBytesMax / KiB} KiB`,
   };
-  for (const [what, most] of Object.entries(limits)) assert.equal(row(what)[1], most, what);
-  assert.match(TEXT, new RegExp(`least recently used of ${count(LIMITS.sessionsMax)}`));
+  for (const [label, limit] of Object.entries(limits)) assert.equal(tableRow(label)[1], limit, label);
+  assert.match(TEXT, new RegExp(`least recently used of ${formatCount(LIMITS.sessionsMax)}`));
 });

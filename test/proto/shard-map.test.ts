@@ -12,27 +12,27 @@ function mapOf(...shards: [start: string, group: number][]): ShardMap {
 }
 
 /** Encodes and decodes the map. Returns each shard's start key in hex, with its group. */
-function told(map: ShardMap): [string, number][] {
-  const there = decodeShardMap(frameBody(encodeShardMap(map, 1, 9)));
-  assert.equal(there.version, map.version);
-  return there.shards.map(({ start, group }) => [Buffer.from(start).toString('hex'), group]);
+function roundTrip(map: ShardMap): [string, number][] {
+  const decoded = decodeShardMap(frameBody(encodeShardMap(map, 1, 9)));
+  assert.equal(decoded.version, map.version);
+  return decoded.shards.map(({ start, group }) => [Buffer.from(start).toString('hex'), group]);
 }
 
 test('shard map requests and responses carry their kind, group and request id in the header', () => {
-  const ask = readFrameHeader(encodeShardsRequest(5, 800));
-  assert.deepEqual(ask, { kind: FRAME.shards, group: 1, request: 5, deadlineMs: 800 });
-  const answer = readFrameHeader(encodeShardMap(mapOf(['', 1]), 3, 5));
-  assert.deepEqual(answer, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: 0 });
+  const request = readFrameHeader(encodeShardsRequest(5, 800));
+  assert.deepEqual(request, { kind: FRAME.shards, group: 1, request: 5, deadlineMs: 800 });
+  const response = readFrameHeader(encodeShardMap(mapOf(['', 1]), 3, 5));
+  assert.deepEqual(response, { kind: FRAME.shardMap, group: 3, request: 5, deadlineMs: 0 });
 });
 
 test('any valid shard map decodes to the encoded values', () => {
   const start = fc.uint8Array({ minLength: 1, maxLength: 6, max: 3 });
   const property = fc.property(fc.array(start), fc.maxSafeNat(), (starts, version) => {
-    const unique = new Map(starts.map((each) => [Buffer.from(each).toString('hex'), each]));
+    const unique = new Map(starts.map((key) => [Buffer.from(key).toString('hex'), key]));
     const all = [new Uint8Array(0), ...[...unique.values()].sort(compareBytes)];
-    const shards = all.map((each, i) => ({ start: each, group: 0xffff_ffff - i }));
+    const shards = all.map((key, i) => ({ start: key, group: 0xffff_ffff - i }));
     assert.deepEqual(
-      told({ version, shards }),
+      roundTrip({ version, shards }),
       shards.map((shard) => [Buffer.from(shard.start).toString('hex'), shard.group]),
     );
   });
@@ -49,7 +49,7 @@ test('a map of 100,000 shards fits in one frame', () => {
   assert.equal(decodeShardMap(frameBody(frame)).shards.at(-1)?.group, 100_001);
 });
 
-const NO_MAPS: Readonly<Record<string, ShardMap>> = {
+const INVALID_MAPS: Readonly<Record<string, ShardMap>> = {
   'no shards': mapOf(),
   'a gap before the first shard': mapOf(['a', 1]),
   'a duplicate start key': mapOf(['', 1], ['a', 2], ['a', 3]),
@@ -59,8 +59,8 @@ const NO_MAPS: Readonly<Record<string, ShardMap>> = {
   'a start key above the key size limit': mapOf(['', 1], ['a'.repeat(LIMITS.keyBytesMax + 1), 2]),
 };
 
-for (const [what, map] of Object.entries(NO_MAPS)) {
-  test(`a shard map with ${what} is rejected`, () => {
+for (const [description, map] of Object.entries(INVALID_MAPS)) {
+  test(`a shard map with ${description} is rejected`, () => {
     assert.throws(() => decodeShardMap(frameBody(encodeShardMap(map, 1, 1))), { code: 'ERAFT_BAD_REQUEST' });
   });
 }

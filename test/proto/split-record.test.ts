@@ -7,12 +7,12 @@ const split = { group: 7, key: Uint8Array.from([109]), conf: Uint8Array.from([1,
 test('a split record encodes to the documented bytes and decodes to the same values', () => {
   const encoded = encodeSplit(split);
   assert.deepEqual([...encoded], [1, 0, 0, 0, 7, 0, 0, 0, 1, 0, 0, 0, 2, 0, 0, 0, 109, 1, 2]);
-  const within = new Uint8Array([9, ...encoded, 9]).subarray(1, -1);
-  assert.deepEqual(decodeSplit(within), split);
+  const atOffset = new Uint8Array([9, ...encoded, 9]).subarray(1, -1);
+  assert.deepEqual(decodeSplit(atOffset), split);
 });
 
 test('a truncated or invalid split record is rejected with ERAFT_BAD_REQUEST', () => {
-  const good = encodeSplit(split);
-  const bad = [good.subarray(0, 15), good.subarray(0, -1), encodeSplit({ ...split, group: 0 }), good.with(0, 2)];
-  for (const payload of bad) assert.throws(() => decodeSplit(payload), { code: 'ERAFT_BAD_REQUEST' });
+  const valid = encodeSplit(split);
+  const invalid = [valid.subarray(0, 15), valid.subarray(0, -1), encodeSplit({ ...split, group: 0 }), valid.with(0, 2)];
+  for (const payload of invalid) assert.throws(() => decodeSplit(payload), { code: 'ERAFT_BAD_REQUEST' });
 });

@@ -3,14 +3,14 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { Cluster, diskWith } from './harness.js';
+import { TestCluster, diskWith } from './harness.js';
 
 /** Returns every valid log up to the given length and term, as a non-decreasing list of terms. */
-function logs(length: number, term: number): number[][] {
+function allLogs(maxLength: number, maxTerm: number): number[][] {
   const found: number[][] = [[]];
   for (const log of found) {
-    if (log.length === length) continue;
-    for (let next = log.at(-1) ?? 1; next <= term; next++) found.push([...log, next]);
+    if (log.length === maxLength) continue;
+    for (let next = log.at(-1) ?? 1; next <= maxTerm; next++) found.push([...log, next]);
   }
   return found;
 }
@@ -21,45 +21,45 @@ function couldCoexist(a: readonly number[], b: readonly number[]): boolean {
 }
 
 /** Elects replica 1 and replicates its log to replica 2. Returns the number of appends that replica 2 rejected. */
-function refusals(mine: readonly number[], theirs: readonly number[]): number {
-  const term = Math.max(...mine, ...theirs, 1);
+function countRejections(leaderLog: readonly number[], followerLog: readonly number[]): number {
+  const term = Math.max(...leaderLog, ...followerLog, 1);
   const hardState = { term, vote: 0, commit: 0 };
-  const disks = { 1: diskWith(mine, hardState), 2: diskWith(theirs, hardState), 3: diskWith(mine, hardState) };
-  const cluster = new Cluster({ voters: [1, 2, 3], disks, preVote: false });
-  cluster.cut(1, 2);
+  const disks = { 1: diskWith(leaderLog, hardState), 2: diskWith(followerLog, hardState), 3: diskWith(leaderLog, hardState) };
+  const cluster = new TestCluster({ voters: [1, 2, 3], disks, preVote: false });
+  cluster.partition(1, 2);
   cluster.elect(1);
   cluster.heal();
-  let refused = 0;
-  for (let rounds = 0; cluster.node(1).progress()[1]?.match !== cluster.node(1).lastIndex; rounds++) {
+  let rejections = 0;
+  for (let rounds = 0; cluster.raft(1).progress()[1]?.match !== cluster.raft(1).lastIndex; rounds++) {
     assert.ok(rounds < 50, 'the follower did not catch up within 50 rounds');
     cluster.tick(1); // The first probe was dropped. A heartbeat reply triggers the next one.
     while (cluster.deliver(1, 2) > 0) {
-      const replies = cluster.take(2, 1);
-      refused += replies.filter((m) => m.type === 'appendReply' && !m.granted).length;
-      for (const reply of replies) cluster.member(1).step(reply);
+      const replies = cluster.takeMessages(2, 1);
+      rejections += replies.filter((m) => m.type === 'appendReply' && !m.granted).length;
+      for (const reply of replies) cluster.replica(1).step(reply);
       cluster.turn(1);
     }
   }
   assert.deepEqual(
-    cluster.member(2).records.map((r) => r.term),
-    cluster.member(1).records.map((r) => r.term),
+    cluster.replica(2).records.map((r) => r.term),
+    cluster.replica(1).records.map((r) => r.term),
   );
-  return refused;
+  return rejections;
 }
 
 describe('fast log backtracking', () => {
   test('for any pair of logs, the follower rejects at most one append per conflicting term, plus one', () => {
-    const all = logs(4, 4);
+    const all = allLogs(4, 4);
     let pairs = 0;
-    for (const mine of all) {
-      for (const theirs of all) {
-        if (!couldCoexist(mine, theirs) || (theirs.at(-1) ?? 0) > (mine.at(-1) ?? 0) + 4) continue;
+    for (const leaderLog of all) {
+      for (const followerLog of all) {
+        if (!couldCoexist(leaderLog, followerLog) || (followerLog.at(-1) ?? 0) > (leaderLog.at(-1) ?? 0) + 4) continue;
         pairs++;
-        const agree = theirs.findIndex((term, i) => term !== mine[i]);
-        const beyond = agree < 0 ? [] : theirs.slice(agree);
-        const most = new Set(beyond).size + 1;
-        const refused = refusals(mine, theirs);
-        assert.ok(refused <= most, `leader [${mine}], follower [${theirs}]: ${refused} rejections, expected at most ${most}`);
+        const firstConflict = followerLog.findIndex((term, i) => term !== leaderLog[i]);
+        const conflicting = firstConflict < 0 ? [] : followerLog.slice(firstConflict);
+        const maxRejections = new Set(conflicting).size + 1;
+        const rejections = countRejections(leaderLog, followerLog);
+        assert.ok(rejections <= maxRejections, `leader [${leaderLog}], follower [${followerLog}]: ${rejections} rejections, expected at most ${maxRejections}`);
       }
     }
     assert.ok(pairs > 1_000, `${pairs}`);
@@ -67,8 +67,8 @@ describe('fast log backtracking', () => {
 
   test('when 100 entries of one term conflict, the logs match after at most two rejections', () => {
     const common = [1, 1, 1];
-    const mine = [...common, ...new Array<number>(100).fill(3)];
-    const theirs = [...common, ...new Array<number>(100).fill(2)];
-    assert.ok(refusals(mine, theirs) <= 2);
+    const leaderLog = [...common, ...new Array<number>(100).fill(3)];
+    const followerLog = [...common, ...new Array<number>(100).fill(2)];
+    assert.ok(countRejections(leaderLog, followerLog) <= 2);
   });
 });

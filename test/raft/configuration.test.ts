@@ -6,20 +6,20 @@ import { InvariantError } from '../../ts/raft/invariant.js';
 import { fc } from '../support/fast-check.js';
 
 const ids = fc.uniqueArray(fc.integer({ min: 1, max: 7 }), { minLength: 1, maxLength: 5 });
-const maybeNone = fc.oneof(fc.constant([]), ids);
+const idsOrEmpty = fc.oneof(fc.constant([]), ids);
 
-const majorityOf = (half: readonly number[], holds: (id: number) => boolean): boolean =>
-  half.length === 0 || half.filter(holds).length * 2 > half.length;
+const hasMajority = (voterSet: readonly number[], predicate: (id: number) => boolean): boolean =>
+  voterSet.length === 0 || voterSet.filter(predicate).length * 2 > voterSet.length;
 
 describe('configuration', () => {
   test('for any configuration, quorumValue is the highest value that a majority of each voter set has reached', () => {
     fc.assert(
-      fc.property(ids, maybeNone, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
-        const reachedBy = (id: number): number => values[id] ?? 0;
-        const reached = new Configuration({ voters, outgoing, learners: [] }).quorumValue(reachedBy);
+      fc.property(ids, idsOrEmpty, fc.array(fc.nat(9), { minLength: 8, maxLength: 8 }), (voters, outgoing, values) => {
+        const getValue = (id: number): number => values[id] ?? 0;
+        const quorumValue = new Configuration({ voters, outgoing, learners: [] }).quorumValue(getValue);
         const isReached = (value: number) =>
-          [voters, outgoing].every((half) => majorityOf(half, (id) => reachedBy(id) >= value));
-        assert.ok(isReached(reached) && !isReached(reached + 1));
+          [voters, outgoing].every((voterSet) => hasMajority(voterSet, (id) => getValue(id) >= value));
+        assert.ok(isReached(quorumValue) && !isReached(quorumValue + 1));
       }),
     );
   });
@@ -27,11 +27,11 @@ describe('configuration', () => {
   test('a vote is won if both voter sets grant it, and lost if either set rejects it', () => {
     const votes = fc.array(fc.constantFrom(true, false, undefined), { minLength: 8, maxLength: 8 });
     fc.assert(
-      fc.property(ids, maybeNone, votes, (voters, outgoing, voteOf) => {
-        const halves = [voters, outgoing];
-        const won = halves.every((half) => majorityOf(half, (id) => voteOf[id] === true));
-        const open = halves.every((half) => majorityOf(half, (id) => voteOf[id] !== false));
-        const expected = won ? 'won' : open ? 'pending' : 'lost';
+      fc.property(ids, idsOrEmpty, votes, (voters, outgoing, voteOf) => {
+        const voterSets = [voters, outgoing];
+        const won = voterSets.every((voterSet) => hasMajority(voterSet, (id) => voteOf[id] === true));
+        const canStillWin = voterSets.every((voterSet) => hasMajority(voterSet, (id) => voteOf[id] !== false));
+        const expected = won ? 'won' : canStillWin ? 'pending' : 'lost';
         assert.equal(
           new Configuration({ voters, outgoing, learners: [] }).voteResult((id) => voteOf[id]),
           expected,

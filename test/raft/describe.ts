@@ -1,21 +1,21 @@
 // Formats entries, messages and replica state for the output of transcripts.
 import type { ProgressStatus } from '../../ts/raft/index.js';
-import { type Cluster, confText, type Member, type Record, type WireMessage } from './harness.js';
+import { type TestCluster, formatConf, type TestReplica, type TestEntry, type WireMessage } from './harness.js';
 
 /** Formats an entry as term, index and content, such as `2/5 "x"`. */
-export function entryText(r: Record): string {
-  if (r.conf !== undefined) return `${r.term}/${r.index} ${confText(r.conf)}`;
-  return r.text === ''
-    ? `${r.term}/${r.index}`
-    : `${r.term}/${r.index} ${r.text === 'noop' ? 'noop' : `"${r.text}"`}`;
+export function formatEntry(record: TestEntry): string {
+  if (record.conf !== undefined) return `${record.term}/${record.index} ${formatConf(record.conf)}`;
+  return record.text === ''
+    ? `${record.term}/${record.index}`
+    : `${record.term}/${record.index} ${record.text === 'noop' ? 'noop' : `"${record.text}"`}`;
 }
 
 /** Formats a message as one line. Fields that have their default value are omitted. */
-export function messageText(m: WireMessage): string {
-  return `${m.from}->${m.to} ${body(m)}`;
+export function formatMessage(m: WireMessage): string {
+  return `${m.from}->${m.to} ${formatMessageBody(m)}`;
 }
 
-function body(m: WireMessage): string {
+function formatMessageBody(m: WireMessage): string {
   const round = 'round' in m && m.round > 0 ? ` round=${m.round}` : '';
   switch (m.type) {
     case 'preVote':
@@ -25,7 +25,7 @@ function body(m: WireMessage): string {
     case 'voteReply':
       return `${m.type} term=${m.term} ${m.granted ? 'granted' : 'rejected'}`;
     case 'append': {
-      const entries = (m.records ?? []).map(entryText).join(', ');
+      const entries = (m.records ?? []).map(formatEntry).join(', ');
       return `append term=${m.term} prev=${m.logTerm}/${m.index} [${entries}] commit=${m.commit}${round}`;
     }
     case 'snapshot':
@@ -42,27 +42,27 @@ function body(m: WireMessage): string {
   }
 }
 
-export function stateText(member: Member): string {
-  if (!member.alive) return `${member.id}: crashed`;
-  const { id, role, term, leader, commit, lastIndex, epoch } = member.node;
-  const following = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
-  const disk = member.disk.records.at(-1)?.index ?? member.disk.compacted.index;
-  return `${id}: ${role}${following} term=${term} last=${lastIndex} disk=${disk} commit=${commit} applied=${member.applied} epoch=${epoch}`;
+export function formatState(replica: TestReplica): string {
+  if (!replica.alive) return `${replica.id}: crashed`;
+  const { id, role, term, leader, commit, lastIndex, epoch } = replica.raft;
+  const leaderSuffix = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
+  const disk = replica.disk.records.at(-1)?.index ?? replica.disk.compacted.index;
+  return `${id}: ${role}${leaderSuffix} term=${term} last=${lastIndex} disk=${disk} commit=${commit} applied=${replica.applied} epoch=${epoch}`;
 }
 
-export function progressText(p: ProgressStatus): string {
-  const offered = p.snapshotIndex === 0 ? '' : ` snapshot=${p.snapshotIndex}`;
-  const marks = [offered, p.active ? '' : ' inactive', p.beyondRetention ? ' beyond-retention' : ''].join('');
-  const inflight = p.inflightMessages > 0 ? ` inflight=${p.inflightMessages} (${p.inflightBytes} B)` : '';
-  return `${p.id}: ${p.state} match=${p.match} next=${p.next}${inflight}${marks}`;
+export function formatProgress(progress: ProgressStatus): string {
+  const snapshot = progress.snapshotIndex === 0 ? '' : ` snapshot=${progress.snapshotIndex}`;
+  const flags = [snapshot, progress.active ? '' : ' inactive', progress.beyondRetention ? ' beyond-retention' : ''].join('');
+  const inflight = progress.inflightMessages > 0 ? ` inflight=${progress.inflightMessages} (${progress.inflightBytes} B)` : '';
+  return `${progress.id}: ${progress.state} match=${progress.match} next=${progress.next}${inflight}${flags}`;
 }
 
 /** Formats a log as the list of its entries' terms, as in the figures of the Raft paper. */
-export function logText(member: Member): string {
-  const gone = member.disk.compacted.index > 0 ? `(${member.disk.compacted.index} compacted) ` : '';
-  return `${member.id}: ${gone}${member.records.map((r) => r.term).join(' ')}`;
+export function formatLog(replica: TestReplica): string {
+  const compacted = replica.disk.compacted.index > 0 ? `(${replica.disk.compacted.index} compacted) ` : '';
+  return `${replica.id}: ${compacted}${replica.records.map((record) => record.term).join(' ')}`;
 }
 
-export function linksText(cluster: Cluster): string[] {
-  return [...cluster.links.values()].flat().map(messageText);
+export function formatLinks(cluster: TestCluster): string[] {
+  return [...cluster.links.values()].flat().map(formatMessage);
 }

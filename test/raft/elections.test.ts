@@ -3,30 +3,30 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { Cluster, diskWith } from './harness.js';
+import { TestCluster, diskWith } from './harness.js';
 
-const roles = (cluster: Cluster) => [...cluster.members.values()].map((m) => m.node.role);
-const terms = (cluster: Cluster) => [...cluster.members.values()].map((m) => m.node.term);
+const roles = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.role);
+const terms = (cluster: TestCluster) => [...cluster.replicas.values()].map((m) => m.raft.term);
 
 /**
  * Ticks the given replicas for one election timeout, so that they stop ignoring vote requests in favour of a leader.
  */
-function losePatience(cluster: Cluster, ...ids: number[]): void {
-  for (const id of ids) for (let i = 0; i < 10; i++) cluster.node(id).tick();
+function expireLeaderLease(cluster: TestCluster, ...ids: number[]): void {
+  for (const id of ids) for (let i = 0; i < 10; i++) cluster.raft(id).tick();
 }
 
-const patient = { electionJitter: () => 9 };
+const maxJitter = { electionJitter: () => 9 };
 
 describe('elections', () => {
   test('a leader elected without an uncommitted entry of a newer term overwrites that entry (LeaderElectionOverwriteNewerLogs)', () => {
     const disk = (log: number[], term: number, vote: number) => diskWith(log, { term, vote, commit: 0 });
     const disks = { 1: disk([1], 1, 1), 2: disk([1], 1, 1), 3: disk([2], 2, 3), 4: disk([], 2, 3), 5: disk([], 2, 3) };
-    const cluster = new Cluster({ voters: [1, 2, 3, 4, 5], disks, preVote: false });
-    cluster.node(1).campaign();
-    cluster.settle();
-    assert.equal(cluster.node(1).role, 'follower');
+    const cluster = new TestCluster({ voters: [1, 2, 3, 4, 5], disks, preVote: false });
+    cluster.raft(1).campaign();
+    cluster.stabilize();
+    assert.equal(cluster.raft(1).role, 'follower');
     cluster.elect(1);
-    for (const m of cluster.members.values()) {
+    for (const m of cluster.replicas.values()) {
       assert.deepEqual(
         m.disk.records.map((r) => r.term),
         [1, 3],
@@ -35,10 +35,10 @@ describe('elections', () => {
   });
 
   test('a self-vote that becomes durable after the election is lost has no effect (CandidateSelfVoteAfterLostElection)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], preVote: false, slowDisks: true });
-    cluster.node(1).campaign();
-    cluster.member(1).process();
-    const beat = {
+    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false, slowDisks: true });
+    cluster.raft(1).campaign();
+    cluster.replica(1).processReady();
+    const heartbeat = {
       type: 'heartbeat',
       from: 2,
       to: 1,
@@ -48,27 +48,27 @@ describe('elections', () => {
       compactionLimit: 0,
       round: 0,
     } as const;
-    cluster.member(1).step(beat);
-    cluster.complete(1);
-    assert.deepEqual([cluster.node(1).role, cluster.node(1).leader], ['follower', 2]);
+    cluster.replica(1).step(heartbeat);
+    cluster.completeWrites(1);
+    assert.deepEqual([cluster.raft(1).role, cluster.raft(1).leader], ['follower', 2]);
   });
 
   test('a pre-vote that arrives at a candidate is not counted as a vote (CandidateDeliversPreCandidateSelfVoteAfterBecomingCandidate)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
-    cluster.node(1).campaign();
-    cluster.member(1).step({ type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true });
-    cluster.member(1).step({ type: 'preVoteReply', from: 3, to: 1, term: 1, granted: true });
-    cluster.member(1).process();
-    cluster.complete(1);
-    assert.deepEqual([cluster.node(1).role, cluster.node(1).term], ['candidate', 1]);
+    const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
+    cluster.raft(1).campaign();
+    cluster.replica(1).step({ type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true });
+    cluster.replica(1).step({ type: 'preVoteReply', from: 3, to: 1, term: 1, granted: true });
+    cluster.replica(1).processReady();
+    cluster.completeWrites(1);
+    assert.deepEqual([cluster.raft(1).role, cluster.raft(1).term], ['candidate', 1]);
   });
 
   test('an entry that becomes durable after the leader steps down does not advance the commit index (LeaderMsgAppSelfAckAfterTermChange)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true, preVote: false });
+    const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true, preVote: false });
     cluster.elect(1);
-    cluster.member(1).propose('x');
-    cluster.member(1).process();
-    const beat = {
+    cluster.replica(1).propose('x');
+    cluster.replica(1).processReady();
+    const heartbeat = {
       type: 'heartbeat',
       from: 2,
       to: 1,
@@ -78,19 +78,19 @@ describe('elections', () => {
       compactionLimit: 0,
       round: 0,
     } as const;
-    cluster.member(1).step(beat);
-    cluster.complete(1);
-    assert.deepEqual([cluster.node(1).role, cluster.node(1).commit], ['follower', 1]);
+    cluster.replica(1).step(heartbeat);
+    cluster.completeWrites(1);
+    assert.deepEqual([cluster.raft(1).role, cluster.raft(1).commit], ['follower', 1]);
   });
 
   test('a replica that is several terms behind can still complete a quorum for an election (NodeWithSmallerTermCanCompleteElection)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
-    cluster.cut(3, 1);
-    cluster.cut(3, 2);
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
+    cluster.partition(3, 1);
+    cluster.partition(3, 2);
     for (const id of [1, 2, 1]) {
       cluster.elect(id);
-      cluster.depose(id);
-      losePatience(cluster, 1, 2);
+      cluster.forceStepDown(id);
+      expireLeaderLease(cluster, 1, 2);
     }
     cluster.heal();
     cluster.isolate(2);
@@ -100,29 +100,29 @@ describe('elections', () => {
   });
 
   test('when two replicas request pre-votes at the same time, one of them is elected (PreVoteWithSplitVote)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
     cluster.elect(1);
     cluster.isolate(1);
-    losePatience(cluster, 2, 3);
-    cluster.node(2).campaign();
-    cluster.node(3).campaign();
-    cluster.settle();
+    expireLeaderLease(cluster, 2, 3);
+    cluster.raft(2).campaign();
+    cluster.raft(3).campaign();
+    cluster.stabilize();
     assert.deepEqual(roles(cluster).slice(1), ['leader', 'follower']);
   });
 
   test('no leader is elected without a quorum, and exactly one remains after the partition heals (MIT ReElection)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
     cluster.elect(1);
     cluster.isolate(1);
-    losePatience(cluster, 2, 3);
+    expireLeaderLease(cluster, 2, 3);
     cluster.elect(2);
     cluster.isolate(2);
     cluster.tick(3, 100);
-    assert.notEqual(cluster.node(3).role, 'leader');
+    assert.notEqual(cluster.raft(3).role, 'leader');
     cluster.heal();
     for (let i = 0; i < 60; i++) {
       for (const id of [1, 2, 3]) cluster.tick(id);
-      cluster.settle();
+      cluster.stabilize();
     }
     assert.equal(roles(cluster).filter((r) => r === 'leader').length, 1);
     assert.equal(new Set(terms(cluster)).size, 1);
@@ -131,43 +131,43 @@ describe('elections', () => {
 
 describe('check-quorum and pre-vote', () => {
   test('a follower with a live leader ignores vote requests until its election timeout (LeaderSupersedingWithCheckQuorum)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], preVote: false, ...patient });
+    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false, ...maxJitter });
     cluster.elect(1);
-    cluster.node(3).campaign();
-    cluster.settle();
-    assert.deepEqual([cluster.node(3).role, cluster.node(2).term], ['candidate', 1]);
-    losePatience(cluster, 2);
+    cluster.raft(3).campaign();
+    cluster.stabilize();
+    assert.deepEqual([cluster.raft(3).role, cluster.raft(2).term], ['candidate', 1]);
+    expireLeaderLease(cluster, 2);
     cluster.isolate(1);
-    cluster.node(3).campaign();
-    cluster.settle();
-    assert.equal(cluster.node(3).role, 'leader');
+    cluster.raft(3).campaign();
+    cluster.stabilize();
+    assert.equal(cluster.raft(3).role, 'leader');
   });
 
   test('a candidate stuck in a higher term makes the leader step down and can then win (FreeStuckCandidateWithCheckQuorum)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], preVote: false });
+    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
     cluster.isolate(1);
-    losePatience(cluster, 1);
-    cluster.node(3).campaign();
-    cluster.settle();
+    expireLeaderLease(cluster, 1);
+    cluster.raft(3).campaign();
+    cluster.stabilize();
     cluster.heal();
-    const leader = cluster.node(1);
+    const leader = cluster.raft(1);
     assert.equal(leader.role, 'leader');
     // The candidate replies to the stale heartbeat with its higher term, and the leader steps down.
     cluster.tick(1);
-    cluster.settle();
-    assert.deepEqual([leader.role, leader.term], ['follower', cluster.node(3).term]);
+    cluster.stabilize();
+    assert.deepEqual([leader.role, leader.term], ['follower', cluster.raft(3).term]);
     cluster.elect(3);
   });
 
   test('after the leader is isolated, a pre-vote succeeds once the followers time out (PreVoteWithCheckQuorum)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], ...patient });
+    const cluster = new TestCluster({ voters: [1, 2, 3], ...maxJitter });
     cluster.elect(1);
     cluster.isolate(1);
-    cluster.node(2).campaign();
-    cluster.settle();
-    assert.equal(cluster.node(2).role, 'preCandidate');
-    losePatience(cluster, 3);
+    cluster.raft(2).campaign();
+    cluster.stabilize();
+    assert.equal(cluster.raft(2).role, 'preCandidate');
+    expireLeaderLease(cluster, 3);
     cluster.elect(2);
   });
 
@@ -176,23 +176,23 @@ describe('check-quorum and pre-vote', () => {
       3: diskWith([], { term: 7, vote: 3, commit: 0 }),
       1: diskWith([1, 1], { term: 1, vote: 1, commit: 2 }),
     };
-    const cluster = new Cluster({ voters: [1, 2, 3], disks, ...patient });
+    const cluster = new TestCluster({ voters: [1, 2, 3], disks, ...maxJitter });
     cluster.isolate(2);
-    cluster.node(1).campaign();
-    cluster.settle();
-    assert.equal(cluster.node(1).term, 7);
+    cluster.raft(1).campaign();
+    cluster.stabilize();
+    assert.equal(cluster.raft(1).term, 7);
     cluster.elect(1);
   });
 
   test('a late grant of an earlier pre-vote does not start an election', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
-    cluster.node(1).campaign();
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
+    cluster.raft(1).campaign();
     const grant = { type: 'preVoteReply', from: 2, to: 1, term: 1, granted: true } as const;
     cluster
-      .member(1)
+      .replica(1)
       .step({ type: 'heartbeat', from: 3, to: 1, term: 4, session: 1, commit: 0, compactionLimit: 0, round: 0 });
-    cluster.node(1).campaign();
-    cluster.member(1).step(grant);
-    assert.deepEqual([cluster.node(1).role, cluster.node(1).term], ['preCandidate', 4]);
+    cluster.raft(1).campaign();
+    cluster.replica(1).step(grant);
+    assert.deepEqual([cluster.raft(1).role, cluster.raft(1).term], ['preCandidate', 4]);
   });
 });

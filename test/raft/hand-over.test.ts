@@ -4,40 +4,40 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Health } from '../../ts/raft/index.js';
-import { Cluster, CONFIG_DEFAULT } from './harness.js';
+import { TestCluster, DEFAULT_CONFIG } from './harness.js';
 
-const TICKS = CONFIG_DEFAULT.electionTicks;
+const ELECTION_TICKS = DEFAULT_CONFIG.electionTicks;
 
 /** Returns a cluster of five in which replica 1 is the leader and has received each follower's disk health. */
-function led(health: { readonly [id: number]: Health } = {}, slowDisks = false): Cluster {
+function clusterWithLeader(health: { readonly [id: number]: Health } = {}, slowDisks = false): TestCluster {
   const ids = [1, 2, 3, 4, 5];
-  const cluster = new Cluster({ voters: ids, slowDisks });
+  const cluster = new TestCluster({ voters: ids, slowDisks });
   cluster.elect(1);
-  for (const id of ids.slice(1)) cluster.node(id).setHealth(health[id] ?? 'well');
+  for (const id of ids.slice(1)) cluster.raft(id).setHealth(health[id] ?? 'well');
   cluster.tick(1);
-  cluster.settle();
+  cluster.stabilize();
   return cluster;
 }
 
-const leaderOf = (cluster: Cluster) => [...cluster.members.values()].find((m) => m.node.role === 'leader')?.id;
+const leaderOf = (cluster: TestCluster) => [...cluster.replicas.values()].find((m) => m.raft.role === 'leader')?.id;
 
 describe('leadership transfer', () => {
   test('with followers of mixed health, the healthiest one that can campaign becomes the leader', () => {
-    const after = (health: { readonly [id: number]: Health }) => {
-      const cluster = led(health);
-      cluster.node(1).transferLeadership();
-      cluster.settle();
+    const leaderAfterTransfer = (health: { readonly [id: number]: Health }) => {
+      const cluster = clusterWithLeader(health);
+      cluster.raft(1).transferLeadership();
+      cluster.stabilize();
       return leaderOf(cluster);
     };
-    assert.equal(after({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'well' }), 5);
-    assert.equal(after({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'stalled' }), 3);
-    assert.equal(after({ 2: 'stalled', 3: 'stalled', 4: 'stalled', 5: 'stalled' }), 1);
-    const cluster = led();
-    cluster.node(2).setVotingEnabled(false);
+    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'well' }), 5);
+    assert.equal(leaderAfterTransfer({ 2: 'full', 3: 'doubtful', 4: 'stalled', 5: 'stalled' }), 3);
+    assert.equal(leaderAfterTransfer({ 2: 'stalled', 3: 'stalled', 4: 'stalled', 5: 'stalled' }), 1);
+    const cluster = clusterWithLeader();
+    cluster.raft(2).setVotingEnabled(false);
     cluster.tick(1);
-    cluster.settle();
-    cluster.node(1).transferLeadership();
-    assert.equal(cluster.node(1).transferee, 3);
+    cluster.stabilize();
+    cluster.raft(1).transferLeadership();
+    assert.equal(cluster.raft(1).transferee, 3);
   });
 
   test('when all followers have full disks, a stalled leader transfers leadership and a full leader does not', () => {
@@ -46,130 +46,130 @@ describe('leadership transfer', () => {
       ['full', 1],
       ['stalled', 2],
     ] as const) {
-      const cluster = led(allFull);
-      cluster.node(1).setHealth(health);
-      cluster.settle();
+      const cluster = clusterWithLeader(allFull);
+      cluster.raft(1).setHealth(health);
+      cluster.stabilize();
       assert.equal(leaderOf(cluster), expected, health);
     }
   });
 
   test('the leader sends timeoutNow only after all its proposals are committed and locally durable', () => {
-    const cluster = led({}, true);
-    cluster.member(1).propose('x');
-    cluster.node(1).transferLeadership();
-    cluster.member(1).propose('batched before the transfer');
-    const called = () => cluster.take(1, 2).some((m) => m.type === 'timeoutNow');
-    cluster.member(1).process();
+    const cluster = clusterWithLeader({}, true);
+    cluster.replica(1).propose('x');
+    cluster.raft(1).transferLeadership();
+    cluster.replica(1).propose('batched before the transfer');
+    const sentTimeoutNow = () => cluster.takeMessages(1, 2).some((m) => m.type === 'timeoutNow');
+    cluster.replica(1).processReady();
     for (const id of [2, 3, 4, 5]) {
       cluster.deliver(1, id);
-      cluster.complete(id);
+      cluster.completeWrites(id);
       cluster.deliver(id, 1);
     }
-    assert.deepEqual([called(), cluster.node(1).commit], [false, cluster.node(1).lastIndex]);
-    cluster.complete(1);
-    assert.equal(called(), true);
-    assert.equal(cluster.member(1).propose('too late'), 0);
+    assert.deepEqual([sentTimeoutNow(), cluster.raft(1).commit], [false, cluster.raft(1).lastIndex]);
+    cluster.completeWrites(1);
+    assert.equal(sentTimeoutNow(), true);
+    assert.equal(cluster.replica(1).propose('too late'), 0);
   });
 
   test("if the leader's own write is stuck, it sends timeoutNow after half an election timeout", () => {
-    const cluster = led({}, true);
-    cluster.member(1).propose('x');
-    cluster.node(1).transferLeadership();
-    cluster.member(1).process();
+    const cluster = clusterWithLeader({}, true);
+    cluster.replica(1).propose('x');
+    cluster.raft(1).transferLeadership();
+    cluster.replica(1).processReady();
     for (const id of [2, 3, 4, 5]) {
       cluster.deliver(1, id);
-      cluster.complete(id);
+      cluster.completeWrites(id);
       cluster.deliver(id, 1);
     }
-    for (let tick = 1; tick <= TICKS / 2; tick++) {
+    for (let tick = 1; tick <= ELECTION_TICKS / 2; tick++) {
       assert.equal(
-        cluster.take(1, 2).some((m) => m.type === 'timeoutNow'),
+        cluster.takeMessages(1, 2).some((m) => m.type === 'timeoutNow'),
         false,
       );
       cluster.tick(1);
     }
-    cluster.settle();
+    cluster.stabilize();
     assert.equal(leaderOf(cluster), 2);
   });
 
   test('if transfers keep failing, the leader backs off between attempts but still accepts an explicit request', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], slowDisks: true });
+    const cluster = new TestCluster({ voters: [1, 2, 3], slowDisks: true });
     cluster.elect(1);
-    cluster.member(1).propose('x'); // Two of the three disks never complete this write, so it is not committed.
-    cluster.node(1).setHealth('full');
-    let away = 0;
-    for (let tick = 0; tick < 100 * TICKS; tick++) {
+    cluster.replica(1).propose('x'); // Two of the three disks never complete this write, so it is not committed.
+    cluster.raft(1).setHealth('full');
+    let transferTicks = 0;
+    for (let tick = 0; tick < 100 * ELECTION_TICKS; tick++) {
       cluster.tick(1);
-      cluster.member(1).process();
+      cluster.replica(1).processReady();
       for (const id of [2, 3]) {
         cluster.deliver(1, id);
-        if (id === 2) cluster.complete(id);
+        if (id === 2) cluster.completeWrites(id);
         cluster.deliver(id, 1);
       }
-      if (cluster.node(1).transferee !== 0) away += 1;
+      if (cluster.raft(1).transferee !== 0) transferTicks += 1;
     }
-    assert.equal(cluster.node(1).role, 'leader');
-    assert.ok(away > 0 && away < 10 * TICKS, `transfers were in progress for ${away / TICKS} of 100 election timeouts`);
-    assert.equal(cluster.node(1).transferLeadership(), true);
+    assert.equal(cluster.raft(1).role, 'leader');
+    assert.ok(transferTicks > 0 && transferTicks < 10 * ELECTION_TICKS, `transfers were in progress for ${transferTicks / ELECTION_TICKS} of 100 election timeouts`);
+    assert.equal(cluster.raft(1).transferLeadership(), true);
   });
 
   test('when the transferee becomes unreachable, the transfer is aborted and proposals resume', () => {
-    const cluster = led();
-    cluster.node(1).transferLeadership();
-    assert.equal(cluster.node(1).transferee, 2);
-    cluster.node(1).onUnreachable(2);
-    assert.equal(cluster.node(1).transferee, 0);
-    assert.notEqual(cluster.member(1).propose('accepted'), 0);
+    const cluster = clusterWithLeader();
+    cluster.raft(1).transferLeadership();
+    assert.equal(cluster.raft(1).transferee, 2);
+    cluster.raft(1).onUnreachable(2);
+    assert.equal(cluster.raft(1).transferee, 0);
+    assert.notEqual(cluster.replica(1).propose('accepted'), 0);
   });
 });
 
 describe('receiving timeoutNow', () => {
-  const call = (from: number, term: number) => ({ type: 'timeoutNow', from, to: 2, term }) as const;
+  const timeoutNow = (from: number, term: number) => ({ type: 'timeoutNow', from, to: 2, term }) as const;
 
   test("a follower ignores timeoutNow unless it comes from the current term's leader", () => {
-    const cluster = led();
-    for (const m of [call(3, 1), call(1, 0), call(3, 7)]) {
-      cluster.member(2).step(m);
-      assert.equal(cluster.node(2).role, 'follower', JSON.stringify(m));
+    const cluster = clusterWithLeader();
+    for (const m of [timeoutNow(3, 1), timeoutNow(1, 0), timeoutNow(3, 7)]) {
+      cluster.replica(2).step(m);
+      assert.equal(cluster.raft(2).role, 'follower', JSON.stringify(m));
     }
-    const { term } = cluster.node(2);
-    cluster.member(2).step(call(1, term));
-    assert.equal(cluster.node(2).role, 'follower', 'term 7 has no leader yet');
+    const { term } = cluster.raft(2);
+    cluster.replica(2).step(timeoutNow(1, term));
+    assert.equal(cluster.raft(2).role, 'follower', 'term 7 has no leader yet');
   });
 
   test('a follower with a stalled disk or with voting disabled ignores timeoutNow', () => {
-    for (const hinder of [
-      (c: Cluster) => c.node(2).setHealth('stalled'),
-      (c: Cluster) => c.node(2).setVotingEnabled(false),
+    for (const preventCampaign of [
+      (c: TestCluster) => c.raft(2).setHealth('stalled'),
+      (c: TestCluster) => c.raft(2).setVotingEnabled(false),
     ]) {
-      const cluster = led();
-      hinder(cluster);
-      cluster.member(2).step(call(1, 1));
-      assert.equal(cluster.node(2).role, 'follower');
+      const cluster = clusterWithLeader();
+      preventCampaign(cluster);
+      cluster.replica(2).step(timeoutNow(1, 1));
+      assert.equal(cluster.raft(2).role, 'follower');
     }
   });
 
   test('a follower with a live leader ignores a vote request unless it is part of a transfer', () => {
-    const cluster = led();
+    const cluster = clusterWithLeader();
     const vote = { type: 'vote', from: 3, to: 2, term: 2, index: 9, logTerm: 1 } as const;
-    cluster.member(2).step({ ...vote, isTransfer: false });
-    assert.equal(cluster.node(2).term, 1);
-    cluster.member(2).step({ ...vote, isTransfer: true });
-    assert.equal(cluster.node(2).term, 2);
+    cluster.replica(2).step({ ...vote, isTransfer: false });
+    assert.equal(cluster.raft(2).term, 1);
+    cluster.replica(2).step({ ...vote, isTransfer: true });
+    assert.equal(cluster.raft(2).term, 2);
   });
 });
 
 test('a replica with worse disk health campaigns later, and one with a stalled disk does not campaign', () => {
-  const patience = (health: Health) => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
-    cluster.node(1).setHealth(health);
-    for (let ticks = 1; ticks < 10 * TICKS; ticks++) {
-      cluster.node(1).tick();
-      if (cluster.node(1).role !== 'follower') return ticks / TICKS;
+  const timeoutsUntilCampaign = (health: Health) => {
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
+    cluster.raft(1).setHealth(health);
+    for (let ticks = 1; ticks < 10 * ELECTION_TICKS; ticks++) {
+      cluster.raft(1).tick();
+      if (cluster.raft(1).role !== 'follower') return ticks / ELECTION_TICKS;
     }
     return Number.POSITIVE_INFINITY;
   };
-  assert.deepEqual((['well', 'doubtful', 'full', 'stalled'] as const).map(patience), [
+  assert.deepEqual((['well', 'doubtful', 'full', 'stalled'] as const).map(timeoutsUntilCampaign), [
     1,
     2,
     3,
@@ -178,21 +178,21 @@ test('a replica with worse disk health campaigns later, and one with a stalled d
 });
 
 test('the leader reports full disks only if they, together with unreachable voters, block a quorum', () => {
-  const cluster = new Cluster({ voters: [1, 2, 3] });
+  const cluster = new TestCluster({ voters: [1, 2, 3] });
   cluster.elect(1);
-  const heard = () => {
+  const fullDisksAfterHeartbeat = () => {
     cluster.tick(1);
-    cluster.settle();
-    return cluster.node(1).blockingFullDisks;
+    cluster.stabilize();
+    return cluster.raft(1).blockingFullDisks;
   };
-  assert.deepEqual(heard(), []);
-  cluster.node(2).setHealth('full');
-  assert.deepEqual(heard(), []);
-  cluster.node(3).setHealth('full');
-  assert.deepEqual(heard(), [2, 3]);
-  cluster.node(3).setHealth('well');
-  assert.deepEqual(heard(), []);
+  assert.deepEqual(fullDisksAfterHeartbeat(), []);
+  cluster.raft(2).setHealth('full');
+  assert.deepEqual(fullDisksAfterHeartbeat(), []);
+  cluster.raft(3).setHealth('full');
+  assert.deepEqual(fullDisksAfterHeartbeat(), [2, 3]);
+  cluster.raft(3).setHealth('well');
+  assert.deepEqual(fullDisksAfterHeartbeat(), []);
   cluster.isolate(3);
-  for (let i = 0; i < 2 * TICKS; i++) heard();
-  assert.deepEqual(heard(), [2]);
+  for (let i = 0; i < 2 * ELECTION_TICKS; i++) fullDisksAfterHeartbeat();
+  assert.deepEqual(fullDisksAfterHeartbeat(), [2]);
 });

@@ -3,65 +3,65 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { type Append, InvariantError, type Message, RaftNode } from '../../ts/raft/index.js';
-import { CONFIG_DEFAULT, diskWith, group, initialOf, type WireMessage } from './harness.js';
+import { DEFAULT_CONFIG, diskWith, confWithVoters, initialStateOf, type WireMessage } from './harness.js';
 
 describe('invariant violations', () => {
-  const append = (o: Partial<Append>): Message => ({
+  const append = (overrides: Partial<Append>): Message => ({
     ...{ type: 'append', from: 2, to: 1, term: 2, session: 1, commit: 0, compactionLimit: 0, round: 0 },
-    ...{ index: 0, logTerm: 0, entries: [], last: 0, ...o },
+    ...{ index: 0, logTerm: 0, entries: [], last: 0, ...overrides },
   });
-  const node = () => {
+  const newRaft = () => {
     const disk = diskWith([1, 1], { term: 2, vote: 0, commit: 2 });
-    return new RaftNode({ ...CONFIG_DEFAULT, id: 1 }, initialOf(disk));
+    return new RaftNode({ ...DEFAULT_CONFIG, id: 1 }, initialStateOf(disk));
   };
 
   test('an append from a second leader in the same term throws', () => {
-    const replica = node();
-    replica.step(append({}));
-    assert.throws(() => replica.step(append({ from: 3 })), InvariantError);
+    const raft = newRaft();
+    raft.step(append({}));
+    assert.throws(() => raft.step(append({ from: 3 })), InvariantError);
   });
 
   test('an append that conflicts with a committed entry throws', () => {
     const entries = [{ index: 2, term: 2, bytes: 100 }];
-    assert.throws(() => node().step(append({ index: 1, logTerm: 1, entries, last: 2 })), InvariantError);
+    assert.throws(() => newRaft().step(append({ index: 1, logTerm: 1, entries, last: 2 })), InvariantError);
   });
 
   test('an append whose entries have a gap, or do not end at its last index, throws', () => {
     const gap = [{ index: 5, term: 2, bytes: 100 }];
-    assert.throws(() => node().step(append({ index: 2, logTerm: 1, entries: gap, last: 3 })), InvariantError);
-    assert.throws(() => node().step(append({ index: 2, logTerm: 1, last: 3 })), InvariantError);
+    assert.throws(() => newRaft().step(append({ index: 2, logTerm: 1, entries: gap, last: 3 })), InvariantError);
+    assert.throws(() => newRaft().step(append({ index: 2, logTerm: 1, last: 3 })), InvariantError);
   });
 
   test('a message addressed to another replica throws', () => {
-    const stray: WireMessage = { type: 'vote', from: 2, to: 3, term: 1, index: 0, logTerm: 0, isTransfer: false };
-    assert.throws(() => node().step(stray), InvariantError);
+    const misaddressed: WireMessage = { type: 'vote', from: 2, to: 3, term: 1, index: 0, logTerm: 0, isTransfer: false };
+    assert.throws(() => newRaft().step(misaddressed), InvariantError);
   });
 
   test('the constructor throws if a RaftConfig value is out of range', () => {
-    const disk = initialOf(diskWith([], { term: 0, vote: 0, commit: 0 }));
-    const config = { ...CONFIG_DEFAULT, id: 1 };
-    for (const wrong of [{ id: 0 }, { electionTicks: 1 }, { inflightMessagesMax: 0 }]) {
-      assert.throws(() => new RaftNode({ ...config, ...wrong }, disk), InvariantError);
+    const disk = initialStateOf(diskWith([], { term: 0, vote: 0, commit: 0 }));
+    const config = { ...DEFAULT_CONFIG, id: 1 };
+    for (const invalid of [{ id: 0 }, { electionTicks: 1 }, { inflightMessagesMax: 0 }]) {
+      assert.throws(() => new RaftNode({ ...config, ...invalid }, disk), InvariantError);
     }
   });
 
   test('the constructor throws if the configuration has no voters, a duplicate id or id 0', () => {
     const disk = diskWith([], { term: 0, vote: 0, commit: 0 });
-    for (const conf of [group(), group(1, 1), group(0), { ...group(1, 2), learners: [2] }]) {
-      assert.throws(() => new RaftNode({ ...CONFIG_DEFAULT, id: 1 }, initialOf(disk, conf)), InvariantError);
+    for (const conf of [confWithVoters(), confWithVoters(1, 1), confWithVoters(0), { ...confWithVoters(1, 2), learners: [2] }]) {
+      assert.throws(() => new RaftNode({ ...DEFAULT_CONFIG, id: 1 }, initialStateOf(disk, conf)), InvariantError);
     }
   });
 
   test('the constructor throws if the initial state is inconsistent', () => {
-    const config = { ...CONFIG_DEFAULT, id: 1 };
-    const good = initialOf(diskWith([1, 2], { term: 2, vote: 0, commit: 1 }));
-    for (const wrong of [
+    const config = { ...DEFAULT_CONFIG, id: 1 };
+    const valid = initialStateOf(diskWith([1, 2], { term: 2, vote: 0, commit: 1 }));
+    for (const invalid of [
       { hardState: { term: 1, vote: 0, commit: 1 } }, // The log has an entry from a later term.
       { hardState: { term: 2, vote: 0, commit: 3 } }, // The commit index is beyond the end of the log.
       { termRuns: [] },
       { termRuns: [[2, 1]] as const },
     ]) {
-      assert.throws(() => new RaftNode(config, { ...good, ...wrong }), InvariantError);
+      assert.throws(() => new RaftNode(config, { ...valid, ...invalid }), InvariantError);
     }
   });
 });

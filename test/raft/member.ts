@@ -21,17 +21,17 @@ import {
 } from '../../ts/raft/index.js';
 
 /** A log entry with its payload. The Raft core sees only the entry's metadata. */
-export interface Record extends Entry {
+export interface TestEntry extends Entry {
   readonly text: string;
 }
 
 /** A message as it is sent between replicas: an append also carries its entries' payloads. */
-export type WireMessage = Message & { readonly records?: readonly Record[] };
+export type WireMessage = Message & { readonly records?: readonly TestEntry[] };
 
-interface Write {
+interface PendingWrite {
   readonly ready: Ready;
-  readonly records: readonly Record[];
-  readonly sends: WireMessage[];
+  readonly records: readonly TestEntry[];
+  readonly heldMessages: WireMessage[];
   /** If set, this write replaces the log and the state machine with a snapshot instead of appending entries. */
   readonly install: SnapshotPosition | null;
 }
@@ -39,19 +39,19 @@ interface Write {
 /** The state that survives a crash. */
 export interface Disk {
   hardState: HardState;
-  compacted: Record;
+  compacted: TestEntry;
   /** The configuration at the index of `compacted`. */
   conf?: ConfState;
-  records: Record[]; // The entries after `compacted`.
+  records: TestEntry[]; // The entries after `compacted`.
 }
 
-export type Event =
-  | { readonly kind: 'ready'; readonly id: ReplicaId; readonly ready: Ready; readonly records: readonly Record[] }
+export type ReplicaEvent =
+  | { readonly kind: 'ready'; readonly id: ReplicaId; readonly ready: Ready; readonly records: readonly TestEntry[] }
   | { readonly kind: 'send'; readonly message: WireMessage };
 
 export const ENTRY_BYTES = 100;
 
-export const CONFIG_DEFAULT = {
+export const DEFAULT_CONFIG = {
   electionTicks: 10,
   heartbeatTicks: 1,
   electionJitter: () => 0,
@@ -70,10 +70,10 @@ export function diskWith(terms: readonly number[], hardState: HardState): Disk {
   return { hardState, compacted: { index: 0, term: 0, bytes: 0, text: '' }, records };
 }
 
-export const group = (...voters: readonly ReplicaId[]): ConfState => ({ voters, outgoing: [], learners: [] });
+export const confWithVoters = (...voters: readonly ReplicaId[]): ConfState => ({ voters, outgoing: [], learners: [] });
 
 /** Returns the state recovered from `disk`, assuming that the state machine has applied only the compacted entries. */
-export function initialOf(disk: Disk, conf = group(1, 2, 3)): InitialState {
+export function initialStateOf(disk: Disk, conf = confWithVoters(1, 2, 3)): InitialState {
   const termRuns: [number, number][] = [];
   for (const { index, term } of disk.records) if (termRuns.at(-1)?.[1] !== term) termRuns.push([index, term]);
   return {
@@ -93,7 +93,7 @@ export function initialOf(disk: Disk, conf = group(1, 2, 3)): InitialState {
 }
 
 /** Appends `records` to `log`, first truncating any entries at or after their first index. */
-function overwrite(log: Record[], records: readonly Record[]): void {
+function overwrite(log: TestEntry[], records: readonly TestEntry[]): void {
   const first = records[0];
   if (first === undefined) return;
   const at = log.findIndex((r) => r.index === first.index);
@@ -103,22 +103,22 @@ function overwrite(log: Record[], records: readonly Record[]): void {
 }
 
 /** One replica: a Raft core, its simulated disk, and a minimal driver for its Readys. */
-export class Member {
+export class TestReplica {
   readonly config: RaftConfig;
   readonly disk: Disk;
-  readonly #onEvent: (event: Event) => void;
-  readonly #conf: ConfState;
-  readonly #confOf: (point: SnapshotPosition) => ConfState;
-  node: RaftNode;
+  readonly #onEvent: (event: ReplicaEvent) => void;
+  readonly #initialConf: ConfState;
+  readonly #confOf: (snapshot: SnapshotPosition) => ConfState;
+  raft: RaftNode;
   alive = true;
   /** Writes that are not yet durable, oldest first. */
-  writes: Write[] = [];
+  pendingWrites: PendingWrite[] = [];
   /** Writes that are durable but not yet reported to the Raft core. */
-  reports: (PersistMarker | SnapshotPosition)[] = [];
+  pendingNotifications: (PersistMarker | SnapshotPosition)[] = [];
   /** Followers for which the Raft core has requested a snapshot. */
-  needs = new Set<ReplicaId>();
+  snapshotRequests = new Set<ReplicaId>();
   /** The in-memory log with payloads, including entries that are not yet durable. */
-  records: Record[] = [];
+  records: TestEntry[] = [];
   applied = 0;
   readonly #texts = new Map<string, string>(); // Payloads that have not yet appeared in a Ready, keyed by "term/index".
 
@@ -126,15 +126,15 @@ export class Member {
     config: RaftConfig,
     disk: Disk,
     conf: ConfState,
-    onEvent: (event: Event) => void,
-    confOf: (point: SnapshotPosition) => ConfState = () => conf,
+    onEvent: (event: ReplicaEvent) => void,
+    confOf: (snapshot: SnapshotPosition) => ConfState = () => conf,
   ) {
     this.config = config;
     this.disk = disk;
-    this.#conf = conf;
+    this.#initialConf = conf;
     this.#confOf = confOf;
     this.#onEvent = onEvent;
-    this.node = this.#open();
+    this.raft = this.#createRaft();
   }
 
   get id(): ReplicaId {
@@ -142,9 +142,9 @@ export class Member {
   }
 
   propose(text: string, bytes = ENTRY_BYTES): number {
-    const proposed = this.node.propose(bytes);
+    const proposed = this.raft.propose(bytes);
     if ('rejected' in proposed) return 0;
-    this.#texts.set(`${this.node.term}/${proposed.index}`, text);
+    this.#texts.set(`${this.raft.term}/${proposed.index}`, text);
     return proposed.index;
   }
 
@@ -152,16 +152,16 @@ export class Member {
    * Starts a membership change. Returns the reason if it is rejected, or null. `processReady` proposes the entry that
    * leaves the joint configuration.
    */
-  change(wanted: Members): ConfChangeRejection | 'not-leader' | null {
-    const first = this.node.beginConfChange(wanted);
-    if (typeof first === 'string') return first;
-    this.#proposeConf(first);
+  changeMembers(target: Members): ConfChangeRejection | 'not-leader' | null {
+    const confOrRejection = this.raft.beginConfChange(target);
+    if (typeof confOrRejection === 'string') return confOrRejection;
+    this.#proposeConf(confOrRejection);
     return null;
   }
 
   #proposeConf(conf: Configuration): void {
-    const proposed = this.node.proposeConf(ENTRY_BYTES, conf);
-    if ('index' in proposed) this.#texts.set(`${this.node.term}/${proposed.index}`, confText(conf));
+    const proposed = this.raft.proposeConf(ENTRY_BYTES, conf);
+    if ('index' in proposed) this.#texts.set(`${this.raft.term}/${proposed.index}`, formatConf(conf));
   }
 
   step(m: WireMessage): void {
@@ -169,16 +169,16 @@ export class Member {
     const { records, ...message } = m;
     for (const r of records ?? []) this.#texts.set(`${r.term}/${r.index}`, r.text);
     const entries = records?.map(({ text: _, ...entry }) => entry);
-    this.node.step(entries === undefined ? message : ({ ...message, entries } as Append));
+    this.raft.step(entries === undefined ? message : ({ ...message, entries } as Append));
   }
 
   /** Handles Readys until none is left. Committed entries are applied immediately. */
-  process(): void {
-    for (let turns = 0; this.alive && this.node.hasReady(); turns++) {
+  processReady(): void {
+    for (let turns = 0; this.alive && this.raft.hasReady(); turns++) {
       assert.ok(turns < 100, `replica ${this.id} still has a Ready after 100 turns`);
-      this.#take(this.node.ready());
-      const last = this.node.endConfChange();
-      if (last !== null) this.#proposeConf(last);
+      this.#handleReady(this.raft.ready());
+      const finalConf = this.raft.endConfChange();
+      if (finalConf !== null) this.#proposeConf(finalConf);
     }
   }
 
@@ -186,22 +186,22 @@ export class Member {
    * Makes the oldest `count` writes durable and sends the messages that waited for them. The Raft core is not notified
    * until `notifyDurable`.
    */
-  complete(count = this.writes.length): void {
-    for (const write of this.writes.splice(0, count)) {
-      if (write.install !== null) this.#replace(write.install);
+  completeWrites(count = this.pendingWrites.length): void {
+    for (const write of this.pendingWrites.splice(0, count)) {
+      if (write.install !== null) this.#installOnDisk(write.install);
       else if (write.ready.hardState !== null) this.disk.hardState = write.ready.hardState;
       overwrite(this.disk.records, write.records);
-      for (const m of write.sends) this.#send(m);
-      if (write.install !== null) this.reports.push(write.install);
-      else if (write.ready.persist !== null) this.reports.push(write.ready.persist);
+      for (const m of write.heldMessages) this.#send(m);
+      if (write.install !== null) this.pendingNotifications.push(write.install);
+      else if (write.ready.persist !== null) this.pendingNotifications.push(write.ready.persist);
     }
   }
 
   /** Reports the oldest `count` completed writes to the Raft core. */
-  report(count = this.reports.length): void {
-    for (const done of this.reports.splice(0, count)) {
-      if ('epoch' in done) this.node.onDurable(done);
-      else this.#installed(done);
+  notifyDurable(count = this.pendingNotifications.length): void {
+    for (const notification of this.pendingNotifications.splice(0, count)) {
+      if ('epoch' in notification) this.raft.onDurable(notification);
+      else this.#onInstalled(notification);
     }
   }
 
@@ -209,20 +209,20 @@ export class Member {
    * Reports to the Raft core that follower `to` has received a snapshot at `index`. Returns false if that snapshot is
    * no longer useful.
    */
-  offer(to: ReplicaId, index = this.applied): boolean {
-    this.needs.delete(to);
-    const offered = this.node.offerSnapshot(to, { index, term: this.node.termAt(index) });
-    if (!offered) this.node.onSnapshotFailed(to);
+  offerSnapshot(to: ReplicaId, index = this.applied): boolean {
+    this.snapshotRequests.delete(to);
+    const offered = this.raft.offerSnapshot(to, { index, term: this.raft.termAt(index) });
+    if (!offered) this.raft.onSnapshotFailed(to);
     return offered;
   }
 
   compact(index: number): void {
     const at = this.disk.records.findIndex((r) => r.index === index);
     this.disk.conf = this.#confAt(index);
-    this.disk.compacted = this.disk.records[at] as Record;
+    this.disk.compacted = this.disk.records[at] as TestEntry;
     this.disk.records.splice(0, at + 1);
     this.records.splice(0, this.records.findIndex((r) => r.index === index) + 1);
-    this.node.onCompacted(index);
+    this.raft.onCompacted(index);
   }
 
   /**
@@ -230,69 +230,69 @@ export class Member {
    * is written first, and a write can be torn at any point.
    */
   crash(interrupted?: 'keep-hard-state'): void {
-    const hardState = this.writes[0]?.ready.hardState;
+    const hardState = this.pendingWrites[0]?.ready.hardState;
     if (interrupted !== undefined && hardState) this.disk.hardState = hardState;
     this.alive = false;
-    this.writes = [];
-    this.reports = [];
-    this.needs.clear();
+    this.pendingWrites = [];
+    this.pendingNotifications = [];
+    this.snapshotRequests.clear();
     this.#texts.clear();
   }
 
   restart(): void {
     this.alive = true;
-    this.node = this.#open();
+    this.raft = this.#createRaft();
   }
 
-  #open(): RaftNode {
+  #createRaft(): RaftNode {
     this.records = [...this.disk.records];
     this.applied = this.disk.compacted.index;
-    return new RaftNode(this.config, initialOf(this.disk, this.#conf));
+    return new RaftNode(this.config, initialStateOf(this.disk, this.#initialConf));
   }
 
   /** Returns the configuration at `index` according to the durable log. */
   #confAt(index: number): ConfState {
     const recorded = this.disk.records.findLast((r) => r.conf !== undefined && r.index <= index);
-    return recorded?.conf ?? this.disk.conf ?? this.#conf;
+    return recorded?.conf ?? this.disk.conf ?? this.#initialConf;
   }
 
-  #take(ready: Ready): void {
+  #handleReady(ready: Ready): void {
     const records = ready.append.map((e) => ({ ...e, text: this.#textOf(e, ready) }));
     overwrite(this.records, records);
     this.#onEvent({ kind: 'ready', id: this.id, ready, records });
-    for (const m of ready.sendNow) this.#send(this.#onWire(m));
-    const sends = ready.sendWhenDurable.map((m) => this.#onWire(m));
-    for (const id of ready.needSnapshot) this.needs.add(id);
-    if (ready.persist !== null) this.writes.push({ ready, records, sends, install: null });
-    else if (this.writes.length > 0) this.writes.at(-1)?.sends.push(...sends);
-    else for (const m of sends) this.#send(m);
+    for (const m of ready.sendNow) this.#send(this.#toWireMessage(m));
+    const heldMessages = ready.sendWhenDurable.map((m) => this.#toWireMessage(m));
+    for (const id of ready.needSnapshot) this.snapshotRequests.add(id);
+    if (ready.persist !== null) this.pendingWrites.push({ ready, records, heldMessages, install: null });
+    else if (this.pendingWrites.length > 0) this.pendingWrites.at(-1)?.heldMessages.push(...heldMessages);
+    else for (const m of heldMessages) this.#send(m);
     if (ready.applyUpTo > this.applied) {
       this.applied = ready.applyUpTo;
-      this.node.onApplied(ready.applyUpTo);
+      this.raft.onApplied(ready.applyUpTo);
     }
-    if (ready.install !== null) this.writes.push({ ready, records: [], sends: [], install: ready.install });
+    if (ready.install !== null) this.pendingWrites.push({ ready, records: [], heldMessages: [], install: ready.install });
   }
 
   /** Fails the pending snapshot install before it changes the disk, as if the file were corrupt. */
   failInstall(): void {
-    const at = this.writes.findIndex((w) => w.install !== null);
-    const [write] = this.writes.splice(at, at < 0 ? 0 : 1);
+    const at = this.pendingWrites.findIndex((w) => w.install !== null);
+    const [write] = this.pendingWrites.splice(at, at < 0 ? 0 : 1);
     assert.ok(write?.install, `replica ${this.id} has no pending snapshot install`);
-    for (const m of write.sends) this.#send(m);
-    this.node.onInstallFailed(write.install.index);
+    for (const m of write.heldMessages) this.#send(m);
+    this.raft.onInstallFailed(write.install.index);
   }
 
-  #replace(point: SnapshotPosition): void {
-    const { index, term } = point;
-    this.disk.conf = this.#confOf(point);
+  #installOnDisk(snapshot: SnapshotPosition): void {
+    const { index, term } = snapshot;
+    this.disk.conf = this.#confOf(snapshot);
     this.disk.compacted = { index, term, bytes: 0, text: '' };
     this.disk.records = [];
   }
 
-  #installed({ index }: SnapshotPosition): void {
+  #onInstalled({ index }: SnapshotPosition): void {
     this.records = [];
     this.applied = index;
-    this.node.onInstalled(index, this.disk.conf ?? this.#conf);
+    this.raft.onInstalled(index, this.disk.conf ?? this.#initialConf);
   }
 
   #textOf(e: Entry, ready: Ready): string {
@@ -301,7 +301,7 @@ export class Member {
     return text ?? (ready.noopEntry?.index === e.index ? 'noop' : '');
   }
 
-  #onWire(m: Message): WireMessage {
+  #toWireMessage(m: Message): WireMessage {
     if (m.type !== 'append') return m;
     return { ...m, records: this.records.filter((r) => r.index > m.index && r.index <= m.last) };
   }
@@ -312,7 +312,7 @@ export class Member {
 }
 
 /** Formats a configuration as `members 1,2,4 learners 5`, or as `members 1,2,3 -> 1,2,4` if it is joint. */
-export function confText({ voters, outgoing, learners }: ConfState): string {
+export function formatConf({ voters, outgoing, learners }: ConfState): string {
   const from = outgoing.length === 0 ? '' : `${outgoing.join(',')} -> `;
   return `members ${from}${voters.join(',')}${learners.length === 0 ? '' : ` learners ${learners.join(',')}`}`;
 }

@@ -4,15 +4,15 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { Append, Message } from '../../ts/raft/index.js';
-import { Cluster, type ClusterOptions, type Disk, diskWith, type WireMessage } from './harness.js';
+import { TestCluster, type ClusterOptions, type Disk, diskWith, type WireMessage } from './harness.js';
 
-const PLAIN = { preVote: false, checkQuorum: false };
+const BASIC_RAFT = { preVote: false, checkQuorum: false };
 
-function three(options: Partial<ClusterOptions> = {}): Cluster {
-  return new Cluster({ voters: [1, 2, 3], ...PLAIN, ...options });
+function threeReplicas(options: Partial<ClusterOptions> = {}): TestCluster {
+  return new TestCluster({ voters: [1, 2, 3], ...BASIC_RAFT, ...options });
 }
 
-const empty = (from: number, to: number, term: number): Message => ({
+const emptyAppend = (from: number, to: number, term: number): Message => ({
   type: 'append',
   from,
   to,
@@ -27,90 +27,90 @@ const empty = (from: number, to: number, term: number): Message => ({
   last: 0,
 });
 
-function inRole(role: 'follower' | 'candidate' | 'leader'): Cluster {
-  const cluster = three();
-  if (role !== 'follower') cluster.node(1).campaign();
-  if (role === 'leader') cluster.settle();
+function clusterWithRole(role: 'follower' | 'candidate' | 'leader'): TestCluster {
+  const cluster = threeReplicas();
+  if (role !== 'follower') cluster.raft(1).campaign();
+  if (role === 'leader') cluster.stabilize();
   cluster.turn(1);
-  for (const id of [2, 3]) cluster.take(1, id);
-  assert.equal(cluster.node(1).role, role);
+  for (const id of [2, 3]) cluster.takeMessages(1, id);
+  assert.equal(cluster.raft(1).role, role);
   return cluster;
 }
 
 describe('§5.1 basics', () => {
   for (const role of ['follower', 'candidate', 'leader'] as const) {
     test(`a ${role} that receives a higher term becomes a follower in that term`, () => {
-      const cluster = inRole(role);
-      cluster.member(1).step(empty(2, 1, 9));
-      assert.deepEqual([cluster.node(1).role, cluster.node(1).term, cluster.node(1).leader], ['follower', 9, 2]);
+      const cluster = clusterWithRole(role);
+      cluster.replica(1).step(emptyAppend(2, 1, 9));
+      assert.deepEqual([cluster.raft(1).role, cluster.raft(1).term, cluster.raft(1).leader], ['follower', 9, 2]);
     });
   }
 
   test('a request with a stale term is rejected with the current term', () => {
     const disks = { 1: diskWith([], { term: 5, vote: 0, commit: 0 }) };
-    const cluster = three({ disks });
-    cluster.member(1).step({ type: 'vote', from: 2, to: 1, term: 4, index: 9, logTerm: 4, isTransfer: false });
-    cluster.member(1).step(empty(3, 1, 4));
+    const cluster = threeReplicas({ disks });
+    cluster.replica(1).step({ type: 'vote', from: 2, to: 1, term: 4, index: 9, logTerm: 4, isTransfer: false });
+    cluster.replica(1).step(emptyAppend(3, 1, 4));
     cluster.turn(1);
-    assert.deepEqual([cluster.node(1).leader, cluster.node(1).lastIndex], [0, 0]);
-    for (const m of [...cluster.take(1, 2), ...cluster.take(1, 3)]) {
+    assert.deepEqual([cluster.raft(1).leader, cluster.raft(1).lastIndex], [0, 0]);
+    for (const m of [...cluster.takeMessages(1, 2), ...cluster.takeMessages(1, 3)]) {
       assert.deepEqual([m.term, 'granted' in m && m.granted], [5, false]);
     }
   });
 
   test('a reply with a stale term is ignored', () => {
-    const cluster = inRole('leader');
-    const { term, lastIndex } = cluster.node(1);
-    cluster.member(1).propose('x');
-    const late = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 };
-    cluster.member(1).step({ type: 'appendReply', health: 'well', ...late, hintIndex: 0, hintTerm: 0, round: 0 });
-    assert.equal(cluster.node(1).commit, lastIndex);
+    const cluster = clusterWithRole('leader');
+    const { term, lastIndex } = cluster.raft(1);
+    cluster.replica(1).propose('x');
+    const staleReply = { from: 2, to: 1, term: term - 1, session: 1, granted: true, index: lastIndex + 1 };
+    cluster.replica(1).step({ type: 'appendReply', health: 'well', ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+    assert.equal(cluster.raft(1).commit, lastIndex);
   });
 });
 
 describe('§5.2 leader election', () => {
   test('a new replica starts as a follower', () => {
-    assert.equal(three().node(1).role, 'follower');
+    assert.equal(threeReplicas().raft(1).role, 'follower');
   });
 
   test('a leader sends a heartbeat to every follower when the heartbeat interval elapses', () => {
-    const cluster = inRole('leader');
+    const cluster = clusterWithRole('leader');
     cluster.tick(1);
     for (const id of [2, 3])
       assert.deepEqual(
-        cluster.take(1, id).map((m) => m.type),
+        cluster.takeMessages(1, id).map((m) => m.type),
         ['heartbeat'],
       );
   });
 
   for (const role of ['follower', 'candidate'] as const) {
     test(`a ${role} that receives no message for an election timeout starts an election in a new term`, () => {
-      const cluster = inRole(role);
-      const { term } = cluster.node(1);
+      const cluster = clusterWithRole(role);
+      const { term } = cluster.raft(1);
       cluster.tick(1, 20);
-      assert.equal(cluster.node(1).role, 'candidate');
-      assert.ok(cluster.node(1).term > term);
-      const requests = cluster.take(1, 2);
+      assert.equal(cluster.raft(1).role, 'candidate');
+      assert.ok(cluster.raft(1).term > term);
+      const requests = cluster.takeMessages(1, 2);
       assert.ok(requests.length > 0 && requests.every((m) => m.type === 'vote'));
-      assert.equal(cluster.member(1).disk.hardState.vote, 1);
+      assert.equal(cluster.replica(1).disk.hardState.vote, 1);
     });
   }
 
   test('a follower that receives regular appends does not campaign', () => {
-    const cluster = inRole('follower');
+    const cluster = clusterWithRole('follower');
     for (let tick = 0; tick < 50; tick++) {
       cluster.tick(1);
-      if (tick % 5 === 0) cluster.member(1).step(empty(2, 1, 1));
+      if (tick % 5 === 0) cluster.replica(1).step(emptyAppend(2, 1, 1));
     }
-    assert.equal(cluster.node(1).role, 'follower');
+    assert.equal(cluster.raft(1).role, 'follower');
   });
 
   test('each jitter value gives a different election timeout, between one and two base timeouts', () => {
     const seen = new Set<number>();
     for (let jitter = 0; jitter < 10; jitter++) {
-      const alone = three({ electionJitter: () => jitter });
+      const cluster = threeReplicas({ electionJitter: () => jitter });
       let ticks = 0;
-      for (; alone.node(1).role === 'follower'; ticks++) alone.tick(1);
+      for (; cluster.raft(1).role === 'follower'; ticks++) cluster.tick(1);
       seen.add(ticks);
     }
     assert.deepEqual([...seen], [10, 11, 12, 13, 14, 15, 16, 17, 18, 19]);
@@ -120,28 +120,28 @@ describe('§5.2 leader election', () => {
   for (const size of [1, 2, 3, 4, 5]) {
     test(`with ${size} voters, a candidate wins with a quorum, loses when none is possible, and otherwise waits`, () => {
       const voters = Array.from({ length: size }, (_, i) => i + 1);
-      for (let split = 0; split < 3 ** (size - 1); split++) {
-        const cluster = new Cluster({ voters, ...PLAIN });
-        cluster.node(1).campaign();
+      for (let combination = 0; combination < 3 ** (size - 1); combination++) {
+        const cluster = new TestCluster({ voters, ...BASIC_RAFT });
+        cluster.raft(1).campaign();
         cluster.turn(1);
         let granted = 1;
-        let refused = 0;
-        for (let from = 2, rest = split; from <= size; from++, rest = Math.floor(rest / 3)) {
-          if (rest % 3 === 2) continue;
-          if (rest % 3 === 0) granted += 1;
-          else refused += 1;
-          cluster.member(1).step({ type: 'voteReply', from, to: 1, term: 1, granted: rest % 3 === 0 });
+        let rejected = 0;
+        for (let from = 2, digits = combination; from <= size; from++, digits = Math.floor(digits / 3)) {
+          if (digits % 3 === 2) continue;
+          if (digits % 3 === 0) granted += 1;
+          else rejected += 1;
+          cluster.replica(1).step({ type: 'voteReply', from, to: 1, term: 1, granted: digits % 3 === 0 });
           cluster.turn(1);
         }
         const majority = Math.floor(size / 2) + 1;
-        const expected = granted >= majority ? 'leader' : refused > size - majority ? 'follower' : 'candidate';
-        assert.equal(cluster.node(1).role, expected, `${granted} granted and ${refused} rejected of ${size}`);
+        const expected = granted >= majority ? 'leader' : rejected > size - majority ? 'follower' : 'candidate';
+        assert.equal(cluster.raft(1).role, expected, `${granted} granted and ${rejected} rejected of ${size}`);
       }
     });
   }
 
   test('a replica that has voted in a term grants its vote again only to the same candidate', () => {
-    for (const [vote, asks, granted] of [
+    for (const [vote, candidate, granted] of [
       [0, 2, true],
       [0, 3, true],
       [2, 2, true],
@@ -149,43 +149,43 @@ describe('§5.2 leader election', () => {
       [2, 3, false],
       [3, 2, false],
     ] as const) {
-      const cluster = three({ disks: { 1: diskWith([], { term: 1, vote, commit: 0 }) } });
-      cluster.member(1).step({ type: 'vote', from: asks, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
+      const cluster = threeReplicas({ disks: { 1: diskWith([], { term: 1, vote, commit: 0 }) } });
+      cluster.replica(1).step({ type: 'vote', from: candidate, to: 1, term: 1, index: 0, logTerm: 0, isTransfer: false });
       cluster.turn(1);
-      assert.deepEqual(cluster.take(1, asks), [{ type: 'voteReply', from: 1, to: asks, term: 1, granted }]);
+      assert.deepEqual(cluster.takeMessages(1, candidate), [{ type: 'voteReply', from: 1, to: candidate, term: 1, granted }]);
     }
   });
 
   test('a candidate becomes a follower when it receives an append with the same or a higher term', () => {
     for (const term of [1, 2]) {
-      const cluster = inRole('candidate');
-      cluster.member(1).step(empty(2, 1, term));
-      assert.deepEqual([cluster.node(1).role, cluster.node(1).term, cluster.node(1).leader], ['follower', term, 2]);
+      const cluster = clusterWithRole('candidate');
+      cluster.replica(1).step(emptyAppend(2, 1, term));
+      assert.deepEqual([cluster.raft(1).role, cluster.raft(1).term, cluster.raft(1).leader], ['follower', term, 2]);
     }
   });
 
   test('after a split vote, an election in the next term succeeds', () => {
-    const cluster = three();
-    cluster.node(1).campaign();
-    cluster.node(3).campaign();
-    cluster.cut(2, 1);
-    cluster.cut(2, 3);
-    cluster.settle();
-    assert.deepEqual([cluster.node(1).role, cluster.node(3).role], ['candidate', 'candidate']);
+    const cluster = threeReplicas();
+    cluster.raft(1).campaign();
+    cluster.raft(3).campaign();
+    cluster.partition(2, 1);
+    cluster.partition(2, 3);
+    cluster.stabilize();
+    assert.deepEqual([cluster.raft(1).role, cluster.raft(3).role], ['candidate', 'candidate']);
     cluster.heal();
     cluster.elect(3);
-    assert.equal(cluster.node(3).term, 2);
+    assert.equal(cluster.raft(3).term, 2);
   });
 });
 
 describe('§5.3 log replication', () => {
   test('a leader appends a proposal and sends it to all followers in the same turn', () => {
-    const cluster = inRole('leader');
-    const { lastIndex, term } = cluster.node(1);
-    assert.equal(cluster.member(1).propose('x'), lastIndex + 1);
+    const cluster = clusterWithRole('leader');
+    const { lastIndex, term } = cluster.raft(1);
+    assert.equal(cluster.replica(1).propose('x'), lastIndex + 1);
     cluster.turn(1);
     for (const id of [2, 3]) {
-      const [m] = cluster.take(1, id) as [Append & WireMessage];
+      const [m] = cluster.takeMessages(1, id) as [Append & WireMessage];
       assert.deepEqual([m.type, m.index, m.logTerm, m.last], ['append', lastIndex, term, lastIndex + 1]);
       assert.deepEqual(
         m.records?.map((r) => r.text),
@@ -195,7 +195,7 @@ describe('§5.3 log replication', () => {
   });
 
   test('an entry is committed once a quorum has stored it, and not before', () => {
-    for (const [size, ackers, commits] of [
+    for (const [size, ackCount, commits] of [
       [1, 0, true],
       [3, 0, false],
       [3, 1, true],
@@ -206,33 +206,33 @@ describe('§5.3 log replication', () => {
       [5, 3, true],
     ] as const) {
       const voters = Array.from({ length: size }, (_, i) => i + 1);
-      const cluster = new Cluster({ voters, ...PLAIN });
+      const cluster = new TestCluster({ voters, ...BASIC_RAFT });
       cluster.elect(1);
-      cluster.member(1).propose('x');
+      cluster.replica(1).propose('x');
       cluster.turn(1);
-      for (let id = 2; id < 2 + ackers; id++) {
+      for (let id = 2; id < 2 + ackCount; id++) {
         cluster.deliver(1, id);
         cluster.deliver(id, 1);
       }
-      assert.equal(cluster.node(1).commit, commits ? 2 : 1, `${ackers} of ${size}`);
+      assert.equal(cluster.raft(1).commit, commits ? 2 : 1, `${ackCount} of ${size}`);
     }
   });
 
   test('when entries are committed, every replica applies them in log order', () => {
-    const cluster = inRole('leader');
-    for (const text of ['a', 'b', 'c']) cluster.member(1).propose(text);
-    cluster.settle();
-    for (const member of cluster.members.values()) {
-      assert.deepEqual([member.applied, member.disk.records.map((r) => r.text)], [4, ['noop', 'a', 'b', 'c']]);
+    const cluster = clusterWithRole('leader');
+    for (const text of ['a', 'b', 'c']) cluster.replica(1).propose(text);
+    cluster.stabilize();
+    for (const replica of cluster.replicas.values()) {
+      assert.deepEqual([replica.applied, replica.disk.records.map((r) => r.text)], [4, ['noop', 'a', 'b', 'c']]);
     }
   });
 
   test('committing an entry also commits all earlier entries, including those of previous terms', () => {
     for (const terms of [[], [2], [1, 2], [1]]) {
-      const cluster = three({ disks: { 1: diskWith(terms, { term: 2, vote: 0, commit: 0 }) } });
+      const cluster = threeReplicas({ disks: { 1: diskWith(terms, { term: 2, vote: 0, commit: 0 }) } });
       cluster.elect(1);
-      assert.equal(cluster.node(1).commit, terms.length + 1);
-      assert.equal(cluster.member(3).applied, terms.length + 1);
+      assert.equal(cluster.raft(1).commit, terms.length + 1);
+      assert.equal(cluster.replica(3).applied, terms.length + 1);
     }
   });
 
@@ -245,10 +245,10 @@ describe('§5.3 log replication', () => {
       [2, 1, false],
       [3, 3, false],
     ] as const) {
-      const cluster = three({ disks: { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) } });
-      cluster.member(1).step({ ...(empty(2, 1, 2) as Append), index, logTerm, last: index });
+      const cluster = threeReplicas({ disks: { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) } });
+      cluster.replica(1).step({ ...(emptyAppend(2, 1, 2) as Append), index, logTerm, last: index });
       cluster.turn(1);
-      const [reply] = cluster.take(1, 2);
+      const [reply] = cluster.takeMessages(1, 2);
       assert.equal(reply?.type === 'appendReply' && reply.granted, granted, `${logTerm}/${index}`);
     }
   });
@@ -263,21 +263,21 @@ describe('§5.3 log replication', () => {
       { index: 1, logTerm: 1, terms: [2], log: [1, 2] },
     ];
     for (const { index, logTerm, terms, log } of cases) {
-      const cluster = three({ disks: { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) } });
+      const cluster = threeReplicas({ disks: { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) } });
       const records = terms.map((term, i) => ({ index: index + 1 + i, term, bytes: 100, text: '' }));
       cluster
-        .member(1)
-        .step({ ...(empty(2, 1, 4) as Append), index, logTerm, last: index + terms.length, records } as WireMessage);
+        .replica(1)
+        .step({ ...(emptyAppend(2, 1, 4) as Append), index, logTerm, last: index + terms.length, records } as WireMessage);
       cluster.turn(1);
       assert.deepEqual(
-        cluster.member(1).disk.records.map((r) => r.term),
+        cluster.replica(1).disk.records.map((r) => r.term),
         log,
       );
     }
   });
 
   test("each follower log of figure 7 converges to the leader's log", () => {
-    const lead = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
+    const leaderLog = [1, 1, 1, 4, 4, 5, 5, 6, 6, 6];
     const followers = [
       [1, 1, 1, 4, 4, 5, 5, 6, 6],
       [1, 1, 1, 4],
@@ -288,11 +288,11 @@ describe('§5.3 log replication', () => {
     ];
     for (const terms of followers) {
       const disk = (t: number[]): Disk => diskWith(t, { term: 7, vote: 0, commit: 0 });
-      const cluster = three({ disks: { 1: disk(lead), 2: disk(terms), 3: disk(lead) } });
+      const cluster = threeReplicas({ disks: { 1: disk(leaderLog), 2: disk(terms), 3: disk(leaderLog) } });
       cluster.elect(1);
       assert.deepEqual(
-        cluster.member(2).disk.records.map((r) => r.term),
-        [...lead, 8],
+        cluster.replica(2).disk.records.map((r) => r.term),
+        [...leaderLog, 8],
       );
     }
   });
@@ -312,10 +312,10 @@ describe('§5.4 safety', () => {
     ];
     for (const type of ['vote', 'preVote'] as const) {
       for (const { log, index, logTerm, granted } of cases) {
-        const cluster = three({ disks: { 1: diskWith(log, { term: 2, vote: 0, commit: 0 }) } });
-        cluster.member(1).step({ type, from: 2, to: 1, term: 3, index, logTerm, isTransfer: false });
+        const cluster = threeReplicas({ disks: { 1: diskWith(log, { term: 2, vote: 0, commit: 0 }) } });
+        cluster.replica(1).step({ type, from: 2, to: 1, term: 3, index, logTerm, isTransfer: false });
         cluster.turn(1);
-        const [reply] = cluster.take(1, 2);
+        const [reply] = cluster.takeMessages(1, 2);
         assert.equal(
           reply !== undefined && 'granted' in reply && reply.granted,
           granted,
@@ -327,8 +327,8 @@ describe('§5.4 safety', () => {
 
   test("a quorum commits an entry directly only if it is from the leader's current term", () => {
     const disks = { 1: diskWith([1, 2], { term: 2, vote: 0, commit: 0 }) };
-    const cluster = three({ disks });
-    cluster.node(1).campaign();
+    const cluster = threeReplicas({ disks });
+    cluster.raft(1).campaign();
     cluster.turn(1);
     cluster.deliver(1, 2);
     cluster.deliver(2, 1);
@@ -344,20 +344,20 @@ describe('§5.4 safety', () => {
       hintTerm: 0,
       round: 0,
     } as const;
-    cluster.member(1).step({ ...ack, index: 1 });
-    cluster.member(1).step({ ...ack, index: 2 });
-    assert.equal(cluster.node(1).commit, 0);
-    cluster.member(1).step({ ...ack, index: 3 });
-    assert.equal(cluster.node(1).commit, 3);
+    cluster.replica(1).step({ ...ack, index: 1 });
+    cluster.replica(1).step({ ...ack, index: 2 });
+    assert.equal(cluster.raft(1).commit, 0);
+    cluster.replica(1).step({ ...ack, index: 3 });
+    assert.equal(cluster.raft(1).commit, 3);
   });
 
   test('a leader that receives a stale append does not change its log', () => {
-    const cluster = inRole('leader');
-    cluster.member(1).propose('x');
+    const cluster = clusterWithRole('leader');
+    cluster.replica(1).propose('x');
     cluster.turn(1);
-    const { epoch, lastIndex } = cluster.node(1);
-    cluster.member(1).step({ ...(empty(2, 1, 0) as Append), index: 0, last: 0 });
-    cluster.settle();
-    assert.deepEqual([cluster.node(1).epoch, cluster.node(1).lastIndex], [epoch, lastIndex]);
+    const { epoch, lastIndex } = cluster.raft(1);
+    cluster.replica(1).step({ ...(emptyAppend(2, 1, 0) as Append), index: 0, last: 0 });
+    cluster.stabilize();
+    assert.deepEqual([cluster.raft(1).epoch, cluster.raft(1).lastIndex], [epoch, lastIndex]);
   });
 });

@@ -3,57 +3,57 @@
 
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { Cluster } from './harness.js';
+import { TestCluster } from './harness.js';
 
 describe('replication', () => {
   test('one entry may exceed the uncommitted limit, and further proposals are rejected until it commits (UncommittedEntryLimit)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000 });
+    const cluster = new TestCluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000 });
     cluster.elect(1);
     cluster.isolate(1);
-    assert.ok(cluster.member(1).propose('larger than the limit', 5_000) > 0);
-    assert.deepEqual(cluster.node(1).propose(1), { rejected: 'uncommitted-limit' });
+    assert.ok(cluster.replica(1).propose('larger than the limit', 5_000) > 0);
+    assert.deepEqual(cluster.raft(1).propose(1), { rejected: 'uncommitted-limit' });
     cluster.heal();
     cluster.turn(1);
-    for (const id of [2, 3]) cluster.node(1).onUnreachable(id);
-    cluster.settle();
-    assert.ok(cluster.member(1).propose('fits', 1_000) > 0);
+    for (const id of [2, 3]) cluster.raft(1).onUnreachable(id);
+    cluster.stabilize();
+    assert.ok(cluster.replica(1).propose('fits', 1_000) > 0);
   });
 
   test("uncommitted entries from a leader's earlier term do not count against its limit after re-election (raft-rs 5512)", () => {
-    const loose = { preVote: false, checkQuorum: false };
-    const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000, ...loose });
+    const basicRaft = { preVote: false, checkQuorum: false };
+    const cluster = new TestCluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_000, ...basicRaft });
     cluster.elect(1);
     cluster.isolate(1);
-    assert.ok(cluster.member(1).propose('lost', 1_000) > 0);
-    assert.deepEqual(cluster.node(1).propose(1), { rejected: 'uncommitted-limit' });
+    assert.ok(cluster.replica(1).propose('lost', 1_000) > 0);
+    assert.deepEqual(cluster.raft(1).propose(1), { rejected: 'uncommitted-limit' });
     cluster.turn(1);
     cluster.elect(2);
     cluster.heal();
     for (let i = 0; i < 3; i++) {
       cluster.tick(2);
-      cluster.settle();
+      cluster.stabilize();
     }
-    assert.equal(cluster.node(1).commit, cluster.node(2).commit);
+    assert.equal(cluster.raft(1).commit, cluster.raft(2).commit);
     cluster.elect(1);
-    assert.ok(cluster.member(1).propose('fits', 1_000) > 0);
+    assert.ok(cluster.replica(1).propose('fits', 1_000) > 0);
   });
 
   test('a replica that is not the leader rejects proposals (NodeProposeWaitDropped)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
-    assert.deepEqual(cluster.node(1).propose(100), { rejected: 'not-leader' });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
+    assert.deepEqual(cluster.raft(1).propose(100), { rejected: 'not-leader' });
     cluster.elect(1);
-    assert.deepEqual(cluster.node(2).propose(100), { rejected: 'not-leader' });
+    assert.deepEqual(cluster.raft(2).propose(100), { rejected: 'not-leader' });
   });
 
   test('the leader sends no further append until its probe is acknowledged (MsgAppRespWaitReset)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], preVote: false });
+    const cluster = new TestCluster({ voters: [1, 2, 3], preVote: false });
     cluster.elect(1);
-    cluster.node(1).onUnreachable(2);
+    cluster.raft(1).onUnreachable(2);
     cluster.turn(1);
-    assert.equal(cluster.take(1, 2).length, 1);
-    cluster.member(1).propose('x');
+    assert.equal(cluster.takeMessages(1, 2).length, 1);
+    cluster.replica(1).propose('x');
     cluster.turn(1);
-    assert.equal(cluster.take(1, 2).length, 0);
+    assert.equal(cluster.takeMessages(1, 2).length, 0);
     const m = {
       type: 'appendReply',
       health: 'well',
@@ -64,51 +64,51 @@ describe('replication', () => {
       granted: true,
       index: 1,
     } as const;
-    cluster.member(1).step({ ...m, hintIndex: 0, hintTerm: 0, round: 0 });
+    cluster.replica(1).step({ ...m, hintIndex: 0, hintTerm: 0, round: 0 });
     cluster.turn(1);
     assert.deepEqual(
-      cluster.take(1, 2).map((a) => a.type === 'append' && a.last),
+      cluster.takeMessages(1, 2).map((a) => a.type === 'append' && a.last),
       [2],
     );
   });
 
   test("reordered and duplicated rejections do not move a follower's next index below its match index (LogReplicationWithReorderedMessage)", () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     for (const text of ['a', 'b', 'c']) {
-      cluster.member(1).propose(text);
+      cluster.replica(1).propose(text);
       cluster.turn(1);
     }
-    const appends = cluster.take(1, 2);
+    const appends = cluster.takeMessages(1, 2);
     for (const m of [...appends].reverse()) {
-      cluster.member(2).step(m);
+      cluster.replica(2).step(m);
       cluster.turn(2);
     }
-    const replies = cluster.take(2, 1);
+    const replies = cluster.takeMessages(2, 1);
     for (const m of [...replies, ...replies]) {
-      cluster.member(1).step(m);
+      cluster.replica(1).step(m);
       cluster.turn(1);
     }
-    const [, two] = cluster.node(1).progress();
-    assert.ok(two && two.match === 2 && two.next > two.match);
-    cluster.settle();
-    assert.equal(cluster.member(2).applied, 4);
+    const [, progress] = cluster.raft(1).progress();
+    assert.ok(progress && progress.match === 2 && progress.next > progress.match);
+    cluster.stabilize();
+    assert.equal(cluster.replica(2).applied, 4);
   });
 
   test('a late or duplicated acknowledgement does not lower the match index', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
-    cluster.member(1).propose('a');
+    cluster.replica(1).propose('a');
     cluster.turn(1);
     cluster.deliver(1, 2);
-    const early = cluster.take(2, 1);
-    cluster.member(1).propose('b');
-    cluster.settle();
-    for (const m of [...early, ...early]) cluster.member(1).step(m);
-    cluster.settle();
+    const oldAcks = cluster.takeMessages(2, 1);
+    cluster.replica(1).propose('b');
+    cluster.stabilize();
+    for (const m of [...oldAcks, ...oldAcks]) cluster.replica(1).step(m);
+    cluster.stabilize();
     assert.deepEqual(
       cluster
-        .node(1)
+        .raft(1)
         .progress()
         .map((p) => p.match),
       [3, 3, 3],
@@ -116,12 +116,12 @@ describe('replication', () => {
   });
 
   test('a reply from an earlier replication session does not advance the match index (raft 349)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     cluster.isolate(2);
-    cluster.member(1).propose('x');
-    cluster.settle();
-    const late = {
+    cluster.replica(1).propose('x');
+    cluster.stabilize();
+    const staleReply = {
       type: 'appendReply',
       health: 'well',
       from: 2,
@@ -131,14 +131,14 @@ describe('replication', () => {
       granted: true,
       index: 2,
     } as const;
-    cluster.member(1).step({ ...late, hintIndex: 0, hintTerm: 0, round: 0 });
-    assert.equal(cluster.node(1).progress()[1]?.match, 1);
+    cluster.replica(1).step({ ...staleReply, hintIndex: 0, hintTerm: 0, round: 0 });
+    assert.equal(cluster.raft(1).progress()[1]?.match, 1);
   });
 
   test('a reply from a non-member does not advance the commit index', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
-    cluster.member(1).propose('x');
+    cluster.replica(1).propose('x');
     const ack = {
       type: 'appendReply',
       health: 'well',
@@ -150,66 +150,66 @@ describe('replication', () => {
       hintTerm: 0,
       round: 0,
     } as const;
-    for (const session of [0, 1, 2, 3]) cluster.member(1).step({ ...ack, from: 9, session });
-    assert.equal(cluster.node(1).commit, 1);
+    for (const session of [0, 1, 2, 3]) cluster.replica(1).step({ ...ack, from: 9, session });
+    assert.equal(cluster.raft(1).commit, 1);
   });
 
   test("an append below a follower's compacted index is acknowledged (openraft 71a290cd)", () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
-    for (const text of ['a', 'b', 'c']) cluster.member(1).propose(text);
+    for (const text of ['a', 'b', 'c']) cluster.replica(1).propose(text);
     cluster.turn(1);
-    const [old] = cluster.take(1, 2);
-    assert.ok(old);
-    cluster.member(2).step(old);
-    cluster.settle();
+    const [oldAppend] = cluster.takeMessages(1, 2);
+    assert.ok(oldAppend);
+    cluster.replica(2).step(oldAppend);
+    cluster.stabilize();
     cluster.tick(1);
-    cluster.settle();
-    cluster.member(2).compact(3);
-    cluster.member(2).step(old);
+    cluster.stabilize();
+    cluster.replica(2).compact(3);
+    cluster.replica(2).step(oldAppend);
     cluster.turn(2);
     assert.deepEqual(
-      cluster.take(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.index]),
+      cluster.takeMessages(2, 1).map((m) => m.type === 'appendReply' && [m.granted, m.index]),
       [[true, 4]],
     );
-    assert.deepEqual([cluster.node(2).epoch, cluster.node(2).lastIndex, cluster.node(2).termAt(1)], [0, 4, 0]);
+    assert.deepEqual([cluster.raft(2).epoch, cluster.raft(2).lastIndex, cluster.raft(2).termAt(1)], [0, 4, 0]);
   });
 
   test('a follower that needs compacted entries enters snapshot state and receives only heartbeats (SlowFollowerAfterCompaction)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], catchUpBytesMax: 100 });
+    const cluster = new TestCluster({ voters: [1, 2, 3], catchUpBytesMax: 100 });
     cluster.elect(1);
     cluster.isolate(3);
-    for (const text of ['a', 'b', 'c']) cluster.member(1).propose(text);
-    cluster.settle();
-    cluster.member(1).compact(4);
+    for (const text of ['a', 'b', 'c']) cluster.replica(1).propose(text);
+    cluster.stabilize();
+    cluster.replica(1).compact(4);
     cluster.heal();
-    cluster.node(1).onUnreachable(3);
+    cluster.raft(1).onUnreachable(3);
     cluster.turn(1);
-    assert.equal(cluster.node(1).progress()[2]?.state, 'snapshot');
-    cluster.member(1).propose('d');
+    assert.equal(cluster.raft(1).progress()[2]?.state, 'snapshot');
+    cluster.replica(1).propose('d');
     cluster.tick(1);
-    const types = cluster.take(1, 3).map((m) => m.type);
+    const types = cluster.takeMessages(1, 3).map((m) => m.type);
     assert.deepEqual([...new Set(types)], ['heartbeat']);
   });
 
   test('an entry larger than the append limit and the in-flight limit is still replicated', () => {
-    const cluster = new Cluster({ voters: [1, 2], appendBytesMax: 100, inflightBytesMax: 50, inflightMessagesMax: 1 });
+    const cluster = new TestCluster({ voters: [1, 2], appendBytesMax: 100, inflightBytesMax: 50, inflightMessagesMax: 1 });
     cluster.elect(1);
-    for (let i = 0; i < 5; i++) cluster.member(1).propose(`${i}`, 1_000);
-    cluster.settle();
-    assert.equal(cluster.member(2).applied, 6);
+    for (let i = 0; i < 5; i++) cluster.replica(1).propose(`${i}`, 1_000);
+    cluster.stabilize();
+    assert.equal(cluster.replica(2).applied, 6);
   });
 
   test('a partitioned leader stops appending at the uncommitted limit (BoundedLogGrowthWithPartition)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_600, checkQuorum: false });
+    const cluster = new TestCluster({ voters: [1, 2, 3], uncommittedBytesMax: 1_600, checkQuorum: false });
     cluster.elect(1);
     cluster.isolate(1);
-    for (let i = 0; i < 1_000; i++) cluster.member(1).propose(`${i}`);
-    assert.equal(cluster.node(1).lastIndex, 1 + 16);
+    for (let i = 0; i < 1_000; i++) cluster.replica(1).propose(`${i}`);
+    assert.equal(cluster.raft(1).lastIndex, 1 + 16);
   });
 
   test('an idle group exchanges two messages per follower and heartbeat (MIT Count)', () => {
-    const cluster = new Cluster({ voters: [1, 2, 3] });
+    const cluster = new TestCluster({ voters: [1, 2, 3] });
     cluster.elect(1);
     let messages = 0;
     for (let i = 0; i < 10; i++) {
@@ -221,17 +221,17 @@ describe('replication', () => {
 
   test('without faults, each payload is sent to each follower once (MIT RPCBytes)', () => {
     let bytes = 0;
-    const cluster = new Cluster({
+    const cluster = new TestCluster({
       voters: [1, 2, 3],
-      onEvent: (e) => {
-        if (e.kind === 'send') for (const r of e.message.records ?? []) bytes += r.bytes;
+      onEvent: (event) => {
+        if (event.kind === 'send') for (const r of event.message.records ?? []) bytes += r.bytes;
       },
     });
     cluster.elect(1);
     bytes = 0;
     for (let i = 0; i < 10; i++) {
-      cluster.member(1).propose('x', 5_000);
-      cluster.settle();
+      cluster.replica(1).propose('x', 5_000);
+      cluster.stabilize();
     }
     assert.equal(bytes, 2 * 10 * 5_000);
   });

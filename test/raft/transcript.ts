@@ -39,8 +39,8 @@
 
 import assert from 'node:assert/strict';
 import type { Health } from '../../ts/raft/index.js';
-import { entryText, linksText, logText, messageText, progressText, stateText } from './describe.js';
-import { Cluster, type ClusterOptions, type Disk, diskWith, type Event, type Member } from './harness.js';
+import { formatEntry, formatLinks, formatLog, formatMessage, formatProgress, formatState } from './describe.js';
+import { TestCluster, type ClusterOptions, type Disk, diskWith, type ReplicaEvent, type TestReplica } from './harness.js';
 
 interface Block {
   readonly head: readonly string[]; // The comment and command lines, verbatim.
@@ -53,12 +53,12 @@ export function parse(text: string): Block[] {
   const blocks: Block[] = [];
   for (const part of text.trim().split(/\n{2,}/)) {
     const lines = part.split('\n');
-    const rule = lines.indexOf('----');
-    const head = rule < 0 ? lines : lines.slice(0, rule);
+    const separator = lines.indexOf('----');
+    const head = separator < 0 ? lines : lines.slice(0, separator);
     blocks.push({
       head,
       commands: head.filter((l) => !l.startsWith('#')),
-      expected: rule < 0 ? [] : lines.slice(rule + 1),
+      expected: separator < 0 ? [] : lines.slice(separator + 1),
     });
   }
   return blocks;
@@ -66,105 +66,105 @@ export function parse(text: string): Block[] {
 
 /** Runs the transcript's commands and returns the transcript with their actual output. */
 export function run(text: string): string {
-  const story = new Story();
-  const told = parse(text).map((block) => {
-    const output = block.commands.flatMap((command) => story.do(command));
-    const rule = block.commands.length === 0 || (output.length === 0 && block.expected.length === 0) ? [] : ['----'];
-    return [...block.head, ...rule, ...output].join('\n');
+  const interpreter = new Interpreter();
+  const blocks = parse(text).map((block) => {
+    const output = block.commands.flatMap((command) => interpreter.execute(command));
+    const separator = block.commands.length === 0 || (output.length === 0 && block.expected.length === 0) ? [] : ['----'];
+    return [...block.head, ...separator, ...output].join('\n');
   });
-  return `${told.join('\n\n')}\n`;
+  return `${blocks.join('\n\n')}\n`;
 }
 
-class Story {
-  #cluster: Cluster | null = null;
+class Interpreter {
+  #cluster: TestCluster | null = null;
   #slow = false;
   #quiet = false;
   readonly #disks: { [id: number]: Disk } = {};
   #output: string[] = [];
-  readonly #known = new Map<number, string>();
+  readonly #lastSummary = new Map<number, string>();
 
-  do(command: string): string[] {
+  execute(command: string): string[] {
     this.#output = [];
     this.#quiet = false;
     for (const part of command.split(' + ')) {
-      const [verb = '', ...words] = part.match(/"[^"]*"|\S+/g) ?? [];
-      this.#run(verb, words, command);
+      const [verb = '', ...args] = part.match(/"[^"]*"|\S+/g) ?? [];
+      this.#runCommand(verb, args, command);
     }
-    if (this.#cluster !== null) this.#takeTurns(this.#cluster);
+    if (this.#cluster !== null) this.#runTurns(this.#cluster);
     return this.#output;
   }
 
-  #run(verb: string, words: string[], command: string): void {
+  #runCommand(verb: string, args: string[], command: string): void {
     if (verb === 'log') {
-      this.#log(words);
+      this.#presetLog(args);
       return;
     }
     if (verb === 'cluster') {
-      this.#open(words);
+      this.#createCluster(args);
       return;
     }
     const cluster = this.#cluster;
     assert.ok(cluster, `the cluster command must come before: ${command}`);
-    const act = COMMANDS[verb];
-    assert.ok(act, `unknown command: ${command}`);
-    const id = Number(words[0]);
-    this.#quiet = words.at(-1) === 'quiet';
-    act({ cluster, id, words, tell: (...lines) => this.#output.push(...lines) });
+    const handler = COMMANDS[verb];
+    assert.ok(handler, `unknown command: ${command}`);
+    const id = Number(args[0]);
+    this.#quiet = args.at(-1) === 'quiet';
+    handler({ cluster, id, args, print: (...lines) => this.#output.push(...lines) });
   }
 
-  #takeTurns(cluster: Cluster): void {
-    for (const member of cluster.members.values()) {
-      if (member.alive) cluster.turn(member.id);
-      this.#tellChange(member);
+  #runTurns(cluster: TestCluster): void {
+    for (const replica of cluster.replicas.values()) {
+      if (replica.alive) cluster.turn(replica.id);
+      this.#printStateChange(replica);
     }
   }
 
-  #log(words: string[]): void {
-    const o = options(words.slice(1));
-    const hardState = { term: Number(o.term ?? 0), vote: Number(o.vote ?? 0), commit: Number(o.commit ?? 0) };
-    const terms = list(o.terms);
-    this.#disks[Number(words[0])] = diskWith(terms, { ...hardState, term: Math.max(hardState.term, ...terms) });
+  #presetLog(args: string[]): void {
+    const settings = parseOptions(args.slice(1));
+    const hardState = { term: Number(settings.term ?? 0), vote: Number(settings.vote ?? 0), commit: Number(settings.commit ?? 0) };
+    const terms = parseIds(settings.terms);
+    this.#disks[Number(args[0])] = diskWith(terms, { ...hardState, term: Math.max(hardState.term, ...terms) });
   }
 
-  #open(words: string[]): void {
-    const o = options(words);
-    this.#slow = o.disks === 'slow';
-    const voters = list(o.voters);
-    const leader = Number(o.leader ?? 0);
-    if (leader > 0) this.#preset(voters, Number(o.term), Number(o.last));
-    const cluster = new Cluster({
-      ...configOf(o),
+  #createCluster(args: string[]): void {
+    const settings = parseOptions(args);
+    this.#slow = settings.disks === 'slow';
+    const voters = parseIds(settings.voters);
+    const leader = Number(settings.leader ?? 0);
+    if (leader > 0) this.#presetDisks(voters, Number(settings.term), Number(settings.last));
+    const cluster = new TestCluster({
+      ...parseClusterOptions(settings),
       voters,
-      spare: list(o['non-members']),
+      nonMembers: parseIds(settings['non-members']),
       slowDisks: this.#slow,
       disks: this.#disks,
-      onEvent: (e) => this.#tell(e),
+      onEvent: (event) => this.#printEvent(event),
     });
     if (leader > 0) cluster.elect(leader);
     this.#output = [];
     this.#cluster = cluster;
-    for (const member of cluster.members.values()) this.#known.set(member.id, changeable(member));
+    for (const replica of cluster.replicas.values()) this.#lastSummary.set(replica.id, stateSummary(replica));
   }
 
   /** Prepares the disks so that the next election is for `term` and its no-op entry has index `last`. */
-  #preset(voters: number[], term: number, last: number): void {
+  #presetDisks(voters: number[], term: number, last: number): void {
     for (const id of voters) {
       const terms = new Array<number>(last - 1).fill(term - 1);
       this.#disks[id] ??= diskWith(terms, { term: term - 1, vote: 0, commit: last - 1 });
     }
   }
 
-  #tell(e: Event): void {
-    if (e.kind === 'send') {
-      if (!this.#quiet) this.#output.push(messageText(e.message));
+  #printEvent(event: ReplicaEvent): void {
+    if (event.kind === 'send') {
+      if (!this.#quiet) this.#output.push(formatMessage(event.message));
       return;
     }
-    const { id, ready } = e;
+    const { id, ready } = event;
     const { hardState } = ready;
     if (hardState !== null && !this.#quiet && this.#slow) {
       this.#output.push(`${id}: write term=${hardState.term} vote=${hardState.vote} commit=${hardState.commit}`);
     }
-    if (e.records.length > 0 && !this.#quiet) this.#output.push(`${id}: append ${e.records.map(entryText).join(', ')}`);
+    if (event.records.length > 0 && !this.#quiet) this.#output.push(`${id}: append ${event.records.map(formatEntry).join(', ')}`);
     for (const { context, index } of ready.reads) this.#output.push(`${id}: read ${context} at ${index}`);
     for (const context of ready.readsLost) this.#output.push(`${id}: read ${context} aborted`);
     for (const to of ready.needSnapshot) this.#output.push(`${id}: needs a snapshot for ${to}`);
@@ -172,155 +172,155 @@ class Story {
   }
 
   /** Prints the replica's role, term and commit index if they changed since they were last printed. */
-  #tellChange(member: Member): void {
-    const now = changeable(member);
-    if (this.#known.get(member.id) === now) return;
-    this.#known.set(member.id, now);
-    this.#output.push(`${member.id}: ${now}`);
+  #printStateChange(replica: TestReplica): void {
+    const summary = stateSummary(replica);
+    if (this.#lastSummary.get(replica.id) === summary) return;
+    this.#lastSummary.set(replica.id, summary);
+    this.#output.push(`${replica.id}: ${summary}`);
   }
 }
 
-function changeable(member: Member): string {
-  if (!member.alive) return 'crashed';
-  const { role, term, leader, commit } = member.node;
-  const whom = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
-  const applied = member.applied === commit ? '' : ` applied=${member.applied}`;
-  return `${role}${whom} term=${term} commit=${commit}${applied}`;
+function stateSummary(replica: TestReplica): string {
+  if (!replica.alive) return 'crashed';
+  const { role, term, leader, commit } = replica.raft;
+  const leaderSuffix = role === 'follower' ? (leader === 0 ? ' (no leader)' : ` of ${leader}`) : '';
+  const applied = replica.applied === commit ? '' : ` applied=${replica.applied}`;
+  return `${role}${leaderSuffix} term=${term} commit=${commit}${applied}`;
 }
 
-interface Act {
-  readonly cluster: Cluster;
+interface CommandContext {
+  readonly cluster: TestCluster;
   readonly id: number;
-  readonly words: readonly string[];
-  readonly tell: (...lines: string[]) => void;
+  readonly args: readonly string[];
+  readonly print: (...lines: string[]) => void;
 }
 
 /** The command handlers. After each command line, all replicas process their Readys. */
-const COMMANDS: { readonly [verb: string]: (a: Act) => void } = {
-  propose: ({ cluster, id, words, tell }) => {
-    for (const word of words.slice(1)) {
-      if (cluster.member(id).propose(word.replaceAll('"', '')) === 0) tell(`${id}: rejects ${word}`);
+const COMMANDS: { readonly [verb: string]: (context: CommandContext) => void } = {
+  propose: ({ cluster, id, args, print }) => {
+    for (const arg of args.slice(1)) {
+      if (cluster.replica(id).propose(arg.replaceAll('"', '')) === 0) print(`${id}: rejects ${arg}`);
     }
   },
-  members: ({ cluster, id, words, tell }) => {
-    const { learners } = options(words.slice(2));
-    const refusal = cluster.member(id).change({ voters: list(words[1]), learners: list(learners) });
-    if (refusal !== null) tell(`${id}: rejects change: ${refusal}`);
+  members: ({ cluster, id, args, print }) => {
+    const { learners } = parseOptions(args.slice(2));
+    const rejection = cluster.replica(id).changeMembers({ voters: parseIds(args[1]), learners: parseIds(learners) });
+    if (rejection !== null) print(`${id}: rejects change: ${rejection}`);
   },
-  campaign: ({ cluster, id }) => cluster.node(id).campaign(),
-  tick: ({ cluster, id, words }) => cluster.tick(id, Number(words[1] ?? 1)),
-  pause: ({ cluster, id }) => cluster.node(id).tick(true),
-  read: ({ cluster, id, words, tell }) => {
-    for (const word of words.slice(1)) {
-      if (!cluster.node(id).readIndex(Number(word))) tell(`${id}: rejects read ${word}`);
+  campaign: ({ cluster, id }) => cluster.raft(id).campaign(),
+  tick: ({ cluster, id, args }) => cluster.tick(id, Number(args[1] ?? 1)),
+  pause: ({ cluster, id }) => cluster.raft(id).tick(true),
+  read: ({ cluster, id, args, print }) => {
+    for (const arg of args.slice(1)) {
+      if (!cluster.raft(id).readIndex(Number(arg))) print(`${id}: rejects read ${arg}`);
     }
   },
-  compact: ({ cluster, id, words }) => cluster.member(id).compact(Number(words[1])),
-  'offer-snapshot': ({ cluster, id, words, tell }) => {
-    const index = words[2] === undefined ? undefined : Number(words[2]);
-    if (!cluster.member(id).offer(Number(words[1]), index)) tell(`${id}: snapshot is obsolete for ${words[1]}`);
+  compact: ({ cluster, id, args }) => cluster.replica(id).compact(Number(args[1])),
+  'offer-snapshot': ({ cluster, id, args, print }) => {
+    const index = args[2] === undefined ? undefined : Number(args[2]);
+    if (!cluster.replica(id).offerSnapshot(Number(args[1]), index)) print(`${id}: snapshot is obsolete for ${args[1]}`);
   },
-  inject: ({ cluster, words }) => {
-    const [from, to] = link(words[0]);
-    const { node } = cluster.member(from);
-    const index = Number(words[2]);
-    const term = Number(options(words.slice(3)).term ?? node.term);
-    const point = { index, logTerm: node.termAt(index) || node.termAt(node.firstIndex - 1), commit: node.commit };
+  inject: ({ cluster, args }) => {
+    const [from, to] = parseLink(args[0]);
+    const { raft } = cluster.replica(from);
+    const index = Number(args[2]);
+    const term = Number(parseOptions(args.slice(3)).term ?? raft.term);
+    const position = { index, logTerm: raft.termAt(index) || raft.termAt(raft.firstIndex - 1), commit: raft.commit };
     const session =
       cluster
-        .node(from)
+        .raft(from)
         .progress()
         .filter((p) => p.id !== from)
         .findIndex((p) => p.id === to) + 1;
-    cluster.member(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, round: 0, ...point });
+    cluster.replica(to).step({ type: 'snapshot', from, to, term, session, compactionLimit: 0, round: 0, ...position });
     cluster.turn(to);
   },
-  'snapshot-failed': ({ cluster, id, words }) => cluster.node(id).onSnapshotFailed(Number(words[1])),
-  'install-failed': ({ cluster, id }) => cluster.member(id).failInstall(),
-  unreachable: ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1])),
-  'lost-log': ({ cluster, id, words }) => cluster.node(id).onUnreachable(Number(words[1]), true),
-  health: ({ cluster, id, words }) => cluster.node(id).setHealth(words[1] as Health),
-  'step-down': ({ cluster, id }) => cluster.depose(id),
-  'transfer-leadership': ({ cluster, id, tell }) => {
-    if (!cluster.node(id).transferLeadership()) tell(`${id}: no eligible transferee`);
+  'snapshot-failed': ({ cluster, id, args }) => cluster.raft(id).onSnapshotFailed(Number(args[1])),
+  'install-failed': ({ cluster, id }) => cluster.replica(id).failInstall(),
+  unreachable: ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1])),
+  'lost-log': ({ cluster, id, args }) => cluster.raft(id).onUnreachable(Number(args[1]), true),
+  health: ({ cluster, id, args }) => cluster.raft(id).setHealth(args[1] as Health),
+  'step-down': ({ cluster, id }) => cluster.forceStepDown(id),
+  'transfer-leadership': ({ cluster, id, print }) => {
+    if (!cluster.raft(id).transferLeadership()) print(`${id}: no eligible transferee`);
   },
-  voting: ({ cluster, id, words }) => cluster.node(id).setVotingEnabled(words[1] === 'on'),
-  deliver: ({ cluster, words }) => {
-    const [from, to] = link(words[0]);
-    cluster.deliver(from, to, words[1] === undefined ? undefined : Number(words[1]));
+  voting: ({ cluster, id, args }) => cluster.raft(id).setVotingEnabled(args[1] === 'on'),
+  deliver: ({ cluster, args }) => {
+    const [from, to] = parseLink(args[0]);
+    cluster.deliver(from, to, args[1] === undefined ? undefined : Number(args[1]));
   },
-  'deliver-newest': ({ cluster, words }) => {
-    const [from, to] = link(words[0]);
+  'deliver-newest': ({ cluster, args }) => {
+    const [from, to] = parseLink(args[0]);
     const newest = cluster.links.get(`${from}->${to}`)?.pop();
     assert.ok(newest, `no queued message from ${from} to ${to}`);
-    cluster.member(to).step(newest);
+    cluster.replica(to).step(newest);
     cluster.turn(to);
   },
-  duplicate: ({ cluster, words }) => {
-    const [from, to] = link(words[0]);
-    for (const m of [...(cluster.links.get(`${from}->${to}`) ?? [])]) cluster.member(to).step(m);
+  duplicate: ({ cluster, args }) => {
+    const [from, to] = parseLink(args[0]);
+    for (const m of [...(cluster.links.get(`${from}->${to}`) ?? [])]) cluster.replica(to).step(m);
     cluster.turn(to);
   },
-  drop: ({ cluster, words, tell }) => {
-    const [from, to] = link(words[0]);
-    if (cluster.take(from, to, Number(words[1] ?? 1_000)).length === 0) tell('nothing was dropped');
+  drop: ({ cluster, args, print }) => {
+    const [from, to] = parseLink(args[0]);
+    if (cluster.takeMessages(from, to, Number(args[1] ?? 1_000)).length === 0) print('nothing was dropped');
   },
-  durable: ({ cluster, id, words }) => cluster.complete(id, words[1] === undefined ? undefined : Number(words[1])),
-  'durable-unreported': ({ cluster, id, words }) => cluster.member(id).complete(Number(words[1])),
-  'notify-durable': ({ cluster, id, words }) => {
-    cluster.member(id).report(Number(words[1] ?? 1));
+  durable: ({ cluster, id, args }) => cluster.completeWrites(id, args[1] === undefined ? undefined : Number(args[1])),
+  'durable-unreported': ({ cluster, id, args }) => cluster.replica(id).completeWrites(Number(args[1])),
+  'notify-durable': ({ cluster, id, args }) => {
+    cluster.replica(id).notifyDurable(Number(args[1] ?? 1));
     cluster.turn(id);
   },
-  partition: ({ cluster, id, words }) => {
-    for (const word of words.slice(1)) cluster.cut(id, Number(word));
+  partition: ({ cluster, id, args }) => {
+    for (const arg of args.slice(1)) cluster.partition(id, Number(arg));
   },
   heal: ({ cluster }) => cluster.heal(),
-  crash: ({ cluster, id }) => cluster.member(id).crash(),
-  restart: ({ cluster, id }) => cluster.member(id).restart(),
-  stabilize: ({ cluster }) => cluster.settle(),
-  state: ({ cluster, words, id, tell }) => {
-    for (const member of cluster.members.values()) if (words.length === 0 || member.id === id) tell(stateText(member));
+  crash: ({ cluster, id }) => cluster.replica(id).crash(),
+  restart: ({ cluster, id }) => cluster.replica(id).restart(),
+  stabilize: ({ cluster }) => cluster.stabilize(),
+  state: ({ cluster, args, id, print }) => {
+    for (const replica of cluster.replicas.values()) if (args.length === 0 || replica.id === id) print(formatState(replica));
   },
-  progress: ({ cluster, id, tell }) => {
-    const node = cluster.node(id);
-    tell(...node.progress().map(progressText), `compaction-limit=${node.compactionLimit} first=${node.firstIndex}`);
+  progress: ({ cluster, id, print }) => {
+    const raft = cluster.raft(id);
+    print(...raft.progress().map(formatProgress), `compaction-limit=${raft.compactionLimit} first=${raft.firstIndex}`);
   },
-  logs: ({ cluster, tell }) => tell(...[...cluster.members.values()].map(logText)),
-  links: ({ cluster, tell }) => tell(...linksText(cluster)),
+  logs: ({ cluster, print }) => print(...[...cluster.replicas.values()].map(formatLog)),
+  links: ({ cluster, print }) => print(...formatLinks(cluster)),
 };
 
-function options(words: readonly string[]): { [name: string]: string | undefined } {
-  return Object.fromEntries(words.map((w) => w.split('=') as [string, string]));
+function parseOptions(args: readonly string[]): { [name: string]: string | undefined } {
+  return Object.fromEntries(args.map((w) => w.split('=') as [string, string]));
 }
 
-function list(text: string | undefined): number[] {
+function parseIds(text: string | undefined): number[] {
   return (text ?? '')
     .split(',')
     .filter((w) => w !== '')
     .map(Number);
 }
 
-function link(text: string | undefined): [from: number, to: number] {
+function parseLink(text: string | undefined): [from: number, to: number] {
   const [from, to] = (text ?? '').split('->').map(Number);
   return [from ?? 0, to ?? 0];
 }
 
-function configOf(o: { [name: string]: string | undefined }): Partial<ClusterOptions> {
+function parseClusterOptions(settings: { [name: string]: string | undefined }): Partial<ClusterOptions> {
   const numbers = {
-    electionTicks: o.election,
-    heartbeatTicks: o.heartbeat,
-    inflightMessagesMax: o.inflight,
-    inflightBytesMax: o['inflight-bytes'],
-    appendBytesMax: o['append-bytes'],
-    uncommittedBytesMax: o.uncommitted,
-    catchUpBytesPerTick: o['catch-up-per-tick'],
-    catchUpBytesMax: o['catch-up'],
+    electionTicks: settings.election,
+    heartbeatTicks: settings.heartbeat,
+    inflightMessagesMax: settings.inflight,
+    inflightBytesMax: settings['inflight-bytes'],
+    appendBytesMax: settings['append-bytes'],
+    uncommittedBytesMax: settings.uncommitted,
+    catchUpBytesPerTick: settings['catch-up-per-tick'],
+    catchUpBytesMax: settings['catch-up'],
   };
   const given = Object.entries(numbers).filter(([, value]) => value !== undefined);
   return {
     ...Object.fromEntries(given.map(([name, value]) => [name, Number(value)])),
-    preVote: o.prevote !== 'off',
-    checkQuorum: o.checkquorum !== 'off',
-    electionJitter: () => Number(o.jitter ?? 0),
+    preVote: settings.prevote !== 'off',
+    checkQuorum: settings.checkquorum !== 'off',
+    electionJitter: () => Number(settings.jitter ?? 0),
   };
 }

@@ -7,14 +7,14 @@ import { test } from 'node:test';
 import { UPDATE_GOLDEN } from '../support/golden.js';
 import { run } from './transcript.js';
 
-const FOLDER = new URL('../../../test/raft/transcripts/', import.meta.url);
+const DIRECTORY = new URL('../../../test/raft/transcripts/', import.meta.url);
 
-for (const name of readdirSync(FOLDER).sort()) {
+for (const name of readdirSync(DIRECTORY).sort()) {
   test(`transcript ${name}`, () => {
-    const file = new URL(name, FOLDER);
+    const file = new URL(name, DIRECTORY);
     const expected = readFileSync(file, 'utf8');
-    const told = run(expected);
-    if (UPDATE_GOLDEN) writeFileSync(file, told);
-    else assert.equal(told, expected);
+    const actual = run(expected);
+    if (UPDATE_GOLDEN) writeFileSync(file, actual);
+    else assert.equal(actual, expected);
   });
 }

@@ -4,13 +4,13 @@ import { LIMITS, MiB } from '../../ts/base/limits.js';
 import { COMMANDS } from '../../ts/redis/dispatch.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
-import { doorTest, heard, typed } from '../support/redis.js';
+import { redisTest, collectMessages, sendInlineCommands } from '../support/redis.js';
 import { readText } from '../support/sources.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenReply = goldenReplies(assertGolden);
 
-const ANSWERS = [
+const EXPECTED_REPLIES = [
   ['set a 1 nx; set a 2 nx; set a 3 xx get; set b 1 xx; get a', '+OK $-1 $1 1 $-1 $1 3'],
   ['set a 1; set a 2 ifeq 0; set a 2 ifeq 1; delex a ifeq 1; delex a ifeq 2; exists a', '+OK $-1 +OK :0 :1 :0'],
   ['set a 1 ex 99; set a 2 keepttl; incr a; persist a; ttl a; ttl b', '+OK +OK :3 :1 :-1 :-2'],
@@ -32,14 +32,14 @@ const ANSWERS = [
   ['select 0; select 1; echo "a\\x41 b"; quit; ping', '+OK -ERR DB index is out of range $4 aA b +OK'],
 ] as const;
 
-doorTest('commands return the same replies as Redis', async ({ port, store, redis, metrics }) => {
-  for (const [lines, replies] of ANSWERS)
-    assert.equal(await typed(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
-  const emptyKey = await typed(port, 'flushall', 'mset a 1 "" 2', 'get ""', 'dbsize');
+redisTest('commands return the same replies as Redis', async ({ port, store, redis, metrics }) => {
+  for (const [lines, replies] of EXPECTED_REPLIES)
+    assert.equal(await sendInlineCommands(port, 'flushall', ...lines.split('; ')), `+OK ${replies}`, lines);
+  const emptyKey = await sendInlineCommands(port, 'flushall', 'mset a 1 "" 2', 'get ""', 'dbsize');
   assert.match(emptyKey, /^\+OK -ERR .* \$-1 :0$/);
   assertGolden('empty key', emptyKey);
   assert.match(
-    await typed(port, 'hello 3', 'get a', 'getdel a', 'subscribe c', 'get a'),
+    await sendInlineCommands(port, 'hello 3', 'get a', 'getdel a', 'subscribe c', 'get a'),
     /^%7 .* _ _ >3 \$9 subscribe \$1 c :1 _$/,
   );
   await store.increment('n', 5, { ttlMs: 1e6 });
@@ -48,7 +48,7 @@ doorTest('commands return the same replies as Redis', async ({ port, store, redi
   assert.match(await metrics(), /^eraft_redis_errors_total\S* 7$/m);
 });
 
-doorTest(
+redisTest(
   'every logged command is implemented by the state machine, and every command is documented',
   async ({ port, redis }) => {
     // Check that the pattern used below matches the errors for an unknown command and a wrong argument count.
@@ -58,33 +58,33 @@ doorTest(
       assert.match(readText('docs/redis.md'), new RegExp(`\\b${name.toUpperCase().replace('|', ' .*')}\\b`));
       const line = name.replace('|', ' ') + ' 1'.repeat(Math.abs(arity) - name.split('|').length);
       if (replicated !== undefined)
-        assert.doesNotMatch(await typed(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
+        assert.doesNotMatch(await sendInlineCommands(port, 'multi', line, 'exec'), /from script|EXECABORT/, line);
     }
   },
 );
 
-doorTest('an oversized value aborts its whole transaction', async ({ redis }) => {
+redisTest('an oversized value aborts its whole transaction', async ({ redis }) => {
   const large = Buffer.alloc(LIMITS.valueBytesMax + 1);
   await assert.rejects(redis.multi().set('a', '1').set('b', large).exec(), /EXECABORT/);
   assert.equal(await redis.get('a'), null);
 });
 
-doorTest('pipelined commands take effect in order', async ({ redis }) => {
-  const [pipeline, wanted] = [redis.pipeline(), [] as unknown[]];
+redisTest('pipelined commands take effect in order', async ({ redis }) => {
+  const [pipeline, expected] = [redis.pipeline(), [] as unknown[]];
   for (let i = 1; i <= 2_000; i++) {
     pipeline.incr('n').get('n');
-    wanted.push(i, `${i}`);
+    expected.push(i, `${i}`);
     if (i % 100 > 0) continue;
     pipeline.mget('n');
-    wanted.push([`${i}`]);
+    expected.push([`${i}`]);
   }
   assert.deepEqual(
     (await pipeline.exec())?.map(([, reply]) => reply),
-    wanted,
+    expected,
   );
 });
 
-doorTest('maximum-size values are returned even if they exceed one frame together, and larger ones are rejected', async ({ redis }) => {
+redisTest('maximum-size values are returned even if they exceed one frame together, and larger ones are rejected', async ({ redis }) => {
   const [large, keys] = ['x'.repeat(MiB), Array<string>(9).fill('a')];
   const [, values] = await Promise.all([
     redis.set('a', large, 'EX', 999),
@@ -97,39 +97,39 @@ doorTest('maximum-size values are returned even if they exceed one frame togethe
   assert.equal(await redis.strlen('a'), MiB);
 });
 
-doorTest('EXEC runs only if no watched key has changed', async ({ redis, another }) => {
-  const other = another();
-  const runs = async (between: () => Promise<unknown>): Promise<boolean> => {
+redisTest('EXEC runs only if no watched key has changed', async ({ redis, newClient }) => {
+  const other = newClient();
+  const execSucceeds = async (interleaved: () => Promise<unknown>): Promise<boolean> => {
     await redis.watch('k');
-    await between();
+    await interleaved();
     return (await redis.multi().incr('n').exec()) !== null;
   };
-  assert.equal(await runs(() => other.set('k', 1)), false);
-  assert.equal(await runs(() => other.set('k', 1)), false);
-  assert.equal(await runs(() => redis.get('k')), true);
-  assert.equal(await runs(() => other.expire('k', 99)), false);
-  assert.equal(await runs(() => other.del('k')), false);
-  assert.equal(await runs(async () => [await other.set('k', 1), await redis.get('k'), await other.del('k')]), false);
+  assert.equal(await execSucceeds(() => other.set('k', 1)), false);
+  assert.equal(await execSucceeds(() => other.set('k', 1)), false);
+  assert.equal(await execSucceeds(() => redis.get('k')), true);
+  assert.equal(await execSucceeds(() => other.expire('k', 99)), false);
+  assert.equal(await execSucceeds(() => other.del('k')), false);
+  assert.equal(await execSucceeds(async () => [await other.set('k', 1), await redis.get('k'), await other.del('k')]), false);
   assert.equal(await redis.get('n'), '1');
 });
 
-doorTest('keyspace notifications report expiry, and writes through any protocol', async ({ redis, another, store }) => {
-  const subscriber = another();
+redisTest('keyspace notifications report expiry, and writes through any protocol', async ({ redis, newClient, store }) => {
+  const subscriber = newClient();
   await subscriber.psubscribe('__keyspace@0__:*');
-  const events = heard(subscriber, 8);
+  const events = collectMessages(subscriber, 8);
   await store.put('a', '1');
   await redis.pipeline().incr('a').rename('a', 'b').del('b').del('b').set('c', 1, 'PX', 1).exec();
-  const wanted = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
-  assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), wanted);
+  const expected = 'a set,a incrby,a rename_from,b rename_to,b del,c set,c expire,c expired';
+  assert.equal((await events).join().replaceAll('__keyspace@0__:', ''), expected);
   await redis.config('SET', 'notify-keyspace-events', 'Kg');
-  const next = heard(subscriber, 1);
+  const laterEvents = collectMessages(subscriber, 1);
   await redis.pipeline().set('d', 1).del('d').exec();
-  assert.deepEqual(await next, ['__keyspace@0__:d del']);
+  assert.deepEqual(await laterEvents, ['__keyspace@0__:d del']);
 });
 
-doorTest('commands, transactions and scripts work across shards after a split', async ({ redis, another, store }) => {
+redisTest('commands, transactions and scripts work across shards after a split', async ({ redis, newClient, store }) => {
   const keys = [...'abcdefghijklmnopqrstuvwxyz'];
-  const subscriber = another();
+  const subscriber = newClient();
   await subscriber.subscribe('news');
   await redis.mset(keys.flatMap((key) => [key, key]));
   await store.cluster.split('m');
@@ -145,34 +145,34 @@ doorTest('commands, transactions and scripts work across shards after a split', 
   ]);
   await redis.eval("redis.call('incr', 'a') redis.pcall('incr', 'z')", 0);
   assert.deepEqual(await redis.mget('a', 'z'), ['3', '3']);
-  const numbered =
+  const scriptWithComputedKeys =
     "local i = redis.call('incr', 'id') redis.call('set', 'job' .. i, 1) redis.call('set', 'state' .. i, 1)";
-  await Promise.all([redis, another()].flatMap((each) => Array.from({ length: 5 }, () => each.eval(numbered, 0))));
+  await Promise.all([redis, newClient()].flatMap((client) => Array.from({ length: 5 }, () => client.eval(scriptWithComputedKeys, 0))));
   assert.equal(await redis.eval("return #redis.call('keys', 'state*')", 0), 10);
   await redis.pipeline().eval("redis.call('set', KEYS[1], redis.call('get', 'z'))", 1, 'c').set('c', 'last').exec();
   assert.equal(await redis.get('c'), 'last');
   await redis.expire('b', 1_000);
   for (const isChanged of [false, true]) {
     await redis.watch('b');
-    if (isChanged) await another().expire('b', 2_000);
+    if (isChanged) await newClient().expire('b', 2_000);
     assert.equal((await redis.multi().incr('z').exec()) === null, isChanged);
   }
   await redis.rename('b', 'y');
   assert.deepEqual([await redis.mget('b', 'y'), Math.round((await redis.ttl('y')) / 1_000)], [[null, 'b'], 2]);
-  const news = heard(subscriber, 2);
+  const messages = collectMessages(subscriber, 2);
   await redis.multi().set('a', 1).set('z', 1).publish('news', '1').exec();
   await redis.publish('news', '2');
-  assert.deepEqual((await news).sort(), ['news 1', 'news 2']);
+  assert.deepEqual((await messages).sort(), ['news 1', 'news 2']);
   await store.cluster.split('t');
   assert.equal(await redis.del('a', 'n', 'z', 'zz'), 3);
   await redis.flushall();
   assert.equal(await redis.dbsize(), 0);
 });
 
-doorTest('MGET and EXISTS read several shards atomically', async ({ redis, another, store }) => {
+redisTest('MGET and EXISTS read several shards atomically', async ({ redis, newClient, store }) => {
   await redis.set('a', 'token');
   await store.cluster.split('m');
-  const mover = another();
+  const mover = newClient();
   let isMoving = true;
   const move = async (): Promise<void> => {
     for (let i = 0; i < 40; i++) await (i % 2 === 0 ? mover.rename('a', 'z') : mover.rename('z', 'a'));
@@ -187,13 +187,13 @@ doorTest('MGET and EXISTS read several shards atomically', async ({ redis, anoth
   await moved;
 });
 
-doorTest(
+redisTest(
   'a retried cross-shard script sees the same TIME, and a write with too many keys fails with CROSSSLOT',
   async ({ redis, store }) => {
     await store.cluster.split('m');
-    const dated =
+    const scriptWithTimeInKeys =
       "local t = table.concat(redis.call('time')) redis.call('set', 'a' .. t, 1) redis.call('set', 'z' .. t, 1)";
-    await redis.eval(dated, 0);
+    await redis.eval(scriptWithTimeInKeys, 0);
     assert.equal(await redis.dbsize(), 2);
     const pairs = Array.from({ length: 17_000 }, (_, i) => [`${'az'[i % 2]}${i}`, '']);
     await assert.rejects(redis.mset(pairs.flat()), goldenReply('too many keys in several shards', 'CROSSSLOT'));

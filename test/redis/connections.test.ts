@@ -12,35 +12,35 @@ import { RequestReader, type Args } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
-import { doorTest, HOST, heard, typed } from '../support/redis.js';
+import { redisTest, HOST, collectMessages, sendInlineCommands } from '../support/redis.js';
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
-function read(text: string, chunkBytes: number): string[][] {
+function parseInChunks(text: string, chunkBytes: number): string[][] {
   const [reader, requests] = [new RequestReader(), [] as Args[]];
   try {
-    for (let at = 0; at < text.length; at += chunkBytes) {
-      reader.append(fromLatin1(text.slice(at, at + chunkBytes)));
-      for (let words = reader.next(); words !== undefined; words = reader.next()) requests.push(words);
+    for (let offset = 0; offset < text.length; offset += chunkBytes) {
+      reader.append(fromLatin1(text.slice(offset, offset + chunkBytes)));
+      for (let args = reader.next(); args !== undefined; args = reader.next()) requests.push(args);
     }
   } catch (error) {
     assert.ok(error instanceof RedisError, String(error));
   }
-  return requests.map((words) => words.map(toByteString));
+  return requests.map((args) => args.map(toByteString));
 }
 
 test('requests parse identically for any chunk size and any trailing bytes', () => {
-  const word = fc.string({ unit: fc.constantFrom('*1\r\n', '$1\r\n', '\r\n', ...'*$-01 "\r\n\xff') });
-  const requests = fc.array(fc.array(word, { minLength: 1 }));
-  const property = fc.property(requests, word, fc.integer({ min: 1, max: 40 }), (all, rest, chunkBytes) => {
-    const text = all.map((words) => array(words.map(bulk))).join('') + rest;
-    assert.deepEqual(read(text, chunkBytes).slice(0, all.length), all);
-    assert.deepEqual(read(text, chunkBytes), read(text, MiB));
+  const argument = fc.string({ unit: fc.constantFrom('*1\r\n', '$1\r\n', '\r\n', ...'*$-01 "\r\n\xff') });
+  const requests = fc.array(fc.array(argument, { minLength: 1 }));
+  const property = fc.property(requests, argument, fc.integer({ min: 1, max: 40 }), (commands, trailingBytes, chunkBytes) => {
+    const text = commands.map((args) => array(args.map(bulk))).join('') + trailingBytes;
+    assert.deepEqual(parseInChunks(text, chunkBytes).slice(0, commands.length), commands);
+    assert.deepEqual(parseInChunks(text, chunkBytes), parseInChunks(text, MiB));
   });
   fc.assert(property, { numRuns: 500 });
 });
 
-doorTest('a protocol error closes the connection after the replies to earlier commands', async ({ port, redis }) => {
+redisTest('a protocol error closes the connection after the replies to earlier commands', async ({ port, redis }) => {
   for (const bad of [
     '*99999999999',
     '*1\r\n*1',
@@ -50,12 +50,12 @@ doorTest('a protocol error closes the connection after the replies to earlier co
     'x'.repeat(70_000),
     'POST / HTTP/1.1',
   ])
-    assert.match(await typed(port, 'set a 1', bad, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
-  assert.equal(await typed(port, '*2000000000'), '');
+    assert.match(await sendInlineCommands(port, 'set a 1', bad, 'set b 1'), /^\+OK -ERR Protocol error[^+]*$/);
+  assert.equal(await sendInlineCommands(port, '*2000000000'), '');
   assert.equal(await redis.exists('b'), 0);
 });
 
-doorTest(
+redisTest(
   'a client that does not read is disconnected, and other clients are still served',
   async ({ port, redis, metrics }) => {
     const large = 'x'.repeat(MiB);
@@ -72,44 +72,44 @@ doorTest(
   { limits: { redisBytesTotalMax: 12 * MiB } },
 );
 
-const permits = (need: Permission): boolean => 'keys' in need && toByteString(need.keys.first).startsWith('my');
-const access: AccessPolicy = (_, given) =>
-  given?.user === 'ada' && given.secret === 's' ? { name: 'Ada', permits } : undefined;
+const permits = (permission: Permission): boolean => 'keys' in permission && toByteString(permission.keys.first).startsWith('my');
+const access: AccessPolicy = (_, credentials) =>
+  credentials?.user === 'ada' && credentials.secret === 's' ? { name: 'Ada', permits } : undefined;
 
-doorTest(
+redisTest(
   "the node's access policy authenticates clients and rejects commands that they may not run",
   async ({ port }) => {
     assert.match(
-      await typed(port, 'get my', 'hello 3', 'auth s', 'get my'),
+      await sendInlineCommands(port, 'get my', 'hello 3', 'auth s', 'get my'),
       /^-NOAUTH .* -NOAUTH .* -WRONGPASS .* -NOAUTH/,
     );
-    assert.match(await typed(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'), /:1 \+RESET -NOAUTH/);
-    assert.equal(await typed(port, 'auth ada s', 'keys my*'), '+OK *1 $2 my');
-    const refused =
+    assert.match(await sendInlineCommands(port, 'hello 3 auth ada s', 'incr my', 'reset', 'get my'), /:1 \+RESET -NOAUTH/);
+    assert.equal(await sendInlineCommands(port, 'auth ada s', 'keys my*'), '+OK *1 $2 my');
+    const forbiddenCommands =
       'get a,mset my 1 a 1,rename my a,watch a,scan 0,flushall,eval "" 1 a,psubscribe *,publish a 1,client list';
-    for (const line of refused.split(','))
-      assert.match(await typed(port, 'auth ada s', 'multi', line, 'exec'), /^\+OK \+OK -NOPERM .* -EXECABORT/, line);
+    for (const line of forbiddenCommands.split(','))
+      assert.match(await sendInlineCommands(port, 'auth ada s', 'multi', line, 'exec'), /^\+OK \+OK -NOPERM .* -EXECABORT/, line);
   },
   { environment: { access } },
 );
 
-doorTest('other clients are served while a message is matched against expensive patterns', async ({ redis, another }) => {
-  const [subscriber, other, channel] = [another(), another(), 'a'.repeat(4_096)];
+redisTest('other clients are served while a message is matched against expensive patterns', async ({ redis, newClient }) => {
+  const [subscriber, other, channel] = [newClient(), newClient(), 'a'.repeat(4_096)];
   await other.ping();
   await assert.rejects(other.subscribe(channel.repeat(2)), goldenReply('channel too long', 'ERR'));
   await subscriber.psubscribe('a*', ...Array.from({ length: 100 }, (_, i) => `*${'a'.repeat(240)}${i}`), '*a');
-  const [first, all] = [heard(subscriber, 1), heard(subscriber, 4)];
+  const [first, commands] = [collectMessages(subscriber, 1), collectMessages(subscriber, 4)];
   const published = Promise.all([redis.publish(channel, '1'), redis.publish('a', '2')]);
   await first;
-  assert.equal(await Promise.race([all, other.ping()]), 'PONG');
+  assert.equal(await Promise.race([commands, other.ping()]), 'PONG');
   assert.deepEqual(
-    (await all).map((message) => message.at(-1)),
+    (await commands).map((message) => message.at(-1)),
     ['1', '1', '2', '2'],
   );
   assert.deepEqual(await published, [2, 2]);
 });
 
-doorTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
-  const counts = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
-  assert.deepEqual((await typed(port, ...counts.map(() => 'incr n\n\nx'))).match(/:\d+/g), counts);
+redisTest('a pipeline that spans many turns gets all replies, in order', async ({ port }) => {
+  const expectedReplies = Array.from({ length: 10_000 }, (_, i) => `:${i + 1}`);
+  assert.deepEqual((await sendInlineCommands(port, ...expectedReplies.map(() => 'incr n\n\nx'))).match(/:\d+/g), expectedReplies);
 });

@@ -5,55 +5,55 @@ import { type TestContext, test } from 'node:test';
 import { Redis } from 'ioredis';
 import { parseHostPort } from '../../ts/transport/address.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { HOST, heard } from '../support/redis.js';
-import { PACKAGES, type Way, type Work } from './packages.js';
+import { HOST, collectMessages } from '../support/redis.js';
+import { PACKAGES, type Target, type Workload } from './packages.js';
 
-async function start(t: TestContext, bySentinel: boolean) {
+async function start(t: TestContext, useSentinel: boolean) {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   const closers: (() => unknown)[] = [];
   t.after(async () => {
     await Promise.allSettled(closers.reverse().map(async (close) => await close()));
     await cluster.stop();
   });
-  await cluster.membershipKnown();
+  await cluster.waitForMembership();
   const leader = await cluster.leader();
   const { nodes } = await (await cluster.client()).status();
-  const doors = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
-  const ports = doors.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
-  const way: Way = { ports, sentinels: bySentinel ? doors : undefined, atEnd: (close) => closers.push(close) };
-  return { way, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(leader)) };
+  const redisAddresses = nodes.map(({ redisAddress = '' }) => parseHostPort(redisAddress));
+  const ports = redisAddresses.filter((_, i) => i + 1 !== leader).map(({ port }) => port);
+  const target: Target = { ports, sentinels: useSentinel ? redisAddresses : undefined, addCleanup: (close) => closers.push(close) };
+  return { target, replaceLeader: () => cluster.kill(leader).then(() => cluster.leader(leader)) };
 }
 
-for (const bySentinel of [false, true]) {
-  const title = bySentinel
+for (const useSentinel of [false, true]) {
+  const title = useSentinel
     ? 'clients that found it through SENTINEL continue at the new leader'
     : 'clients of a follower see no errors';
   test(`when the leader is killed, ${title}`, { timeout: 120_000 }, async (t) => {
-    const { way, replaceLeader } = await start(t, bySentinel);
-    let [names, isReplaced] = [0, false];
-    const goOn = async (work: Work, first: Awaited<ReturnType<Work>>): Promise<void> => {
-      const checks = [first];
+    const { target, replaceLeader } = await start(t, useSentinel);
+    let [keyCount, isReplaced] = [0, false];
+    const runUntilReplaced = async (workload: Workload, firstCheck: Awaited<ReturnType<Workload>>): Promise<void> => {
+      const checks = [firstCheck];
       for (let isDone = false; !isDone; await new Promise(setImmediate)) {
         const isLast = isReplaced;
         try {
-          checks.push(await work(`n${names++}`));
+          checks.push(await workload(`n${keyCount++}`));
           isDone = isLast;
         } catch (error) {
-          if (!bySentinel || t.signal.aborted) throw error;
+          if (!useSentinel || t.signal.aborted) throw error;
         }
       }
       for (const check of checks) await check();
     };
-    const ready = [];
+    const prepared = [];
     for (const [name, setUp] of Object.entries(PACKAGES)) {
-      const work = await setUp(way);
-      ready.push({ name, work, first: await work(`n${names++}`) });
+      const workload = await setUp(target);
+      prepared.push({ name, workload, firstCheck: await workload(`n${keyCount++}`) });
     }
-    const running = ready.map(({ name, work, first }) => ({
+    const running = prepared.map(({ name, workload, firstCheck }) => ({
       name,
-      failure: goOn(work, first).catch((error) => error),
+      failure: runUntilReplaced(workload, firstCheck).catch((error) => error),
     }));
-    await ready[0]?.work('all are busy');
+    await prepared[0]?.workload('all are busy');
     await replaceLeader();
     isReplaced = true;
     for (const { name, failure } of running) await t.test(name, async () => assert.ifError(await failure));
@@ -61,26 +61,26 @@ for (const bySentinel of [false, true]) {
 }
 
 test('when the leader is killed, each INCR applies once, and messages reach another node once and in order', async (t) => {
-  const { way, replaceLeader } = await start(t, false);
-  const [redis, subscriber, sentinel] = [0, 1, 1].map((node) => new Redis(way.ports[node] ?? 0, HOST)) as [
+  const { target, replaceLeader } = await start(t, false);
+  const [redis, subscriber, sentinel] = [0, 1, 1].map((node) => new Redis(target.ports[node] ?? 0, HOST)) as [
     Redis,
     Redis,
     Redis,
   ];
-  for (const client of [redis, subscriber, sentinel]) way.atEnd(() => client.disconnect());
+  for (const client of [redis, subscriber, sentinel]) target.addCleanup(() => client.disconnect());
   await sentinel.call('sentinel', 'master', 'm');
   await sentinel.subscribe('+switch-master');
   await subscriber.subscribe('c');
   assert.deepEqual(await redis.pubsub('NUMSUB', 'c', 'd'), ['c', 1, 'd', 0]);
   const numbers = Array.from({ length: 3_000 }, (_, i) => i + 1);
-  const [messages, switched] = [heard(subscriber, numbers.length), heard(sentinel, 1)];
-  const counted = numbers.map(async (n) => (await Promise.all([redis.incr('n'), redis.publish('c', `${n}`)]))[0]);
-  await counted[0];
+  const [messages, switched] = [collectMessages(subscriber, numbers.length), collectMessages(sentinel, 1)];
+  const increments = numbers.map(async (n) => (await Promise.all([redis.incr('n'), redis.publish('c', `${n}`)]))[0]);
+  await increments[0];
   await replaceLeader();
-  assert.deepEqual(await Promise.all(counted), numbers);
+  assert.deepEqual(await Promise.all(increments), numbers);
   assert.deepEqual(
     await messages,
     numbers.map((n) => `c ${n}`),
   );
-  assert.match(String(await switched), new RegExp(`^\\+switch-master m .* (${way.ports.join('|')})$`));
+  assert.match(String(await switched), new RegExp(`^\\+switch-master m .* (${target.ports.join('|')})$`));
 });

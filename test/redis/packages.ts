@@ -27,57 +27,57 @@ import { createStorage } from 'unstorage';
 import redisDriver from 'unstorage/drivers/redis';
 import { HOST as host } from '../support/redis.js';
 
-export interface Way {
+export interface Target {
   /** The Redis ports of the followers, which are not killed. */
   readonly ports: readonly number[];
   /** If set, clients discover the leader through these Sentinel addresses instead of using `ports`. */
   readonly sentinels: { host: string; port: number }[] | undefined;
-  atEnd(close: () => unknown): void;
+  addCleanup(close: () => unknown): void;
 }
 
 /**
  * Writes data under the unused name `name`. Returns a check that the data still exists, which may be called only once.
  */
-export type Work = (name: string) => Promise<() => Promise<void>>;
+export type Workload = (name: string) => Promise<() => Promise<void>>;
 
 const Redlock = createRequire(import.meta.url)('redlock'); // The package has no type declarations.
 const HOUR = 3_600_000;
 const name = 'mymaster';
 const ignore = (): void => undefined;
 
-function ioOptions({ sentinels, ports }: Way, node = 0) {
+function ioredisOptions({ sentinels, ports }: Target, node = 0) {
   return sentinels ? { name, sentinels: [...sentinels] } : { host, port: ports[node] ?? 0 };
 }
 
-function ioredis(way: Way, node = 0, Version = Redis): Redis {
-  const client = new Version(ioOptions(way, node)).on('error', ignore);
-  way.atEnd(() => client.disconnect());
+function ioredis(target: Target, node = 0, RedisClass = Redis): Redis {
+  const client = new RedisClass(ioredisOptions(target, node)).on('error', ignore);
+  target.addCleanup(() => client.disconnect());
   return client;
 }
 
-async function nodeRedis({ sentinels, ports, atEnd }: Way) {
-  const plain = () => createClient({ url: `redis://${host}:${ports[0]}` });
+async function nodeRedis({ sentinels, ports, addCleanup }: Target) {
+  const createPlainClient = () => createClient({ url: `redis://${host}:${ports[0]}` });
   const client = sentinels
-    ? (createSentinel({ name, sentinelRootNodes: [...sentinels] }) as unknown as ReturnType<typeof plain>)
-    : plain();
-  atEnd(() => client.destroy());
+    ? (createSentinel({ name, sentinelRootNodes: [...sentinels] }) as unknown as ReturnType<typeof createPlainClient>)
+    : createPlainClient();
+  addCleanup(() => client.destroy());
   await client.on('error', ignore).connect();
   return client;
 }
 
-function keyv({ sentinels, ports, atEnd }: Way): Keyv {
+function keyv({ sentinels, ports, addCleanup }: Target): Keyv {
   const store = new KeyvRedis(sentinels ? { name, sentinelRootNodes: [...sentinels] } : `redis://${host}:${ports[0]}`);
-  atEnd(() => store.disconnect(true));
+  addCleanup(() => store.disconnect(true));
   return new Keyv({ store }).on('error', ignore);
 }
 
-async function listening(way: Way, server: HttpServer): Promise<string> {
+async function listen(target: Target, server: HttpServer): Promise<string> {
   await once(server.listen(0, host), 'listening');
-  way.atEnd(() => server.close().closeAllConnections());
+  target.addCleanup(() => server.close().closeAllConnections());
   return `http://${host}:${(server.address() as AddressInfo).port}`;
 }
 
-function counting(redis: Redis): Work {
+function counterWorkload(redis: Redis): Workload {
   return async (key) => {
     assert.deepEqual((await redis.multi().set(key, 1, 'PX', HOUR).incr(key).exec())?.flat(), [null, 'OK', null, 2]);
     return async () => assert.equal(await redis.get(key), '2');
@@ -85,19 +85,19 @@ function counting(redis: Redis): Work {
 }
 
 /** Returns the workload for a rate limiter that allows two requests per user. */
-function limited(statusOf: (user: string) => Promise<number>): Work {
+function rateLimitWorkload(statusOf: (user: string) => Promise<number>): Workload {
   return async (user) => {
     assert.deepEqual([await statusOf(user), await statusOf(user)], [200, 200]);
     return async () => assert.equal(await statusOf(user), 429);
   };
 }
 
-export const PACKAGES: Readonly<Record<string, (way: Way) => Work | Promise<Work>>> = {
-  'ioredis 5': (way) => counting(ioredis(way)),
-  'ioredis 6': (way) => counting(ioredis(way, 0, Redis6 as unknown as typeof Redis)),
+export const PACKAGES: Readonly<Record<string, (target: Target) => Workload | Promise<Workload>>> = {
+  'ioredis 5': (target) => counterWorkload(ioredis(target)),
+  'ioredis 6': (target) => counterWorkload(ioredis(target, 0, Redis6 as unknown as typeof Redis)),
 
-  async 'node-redis'(way) {
-    const redis = await nodeRedis(way);
+  async 'node-redis'(target) {
+    const redis = await nodeRedis(target);
     return async (key) => {
       assert.deepEqual(await redis.multi().set(key, 1).incr(key).exec(), ['OK', 2]);
       return async () => assert.deepEqual(await redis.mGet([key, 'none']), ['2', null]);
@@ -105,35 +105,35 @@ export const PACKAGES: Readonly<Record<string, (way: Way) => Work | Promise<Work
   },
 
   'redis-cli'({ ports, sentinels }) {
-    const at = async (port: unknown, ...words: string[]) =>
-      (await promisify(execFile)('redis-cli', ['-p', `${port}`, ...words])).stdout.trim();
-    const master = async () => (await at(ports[0], 'sentinel', 'get-master-addr-by-name', name)).split('\n')[1];
-    const cli = async (...words: string[]) => await at(sentinels ? await master() : ports[0], ...words);
+    const runAt = async (port: unknown, ...args: string[]) =>
+      (await promisify(execFile)('redis-cli', ['-p', `${port}`, ...args])).stdout.trim();
+    const master = async () => (await runAt(ports[0], 'sentinel', 'get-master-addr-by-name', name)).split('\n')[1];
+    const cli = async (...args: string[]) => await runAt(sentinels ? await master() : ports[0], ...args);
     return async (key) => {
       assert.equal(await cli('-3', 'incr', key), '1');
       return async () => assert.equal(await cli('--scan', '--pattern', key), key);
     };
   },
 
-  async 'connect-redis'(way) {
-    const store = new SessionStore({ client: await nodeRedis(way) });
+  async 'connect-redis'(target) {
+    const store = new SessionStore({ client: await nodeRedis(target) });
     const app = express()
       .set('env', 'test')
       .use(session({ store, secret: 's', resave: false, saveUninitialized: false }));
     app.get('/', (request, response) => response.send(Object.assign(request.session, request.query).user));
-    const url = await listening(way, createServer(app));
+    const url = await listen(target, createServer(app));
     return async (user) => {
       const login = await fetch(`${url}?user=${user}`);
       await login.text();
       const headers = { cookie: login.headers.get('set-cookie') ?? '' };
-      const isKnown = async () => assert.equal(await (await fetch(url, { headers })).text(), user);
-      await isKnown();
-      return isKnown;
+      const assertLoggedIn = async () => assert.equal(await (await fetch(url, { headers })).text(), user);
+      await assertLoggedIn();
+      return assertLoggedIn;
     };
   },
 
-  '@keyv/redis'(way) {
-    const cache = keyv(way);
+  '@keyv/redis'(target) {
+    const cache = keyv(target);
     return async (key) => {
       await cache.setMany([{ key, value: { n: 1 }, ttl: HOUR }]);
       assert.equal(await cache.has(key), true);
@@ -144,8 +144,8 @@ export const PACKAGES: Readonly<Record<string, (way: Way) => Work | Promise<Work
     };
   },
 
-  'cache-manager'(way) {
-    const cache = createCache({ stores: [keyv(way)], ttl: HOUR });
+  'cache-manager'(target) {
+    const cache = createCache({ stores: [keyv(target)], ttl: HOUR });
     return async (key) => {
       await cache.wrap(key, () => 'first');
       assert.equal(await cache.get(key), 'first');
@@ -153,22 +153,22 @@ export const PACKAGES: Readonly<Record<string, (way: Way) => Work | Promise<Work
     };
   },
 
-  unstorage(way) {
-    const driver = redisDriver({ base: 'app', ...ioOptions(way) });
+  unstorage(target) {
+    const driver = redisDriver({ base: 'app', ...ioredisOptions(target) });
     driver.getInstance?.().on('error', ignore);
     const storage = createStorage({ driver });
-    way.atEnd(() => storage.dispose());
-    return async (folder) => {
-      await storage.setItem(`${folder}:a`, { n: 1 }, { ttl: 3_600 });
+    target.addCleanup(() => storage.dispose());
+    return async (prefix) => {
+      await storage.setItem(`${prefix}:a`, { n: 1 }, { ttl: 3_600 });
       return async () => {
-        assert.deepEqual(await storage.getKeys(folder), [`${folder}:a`]);
-        assert.deepEqual(await storage.getItem(`${folder}:a`), { n: 1 });
+        assert.deepEqual(await storage.getKeys(prefix), [`${prefix}:a`]);
+        assert.deepEqual(await storage.getItem(`${prefix}:a`), { n: 1 });
       };
     };
   },
 
-  redlock(way) {
-    const redlock = new Redlock([ioredis(way)], { retryCount: 0 });
+  redlock(target) {
+    const redlock = new Redlock([ioredis(target)], { retryCount: 0 });
     return async (key) => {
       const lock = await redlock.lock(key, HOUR);
       return async () => {
@@ -179,54 +179,54 @@ export const PACKAGES: Readonly<Record<string, (way: Way) => Work | Promise<Work
     };
   },
 
-  async 'rate-limit-redis'(way) {
-    const redis = ioredis(way);
+  async 'rate-limit-redis'(target) {
+    const redis = ioredis(target);
     const store = new LimitStore({
       sendCommand: (command = '', ...args: string[]) => redis.call(command, ...args) as Promise<RedisReply>,
     });
     const app = express().use(rateLimit({ store, limit: 2, windowMs: HOUR, keyGenerator: ({ url }) => url }));
-    const url = await listening(way, createServer(app.use((_, response) => response.end())));
-    return limited(async (user) => (await fetch(`${url}/${user}`, { method: 'HEAD' })).status);
+    const url = await listen(target, createServer(app.use((_, response) => response.end())));
+    return rateLimitWorkload(async (user) => (await fetch(`${url}/${user}`, { method: 'HEAD' })).status);
   },
 
-  'rate-limiter-flexible'(way) {
-    const limiter = new RateLimiterRedis({ storeClient: ioredis(way), points: 2, duration: 3_600 });
-    return limited((user) =>
+  'rate-limiter-flexible'(target) {
+    const limiter = new RateLimiterRedis({ storeClient: ioredis(target), points: 2, duration: 3_600 });
+    return rateLimitWorkload((user) =>
       limiter.consume(user).then(
         () => 200,
-        (why) => (why instanceof Error ? Promise.reject(why) : 429),
+        (rejection) => (rejection instanceof Error ? Promise.reject(rejection) : 429),
       ),
     );
   },
 
-  async '@fastify/rate-limit'(way) {
+  async '@fastify/rate-limit'(target) {
     const app = Fastify();
     await app.register(fastifyRateLimit, {
-      redis: ioredis(way),
+      redis: ioredis(target),
       max: 2,
       timeWindow: HOUR,
       keyGenerator: ({ url }) => url,
     });
     app.get('/*', () => 'ok');
-    return limited(async (user) => (await app.inject(`/${user}`)).statusCode);
+    return rateLimitWorkload(async (user) => (await app.inject(`/${user}`)).statusCode);
   },
 
-  async '@socket.io/redis-adapter'(way) {
+  async '@socket.io/redis-adapter'(target) {
     const start = async (node: number) => {
-      const [http, subscriber] = [createServer(), ioredis(way, node)];
-      const server = new Server(http, { adapter: createAdapter(ioredis(way, node), subscriber) });
+      const [http, subscriber] = [createServer(), ioredis(target, node)];
+      const server = new Server(http, { adapter: createAdapter(ioredis(target, node), subscriber) });
       await subscriber.ping();
-      return { server, url: await listening(way, http) };
+      return { server, url: await listen(target, http) };
     };
-    const [one, other] = [await start(0), await start(1)];
-    const browser = io(other.url, { transports: ['websocket'] }).on('news', (text, answer) => answer(text));
-    way.atEnd(() => browser.close());
+    const [first, second] = [await start(0), await start(1)];
+    const browser = io(second.url, { transports: ['websocket'] }).on('news', (text, acknowledge) => acknowledge(text));
+    target.addCleanup(() => browser.close());
     await new Promise<void>((resolve) => browser.once('connect', resolve));
     return async (text) => {
-      assert.deepEqual(await one.server.timeout(5_000).emitWithAck('news', text), [text]);
+      assert.deepEqual(await first.server.timeout(5_000).emitWithAck('news', text), [text]);
       return async () =>
         assert.deepEqual(
-          (await one.server.fetchSockets()).map(({ id }) => id),
+          (await first.server.fetchSockets()).map(({ id }) => id),
           [browser.id],
         );
     };

@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { goldenReplies } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { doorTest, HOST, heard, typed } from '../support/redis.js';
+import { redisTest, HOST, collectMessages, sendInlineCommands } from '../support/redis.js';
 
 const goldenReply = goldenReplies(goldenFile(import.meta.url));
 
@@ -23,7 +23,7 @@ const RESULTS: readonly (readonly [expression: string, result: unknown])[] = [
   ['(("abc"):gsub("b*", "-")), ("abc"):gsub(".", {a = 1})', ['-a--c-', '1bc', 3]],
 ];
 
-doorTest('a script can use the libraries that Redis provides, and cannot escape its sandbox', async ({ redis }) => {
+redisTest('a script can use the libraries that Redis provides, and cannot escape its sandbox', async ({ redis }) => {
   for (const [expression, result] of RESULTS)
     assert.deepEqual(await redis.eval(`return {${expression}}`, 1, 'k', 'v'), result, expression);
   for (const name of ['os', 'io', 'debug', 'require', 'loadstring', 'dofile', 'getfenv', 'coroutine'])
@@ -38,7 +38,7 @@ doorTest('a script can use the libraries that Redis provides, and cannot escape 
 
 const OVER_BUDGET = goldenReply('script over its budget', 'ERR');
 
-const ENDLESS = [
+const ENDLESS_SCRIPTS = [
   'while true do end',
   'while true do pcall(function() while true do end end) end',
   'local function f() while true do end end xpcall(f, f)',
@@ -52,22 +52,22 @@ const ENDLESS = [
   'while true do redis.pcall("incr", "n") end',
 ];
 
-doorTest('a script that exceeds its cost budget is aborted without side effects', async ({ redis, another }) => {
-  const subscriber = another();
+redisTest('a script that exceeds its cost budget is aborted without side effects', async ({ redis, newClient }) => {
+  const subscriber = newClient();
   await subscriber.subscribe('c');
-  const first = heard(subscriber, 1);
-  for (const source of ENDLESS)
+  const firstMessage = collectMessages(subscriber, 1);
+  for (const source of ENDLESS_SCRIPTS)
     await assert.rejects(
       redis.eval(`redis.call("incr", "n") redis.call("publish", "c", "undone") ${source}`, 0),
       OVER_BUDGET,
       source,
     );
   assert.equal(await redis.eval('redis.call("publish", "c", "done") return redis.call("incr", "n")', 0), 1);
-  assert.deepEqual(await first, ['c done']);
+  assert.deepEqual(await firstMessage, ['c done']);
 });
 
 /** Scripts that run few instructions, each of which is expensive. */
-const LABORIOUS = [
+const EXPENSIVE_SCRIPTS = [
   'local s = ("\\0"):rep(900) local t = s .. "a" for i = 1, 1e5 do local _ = s < t end',
   'local n = 1e308 for i = 1, 2e5 do local _ = n .. n .. n .. n end',
   'for i = 1, 5e4 do string.format("%.99f", 1e308) end',
@@ -77,17 +77,17 @@ const LABORIOUS = [
   `local a return ${'a or '.repeat(13_000)} a`,
 ];
 
-doorTest('expensive instructions count towards the cost budget, and a large argument alone does not exhaust it', async ({ redis }) => {
-  for (const source of LABORIOUS) await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
+redisTest('expensive instructions count towards the cost budget, and a large argument alone does not exhaust it', async ({ redis }) => {
+  for (const source of EXPENSIVE_SCRIPTS) await assert.rejects(redis.eval(source, 0), OVER_BUDGET, source.slice(0, 99));
   // Lua hashes only every second byte of strings of this length, so these strings collide.
   const colliding = Array.from({ length: 9_000 }, (_, i) => `${[...`${i}`].join('a')}a`.padStart(60, 'a'));
   await assert.rejects(redis.eval('return 1', 0, ...colliding), OVER_BUDGET);
-  const messages = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
-  await assert.rejects(redis.eval(messages, 1, 'k'.repeat(4_096)), OVER_BUDGET);
+  const publishLoop = 'for i = 1, 2e4 do redis.call("publish", "c", "") end';
+  await assert.rejects(redis.eval(publishLoop, 1, 'k'.repeat(4_096)), OVER_BUDGET);
   assert.equal(await redis.eval('for i = 1, 1e6 do end return #ARGV[1]', 0, 'x'.repeat(1e6)), 1e6);
 });
 
-doorTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
+redisTest('a cached script costs as much as a newly compiled one', async ({ redis }) => {
   // The budget covers compiling this script once, but not twice.
   const source = `local a return ${'a or '.repeat(4_500)} 1`;
   assert.equal(await redis.eval(source, 0), 1);
@@ -98,7 +98,7 @@ doorTest('a cached script costs as much as a newly compiled one', async ({ redis
  * A script that stores everything in which two interpreters could differ: iteration order, addresses, leftover state,
  * random numbers, memory use and time.
  */
-const CURIOUS = `local t, seen = {}, {}
+const NONDETERMINISM_PROBE = `local t, seen = {}, {}
   for i = 1, 200 do t[{}] = i t[function() end] = -i t['k' .. i] = i end
   for key, i in pairs(t) do seen[#seen + 1] = i .. tostring(key) end
   string.runs = (string.runs or 0) + 1
@@ -107,10 +107,10 @@ const CURIOUS = `local t, seen = {}, {}
 test('a script has the same effect on every replica, regardless of the scripts that ran there before', async (t) => {
   const cluster = await ProcessCluster.start({ flags: ['--redis-listen', `${HOST}:0`] });
   t.after(() => cluster.stop());
-  await cluster.membershipKnown();
+  await cluster.waitForMembership();
   const leader = await cluster.leader();
   const port = Number(/"redis":"[\d.]+:(\d+)/.exec(cluster.log(leader))?.[1]);
-  const run = async (): Promise<void> => assert.equal(await typed(port, `eval ${JSON.stringify(CURIOUS)} 0`), '$-1');
+  const run = async (): Promise<void> => assert.equal(await sendInlineCommands(port, `eval ${JSON.stringify(NONDETERMINISM_PROBE)} 0`), '$-1');
   const client = await cluster.client();
   await run();
   await client.compact();
@@ -118,8 +118,8 @@ test('a script has the same effect on every replica, regardless of the scripts t
   await cluster.start((leader % 3) + 1);
   await run();
   const entry = await client.as('utf8', 'utf8').getEntry('seen');
-  for (const at of cluster.endpoints) {
-    const answer = await fetch(`http://${at}/v1/kv/seen?consistency=stale&minRevision=${entry?.revision}`);
-    assert.equal(await answer.text(), entry?.value);
+  for (const endpoint of cluster.endpoints) {
+    const response = await fetch(`http://${endpoint}/v1/kv/seen?consistency=stale&minRevision=${entry?.revision}`);
+    assert.equal(await response.text(), entry?.value);
   }
 });

@@ -1,22 +1,22 @@
 // Churn tests from MIT 6.824, lab 2C: clients keep proposing while replicas are partitioned, crash and restart.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { Lab, type Proposal } from '../support/simulated/lab.js';
+import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
 
-const LOOKS_MS = [10, 20, 50, 100, 200];
+const POLL_DELAYS_MS = [10, 20, 50, 100, 200];
 
 /**
  * A client that proposes on every replica, polls for the commit for a limited time, and records the committed values.
  */
 class ChurnClient {
   readonly committed: string[] = [];
-  readonly #lab: Lab;
+  readonly #lab: RaftHarness;
   readonly #pauseMs: number;
   #stopped = false;
 
-  constructor(lab: Lab, number: number) {
+  constructor(lab: RaftHarness, clientIndex: number) {
     this.#lab = lab;
-    this.#pauseMs = 79 + 17 * number;
+    this.#pauseMs = 79 + 17 * clientIndex;
     this.#propose();
   }
 
@@ -26,22 +26,22 @@ class ChurnClient {
 
   #propose(): void {
     if (this.#stopped) return;
-    let last: Proposal | null = null;
-    for (const id of this.#lab.ids) last = this.#lab.propose(id) ?? last;
-    if (last === null) this.#after(this.#pauseMs, () => this.#propose());
-    else this.#look(last, 0);
+    let lastProposal: Proposal | null = null;
+    for (const id of this.#lab.ids) lastProposal = this.#lab.propose(id) ?? lastProposal;
+    if (lastProposal === null) this.#schedule(this.#pauseMs, () => this.#propose());
+    else this.#pollForCommit(lastProposal, 0);
   }
 
-  #look(proposal: Proposal, looks: number): void {
-    if (this.#lab.log.holds(proposal.value)) {
+  #pollForCommit(proposal: Proposal, attempt: number): void {
+    if (this.#lab.log.isApplied(proposal.value)) {
       this.committed.push(proposal.value);
       this.#propose();
-    } else if (looks === LOOKS_MS.length) this.#propose();
-    else this.#after(LOOKS_MS[looks] ?? 0, () => this.#look(proposal, looks + 1));
+    } else if (attempt === POLL_DELAYS_MS.length) this.#propose();
+    else this.#schedule(POLL_DELAYS_MS[attempt] ?? 0, () => this.#pollForCommit(proposal, attempt + 1));
   }
 
-  #after(ms: number, run: () => void): void {
-    this.#lab.sim.time.at(this.#lab.now + ms, run);
+  #schedule(ms: number, callback: () => void): void {
+    this.#lab.sim.time.at(this.#lab.now + ms, callback);
   }
 }
 
@@ -52,17 +52,17 @@ for (const network of ['reliable', 'unreliable'] as const) {
       `${name}: every value that a client saw committed is in the log and in every store after 40 rounds of churn`,
       seed,
       async () => {
-        await using lab = await Lab.open({ seed, replicas: 5 });
+        await using lab = await RaftHarness.open({ seed, replicas: 5 });
         lab.unreliable = network === 'unreliable';
-        const clients = [0, 1, 2].map((number) => new ChurnClient(lab, number));
+        const clients = [0, 1, 2].map((clientIndex) => new ChurnClient(lab, clientIndex));
         for (let round = 0; round < 40; round++) {
-          if (lab.chance(0.2)) lab.disconnect(1 + lab.below(5));
-          if (lab.chance(0.5)) {
-            const id = 1 + lab.below(5);
+          if (lab.randomBool(0.2)) lab.disconnect(1 + lab.randomInt(5));
+          if (lab.randomBool(0.5)) {
+            const id = 1 + lab.randomInt(5);
             if (lab.isUp(id)) lab.connect(id);
             else await lab.restart(id);
           }
-          if (lab.chance(0.2)) await lab.crash(1 + lab.below(5));
+          if (lab.randomBool(0.2)) await lab.crash(1 + lab.randomInt(5));
           lab.run(700); // Less than an election timeout.
         }
         lab.run(1_000);
@@ -71,11 +71,11 @@ for (const network of ['reliable', 'unreliable'] as const) {
         lab.connect(...lab.ids);
         for (const client of clients) client.stop();
         lab.run(1_000);
-        lab.one(5);
-        const seen = clients.flatMap(({ committed }) => committed);
-        assert.ok(seen.length > 50, `only ${seen.length} values were committed`);
-        const log = new Set(Array.from({ length: lab.log.last + 1 }, (_, index) => lab.log.valuesAt(index)).flat());
-        for (const value of seen) assert.ok(log.has(value), `${value} was committed but is missing from the log`);
+        lab.commitOne(5);
+        const observedCommits = clients.flatMap(({ committed }) => committed);
+        assert.ok(observedCommits.length > 50, `only ${observedCommits.length} values were committed`);
+        const log = new Set(Array.from({ length: lab.log.maxAppliedIndex + 1 }, (_, index) => lab.log.valuesAt(index)).flat());
+        for (const value of observedCommits) assert.ok(log.has(value), `${value} was committed but is missing from the log`);
         lab.verify();
       },
     );

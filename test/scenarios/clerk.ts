@@ -5,132 +5,132 @@ import assert from 'node:assert/strict';
 import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
 import { BATCH_STATUS } from '../../ts/proto/result-batch.js';
-import { type Answer, appendFrame, putFrame, readAnswer, readFrame, SECRET } from '../support/simulated/frames.js';
-import type { Lab } from '../support/simulated/lab.js';
+import { type DecodedResponse, appendFrame, putFrame, decodeResponse, readFrame, SESSION_SECRET } from '../support/simulated/frames.js';
+import type { RaftHarness } from '../support/simulated/lab.js';
 
-export type Task =
+export type Operation =
   | { readonly op: 'put' | 'append'; readonly key: string; readonly value: string }
   | { readonly op: 'get'; readonly key: string };
 
-interface Busy {
-  readonly frame: () => Buffer;
+interface PendingRequest {
+  readonly encodeFrame: () => Buffer;
   /** The request id of the first attempt. Responses with a lower id belong to earlier requests. */
-  readonly firstCopy: number;
-  readonly take: (answer: Answer) => void;
+  readonly firstAttempt: number;
+  readonly onResponse: (response: DecodedResponse) => void;
 }
 
 const EXECUTE_TIMEOUT_MS = 500;
-const PAUSE_MS = 10;
-const REQUEST_AT = 8; // Byte offset in the frame header.
+const RETRY_DELAY_MS = 10;
+const REQUEST_ID_OFFSET = 8; // Byte offset in the frame header.
 
 export class Clerk implements Requester {
   alive = true;
-  readonly #lab: Lab;
+  readonly #lab: RaftHarness;
   readonly #servers: readonly number[];
-  #server: number;
+  #serverIndex: number;
   #session = 0;
   #sequence = 0;
-  #copies = 0;
-  #busy: Busy | null = null;
+  #lastAttempt = 0;
+  #pending: PendingRequest | null = null;
 
   /** @param servers - The ids of the nodes that this client can reach. */
-  constructor(lab: Lab, servers: readonly number[] = lab.ids) {
+  constructor(lab: RaftHarness, servers: readonly number[] = lab.ids) {
     this.#lab = lab;
     this.#servers = servers;
-    this.#server = lab.below(servers.length);
+    this.#serverIndex = lab.randomInt(servers.length);
   }
 
   /**
    * Starts an operation. `onDone` is called once, with the value for a get, or with an empty string for a write or a
    * missing key.
    */
-  begin(task: Task, done: (value: string) => void): void {
-    if (task.op !== 'get' && this.#session === 0) {
-      const registered = (answer: Answer): void => {
-        this.#session = answer.kind === 'written' ? answer.revision : 0;
-        this.begin(task, done);
+  submit(operation: Operation, onDone: (value: string) => void): void {
+    if (operation.op !== 'get' && this.#session === 0) {
+      const onRegistered = (response: DecodedResponse): void => {
+        this.#session = response.kind === 'written' ? response.revision : 0;
+        this.submit(operation, onDone);
       };
-      this.#start(() => encodeRegisterFrame(SECRET), registered);
+      this.#start(() => encodeRegisterFrame(SESSION_SECRET), onRegistered);
       return;
     }
-    const sequence = task.op === 'get' ? 0 : ++this.#sequence;
+    const sequence = operation.op === 'get' ? 0 : ++this.#sequence;
     this.#start(
-      () => this.#frame(task, sequence),
-      (answer) => {
-        if (answer.kind === 'written') assert.equal(answer.status, BATCH_STATUS.applied);
-        done(answer.kind === 'values' ? (answer.values[0] ?? '') : '');
+      () => this.#encode(operation, sequence),
+      (response) => {
+        if (response.kind === 'written') assert.equal(response.status, BATCH_STATUS.applied);
+        onDone(response.kind === 'values' ? (response.values[0] ?? '') : '');
       },
     );
   }
 
   /** Runs an operation, and advances virtual time until it completes. */
-  call(task: Task, ms = 30_000): string {
+  call(operation: Operation, timeoutMs = 30_000): string {
     let result: string | null = null;
-    this.begin(task, (value) => {
+    this.submit(operation, (value) => {
       result = value;
     });
-    this.#lab.until(() => result !== null, `the response to ${task.op} ${task.key}`, ms);
+    this.#lab.runUntil(() => result !== null, `the response to ${operation.op} ${operation.key}`, timeoutMs);
     return result ?? '';
   }
 
-  #frame(task: Task, sequence: number): Buffer {
+  #encode(operation: Operation, sequence: number): Buffer {
     const options = { deadlineMs: EXECUTE_TIMEOUT_MS };
-    if (task.op === 'get') return readFrame([task.key], options);
-    const frame = task.op === 'put' ? putFrame([task], options) : appendFrame(task.key, task.value, options);
-    stampSession(frame, { id: this.#session, secret: SECRET }, sequence, sequence - 1);
+    if (operation.op === 'get') return readFrame([operation.key], options);
+    const frame = operation.op === 'put' ? putFrame([operation], options) : appendFrame(operation.key, operation.value, options);
+    stampSession(frame, { id: this.#session, secret: SESSION_SECRET }, sequence, sequence - 1);
     return frame;
   }
 
-  #start(frame: () => Buffer, take: (answer: Answer) => void): void {
-    this.#busy = { frame, take, firstCopy: this.#copies + 1 };
+  #start(encodeFrame: () => Buffer, onResponse: (response: DecodedResponse) => void): void {
+    this.#pending = { encodeFrame, onResponse, firstAttempt: this.#lastAttempt + 1 };
     this.#send();
   }
 
   #send(): void {
-    const copy = ++this.#copies;
-    const to = this.#servers[this.#server % this.#servers.length] ?? 0;
-    const frame = this.#busy?.frame();
+    const attempt = ++this.#lastAttempt;
+    const nodeId = this.#servers[this.#serverIndex % this.#servers.length] ?? 0;
+    const frame = this.#pending?.encodeFrame();
     if (frame === undefined) return;
-    frame.writeUInt32LE(copy, REQUEST_AT);
-    this.#travel(() => {
-      if (this.#lab.isUp(to)) this.#lab.sim.node(to).service.handle(frame, this);
+    frame.writeUInt32LE(attempt, REQUEST_ID_OFFSET);
+    this.#transmit(() => {
+      if (this.#lab.isUp(nodeId)) this.#lab.sim.kvNode(nodeId).service.handle(frame, this);
     });
-    this.#after(EXECUTE_TIMEOUT_MS, () => this.#again(copy));
+    this.#schedule(EXECUTE_TIMEOUT_MS, () => this.#retry(attempt));
   }
 
   /** Retries on the next node, unless the request has completed or a later attempt was already sent. */
-  #again(copy: number): void {
-    if (this.#busy === null || copy !== this.#copies) return;
-    this.#server++;
+  #retry(attempt: number): void {
+    if (this.#pending === null || attempt !== this.#lastAttempt) return;
+    this.#serverIndex++;
     this.#send();
   }
 
   // Implementation of `Requester`.
 
   reply(frame: Uint8Array): void {
-    const copy = new DataView(frame.buffer, frame.byteOffset).getUint32(REQUEST_AT, true);
-    const answer = readAnswer(frame);
-    if (copy !== 0) this.#travel(() => this.#hear(copy, answer));
+    const attempt = new DataView(frame.buffer, frame.byteOffset).getUint32(REQUEST_ID_OFFSET, true);
+    const response = decodeResponse(frame);
+    if (attempt !== 0) this.#transmit(() => this.#onResponse(attempt, response));
   }
 
-  #hear(copy: number, answer: Answer): void {
-    const busy = this.#busy;
-    if (busy === null || copy < busy.firstCopy) return;
-    if (answer.kind === 'error') {
-      this.#after(PAUSE_MS, () => this.#again(copy));
+  #onResponse(attempt: number, response: DecodedResponse): void {
+    const pending = this.#pending;
+    if (pending === null || attempt < pending.firstAttempt) return;
+    if (response.kind === 'error') {
+      this.#schedule(RETRY_DELAY_MS, () => this.#retry(attempt));
       return;
     }
-    this.#busy = null;
-    busy.take(answer);
+    this.#pending = null;
+    pending.onResponse(response);
   }
 
   /** Simulates the network between client and node. An unreliable network delays messages and drops 10% of them. */
-  #travel(arrive: () => void): void {
-    if (this.#lab.unreliable && this.#lab.chance(0.1)) return;
-    this.#after(0.2 + (this.#lab.unreliable ? this.#lab.below(27) : 0), arrive);
+  #transmit(deliver: () => void): void {
+    if (this.#lab.unreliable && this.#lab.randomBool(0.1)) return;
+    this.#schedule(0.2 + (this.#lab.unreliable ? this.#lab.randomInt(27) : 0), deliver);
   }
 
-  #after(ms: number, run: () => void): void {
-    this.#lab.sim.time.at(this.#lab.now + ms, run);
+  #schedule(ms: number, callback: () => void): void {
+    this.#lab.sim.time.at(this.#lab.now + ms, callback);
   }
 }

@@ -2,10 +2,10 @@
 // faults.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../ts/kv/replica.js';
-import { Lab } from '../support/simulated/lab.js';
-import { Clerk, type Task } from './clerk.js';
+import { RaftHarness } from '../support/simulated/lab.js';
+import { Clerk, type Operation } from './clerk.js';
 
-export interface GenericOptions {
+export interface WorkloadOptions {
   readonly seed: number;
   readonly clients: number;
   readonly replicas: number;
@@ -16,19 +16,19 @@ export interface GenericOptions {
   readonly partitions?: boolean;
   readonly options?: Partial<KvNodeOptions>;
   /** Additional assertions to run at the end. */
-  readonly verify?: (lab: Lab) => void;
+  readonly verify?: (lab: RaftHarness) => void;
 }
 
 const ROUNDS = 3;
 const ROUND_MS = 3_000;
-const THINK_MS = 20;
+const THINK_TIME_MS = 20;
 
 /** A client that is the only writer of its key, so it knows the value that each read must return. */
 class OwnKeyClient {
   readonly #clerk: Clerk;
-  readonly #lab: Lab;
+  readonly #lab: RaftHarness;
   readonly #key: string;
-  readonly #name: number;
+  readonly #clientId: number;
   #appends = 0;
   /** The value of the key after all acknowledged appends. */
   expected = '';
@@ -37,33 +37,33 @@ class OwnKeyClient {
   busy = false;
   stopped = true;
 
-  constructor(lab: Lab, name: number) {
+  constructor(lab: RaftHarness, clientId: number) {
     this.#lab = lab;
-    this.#name = name;
-    this.#key = `${name}`;
+    this.#clientId = clientId;
+    this.#key = `${clientId}`;
     this.#clerk = new Clerk(lab);
   }
 
   start(): void {
     this.stopped = false;
-    this.#turn();
+    this.#nextOperation();
   }
 
-  #turn(): void {
+  #nextOperation(): void {
     this.busy = !this.stopped;
     if (this.stopped) return;
-    const append = this.#lab.chance(0.5) ? `x ${this.#name} ${this.#appends} y` : null;
+    const appendValue = this.#lab.randomBool(0.5) ? `x ${this.#clientId} ${this.#appends} y` : null;
     const { expected } = this;
-    const task: Task =
-      append === null ? { op: 'get', key: this.#key } : { op: 'append', key: this.#key, value: append };
-    this.#clerk.begin(task, (value) => {
-      if (append === null) assert.equal(value, expected, `key ${this.#key}`);
+    const operation: Operation =
+      appendValue === null ? { op: 'get', key: this.#key } : { op: 'append', key: this.#key, value: appendValue };
+    this.#clerk.submit(operation, (value) => {
+      if (appendValue === null) assert.equal(value, expected, `key ${this.#key}`);
       else {
         this.#appends++;
-        this.expected += append;
+        this.expected += appendValue;
       }
       this.operations++;
-      this.#lab.sim.time.at(this.#lab.now + this.#lab.below(THINK_MS), () => this.#turn());
+      this.#lab.sim.time.at(this.#lab.now + this.#lab.randomInt(THINK_TIME_MS), () => this.#nextOperation());
     });
   }
 
@@ -76,56 +76,56 @@ class OwnKeyClient {
  * Runs three rounds of operations under faults. Asserts that each append is applied once and in order, and that each
  * read returns the current value.
  */
-export async function generic(o: GenericOptions): Promise<void> {
-  await using lab = await Lab.open({ seed: o.seed, replicas: o.replicas, options: o.options ?? {} });
-  lab.unreliable = o.unreliable ?? false;
-  const clients = Array.from({ length: o.clients }, (_, i) => new OwnKeyClient(lab, i));
-  for (let round = 0; round < ROUNDS; round++) await work(lab, clients, o);
+export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> {
+  await using lab = await RaftHarness.open({ seed: config.seed, replicas: config.replicas, options: config.options ?? {} });
+  lab.unreliable = config.unreliable ?? false;
+  const clients = Array.from({ length: config.clients }, (_, i) => new OwnKeyClient(lab, i));
+  for (let round = 0; round < ROUNDS; round++) await runRound(lab, clients, config);
   lab.unreliable = false;
   for (const client of clients) client.verify();
   const operations = clients.reduce((sum, client) => sum + client.operations, 0);
   // A partition lasts about as long as an election, so there is no leader most of the time.
-  const least = (o.partitions === true ? 15 : 50) * ROUNDS;
-  assert.ok(operations >= least, `only ${operations} operations completed`);
+  const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
+  assert.ok(operations >= minOperations, `only ${operations} operations completed`);
   lab.verify();
-  o.verify?.(lab);
+  config.verify?.(lab);
 }
 
 /** A client that runs in rounds. The caller sets `stopped` to end a round, and waits for `busy` to become false. */
-export interface Worker {
+export interface WorkloadClient {
   stopped: boolean;
   readonly busy: boolean;
   start(): void;
 }
 
 /** Runs one round of operations under faults. Afterwards all nodes are running and connected. */
-export async function work(
-  lab: Lab,
-  clients: readonly Worker[],
-  o: Pick<GenericOptions, 'crash' | 'partitions'>,
+export async function runRound(
+  lab: RaftHarness,
+  clients: readonly WorkloadClient[],
+  config: Pick<WorkloadOptions, 'crash' | 'partitions'>,
 ): Promise<void> {
   for (const client of clients) client.start();
-  if (o.partitions === true) lab.run(1_000);
-  for (const end = lab.now + ROUND_MS; lab.now < end; lab.run(o.partitions === true ? 1_000 + lab.below(200) : 1_000)) {
-    if (o.partitions === true) splitAtRandom(lab);
+  if (config.partitions === true) lab.run(1_000);
+  for (const end = lab.now + ROUND_MS; lab.now < end; lab.run(config.partitions === true ? 1_000 + lab.randomInt(200) : 1_000)) {
+    if (config.partitions === true) partitionRandomly(lab);
   }
   for (const client of clients) client.stopped = true;
-  if (o.partitions === true) {
+  if (config.partitions === true) {
     lab.connect(...lab.ids);
     lab.run(1_000);
   }
-  if (o.crash === true) {
+  if (config.crash === true) {
     for (const id of lab.ids) await lab.crash(id);
     lab.run(1_000);
     await lab.restart(...lab.ids);
   }
-  lab.until(() => clients.every((client) => !client.busy), 'every client to finish its operation');
+  lab.runUntil(() => clients.every((client) => !client.busy), 'every client to finish its operation');
 }
 
-function splitAtRandom(lab: Lab): void {
-  const side = lab.ids.map(() => lab.chance(0.5));
+function partitionRandomly(lab: RaftHarness): void {
+  const isOnFirstSide = lab.ids.map(() => lab.randomBool(0.5));
   lab.partition(
-    lab.ids.filter((_, i) => side[i]),
-    lab.ids.filter((_, i) => !side[i]),
+    lab.ids.filter((_, i) => isOnFirstSide[i]),
+    lab.ids.filter((_, i) => !isOnFirstSide[i]),
   );
 }

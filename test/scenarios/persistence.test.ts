@@ -2,34 +2,34 @@
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { Lab, QUICK_ELECTIONS } from '../support/simulated/lab.js';
+import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/lab.js';
 
 for (const seed of seeds(2301, 2302)) {
   seededTest(
     `Persist12C: committed entries survive a restart of all replicas, of the leader, and of a partitioned follower`,
     seed,
     async () => {
-      await using lab = await Lab.open({ seed, replicas: 3 });
-      lab.one(3);
+      await using lab = await RaftHarness.open({ seed, replicas: 3 });
+      lab.commitOne(3);
       for (const id of lab.ids) await lab.crash(id);
       await lab.restart(...lab.ids);
-      lab.one(3);
+      lab.commitOne(3);
 
-      const first = lab.leader();
-      await lab.restart(first);
-      lab.one(3);
+      const firstLeader = lab.waitForLeader();
+      await lab.restart(firstLeader);
+      lab.commitOne(3);
 
-      const second = lab.leader();
-      lab.disconnect(second);
-      const index = lab.one(2);
-      await lab.restart(second);
-      lab.until(() => lab.committedOn(index) === 3, 'the restarted replica to catch up');
+      const secondLeader = lab.waitForLeader();
+      lab.disconnect(secondLeader);
+      const index = lab.commitOne(2);
+      await lab.restart(secondLeader);
+      lab.runUntil(() => lab.countApplied(index) === 3, 'the restarted replica to catch up');
 
-      const third = lab.next(lab.leader());
+      const third = lab.nextId(lab.waitForLeader());
       lab.disconnect(third);
-      lab.one(2);
+      lab.commitOne(2);
       await lab.restart(third);
-      lab.one(3);
+      lab.commitOne(3);
       lab.verify();
     },
   );
@@ -38,21 +38,21 @@ for (const seed of seeds(2301, 2302)) {
     `Persist22C: five replicas keep committing while they are partitioned and restarted in rotation`,
     seed,
     async () => {
-      await using lab = await Lab.open({ seed, replicas: 5 });
+      await using lab = await RaftHarness.open({ seed, replicas: 5 });
       for (let round = 0; round < 5; round++) {
-        lab.one(5);
-        const leader = lab.leader();
-        const [a, b, c, d] = [1, 2, 3, 4].map((by) => lab.next(leader, by)) as [number, number, number, number];
+        lab.commitOne(5);
+        const leader = lab.waitForLeader();
+        const [a, b, c, d] = [1, 2, 3, 4].map((offset) => lab.nextId(leader, offset)) as [number, number, number, number];
         lab.disconnect(a, b);
-        lab.one(3);
+        lab.commitOne(3);
         lab.disconnect(leader, c, d);
         await lab.restart(a, b);
         lab.run(1_000);
         await lab.restart(c);
-        lab.one(3); // a and b missed the last entry, and receive it from c.
+        lab.commitOne(3); // a and b missed the last entry, and receive it from c.
         lab.connect(d, leader);
       }
-      lab.one(5);
+      lab.commitOne(5);
       lab.verify();
     },
   );
@@ -61,20 +61,20 @@ for (const seed of seeds(2301, 2302)) {
     `Persist32C: after the leader and a follower crash, the restarted leader commits with the lagging third replica`,
     seed,
     async () => {
-      await using lab = await Lab.open({ seed, replicas: 3 });
-      lab.one(3);
-      const leader = lab.leader();
-      const [follower, third] = [lab.next(leader), lab.next(leader, 2)];
+      await using lab = await RaftHarness.open({ seed, replicas: 3 });
+      lab.commitOne(3);
+      const leader = lab.waitForLeader();
+      const [follower, third] = [lab.nextId(leader), lab.nextId(leader, 2)];
       lab.disconnect(third);
-      const index = lab.one(2);
+      const index = lab.commitOne(2);
       await lab.crash(leader);
       await lab.crash(follower);
       lab.connect(third);
       await lab.restart(leader);
-      lab.one(2);
-      lab.until(() => lab.committedOn(index) === 2, 'the third replica to receive the entry that it missed');
+      lab.commitOne(2);
+      lab.runUntil(() => lab.countApplied(index) === 2, 'the third replica to receive the entry that it missed');
       await lab.restart(follower);
-      lab.one(3);
+      lab.commitOne(3);
       lab.verify();
     },
   );
@@ -83,19 +83,19 @@ for (const seed of seeds(2301, 2302)) {
     `Figure82C: when leaders crash with partially replicated entries, no applied entry is overwritten`,
     seed,
     async () => {
-      await using lab = await Lab.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
-      lab.one(1);
-      for (let turn = 0; turn < 1_000; turn++) {
+      await using lab = await RaftHarness.open({ seed, replicas: 5, options: QUICK_ELECTIONS });
+      lab.commitOne(1);
+      for (let iteration = 0; iteration < 1_000; iteration++) {
         let leader = 0;
         for (const id of lab.ids) if (lab.isUp(id) && lab.propose(id) !== null) leader = id;
-        lab.run(lab.chance(0.1) ? lab.below(500) : lab.below(13));
+        lab.run(lab.randomBool(0.1) ? lab.randomInt(500) : lab.randomInt(13));
         if (leader !== 0) await lab.crash(leader);
         if (lab.ids.filter((id) => lab.isUp(id)).length >= 3) continue;
-        const id = 1 + lab.below(5);
+        const id = 1 + lab.randomInt(5);
         if (!lab.isUp(id)) await lab.restart(id);
       }
       for (const id of lab.ids) if (!lab.isUp(id)) await lab.restart(id);
-      lab.one(5);
+      lab.commitOne(5);
       assert.ok(lab.raft(1).term > 40, `too few elections: the term is only ${lab.raft(1).term}`);
       lab.verify();
     },

@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
-import { Lab } from '../support/simulated/lab.js';
+import { RaftHarness } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
-import { type GenericOptions, generic } from './generic.js';
-import { randomKeys } from './random-keys.js';
-import { appendOneByOne } from './speed.js';
+import { type WorkloadOptions, runOwnKeyWorkload } from './generic.js';
+import { runRandomKeyWorkload } from './random-keys.js';
+import { appendSequentially } from './speed.js';
 
-const EXACT = 'each append is applied once and in order, and each read returns the current value';
-const CASES: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string })[] = [
+const EXPECTED_RESULT = 'each append is applied once and in order, and each read returns the current value';
+const CASES: readonly (Omit<WorkloadOptions, 'seed'> & { readonly name: string })[] = [
   { name: 'Basic3A: one client', clients: 1, replicas: 5 },
   { name: 'Concurrent3A: five clients', clients: 5, replicas: 5 },
   { name: 'Unreliable3A: five clients, message loss', clients: 5, replicas: 5, unreliable: true },
@@ -33,7 +33,7 @@ const CASES: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string })
 
 for (const [i, { name, ...options }] of CASES.entries()) {
   for (const seed of seeds(3101 + i)) {
-    seededTest(`${name}: ${EXACT}`, seed, () => generic({ seed, ...options }));
+    seededTest(`${name}: ${EXPECTED_RESULT}`, seed, () => runOwnKeyWorkload({ seed, ...options }));
   }
 }
 
@@ -41,12 +41,12 @@ for (const seed of seeds(3201)) {
   const title =
     'PersistPartitionUnreliableLinearizable3A: 15 clients on random keys see a linearizable history under all faults';
   seededTest(title, seed, () =>
-    randomKeys({ seed, clients: 15, replicas: 7, unreliable: true, crash: true, partitions: true }),
+    runRandomKeyWorkload({ seed, clients: 15, replicas: 7, unreliable: true, crash: true, partitions: true }),
   );
 }
 
 test('Speed3A: 1,000 sequential appends take less than 5 ms each, so they do not wait for a tick', async () => {
-  await appendOneByOne(3001);
+  await appendSequentially(3001);
 });
 
 for (const seed of seeds(3011, 3012, 3013)) {
@@ -54,110 +54,110 @@ for (const seed of seeds(3011, 3012, 3013)) {
     `UnreliableOneKey3A: under message loss, appends of five clients to one key are applied once and in client order`,
     seed,
     async () => {
-      await using lab = await Lab.open({ seed, replicas: 3 });
+      await using lab = await RaftHarness.open({ seed, replicas: 3 });
       lab.unreliable = true;
       new Clerk(lab).call({ op: 'put', key: 'k', value: '' });
-      let working = 5;
+      let activeClients = 5;
       for (let client = 0; client < 5; client++) {
         const clerk = new Clerk(lab);
-        const turn = (n: number): void => {
-          if (n === 10) working--;
-          else clerk.begin({ op: 'append', key: 'k', value: `x ${client} ${n} y` }, () => turn(n + 1));
+        const appendNext = (n: number): void => {
+          if (n === 10) activeClients--;
+          else clerk.submit({ op: 'append', key: 'k', value: `x ${client} ${n} y` }, () => appendNext(n + 1));
         };
-        turn(0);
+        appendNext(0);
       }
-      lab.until(() => working === 0, 'all clients to finish', 60_000);
-      const marks = new Clerk(lab).call({ op: 'get', key: 'k' }).match(/x \d+ \d+ y/g) ?? [];
+      lab.runUntil(() => activeClients === 0, 'all clients to finish', 60_000);
+      const tokens = new Clerk(lab).call({ op: 'get', key: 'k' }).match(/x \d+ \d+ y/g) ?? [];
       for (let client = 0; client < 5; client++) {
-        const own = marks.filter((mark) => mark.startsWith(`x ${client} `));
-        assert.deepEqual(own, Array.from({ length: 10 }, (_, n) => `x ${client} ${n} y`)); // biome-ignore format: one line
+        const clientTokens = tokens.filter((token) => token.startsWith(`x ${client} `));
+        assert.deepEqual(clientTokens, Array.from({ length: 10 }, (_, n) => `x ${client} ${n} y`)); // biome-ignore format: one line
       }
-      assert.equal(marks.length, 50);
+      assert.equal(tokens.length, 50);
     },
   );
 }
 
 test('OnePartition3A: during a partition only the majority serves requests, and minority requests complete after it heals', async () => {
-  await using lab = await Lab.open({ seed: 3021, replicas: 5 });
+  await using lab = await RaftHarness.open({ seed: 3021, replicas: 5 });
   new Clerk(lab).call({ op: 'put', key: '1', value: '13' });
-  const leader = lab.leader();
-  const minority = [lab.next(leader), leader];
+  const leader = lab.waitForLeader();
+  const minority = [lab.nextId(leader), leader];
   const majority = lab.ids.filter((id) => !minority.includes(id));
   lab.partition(majority, minority);
-  const [inside, outside, reader] = [majority, minority, minority].map((servers) => new Clerk(lab, servers)) as [
+  const [majorityClerk, minorityWriter, minorityReader] = [majority, minority, minority].map((servers) => new Clerk(lab, servers)) as [
     Clerk,
     Clerk,
     Clerk,
   ];
-  inside.call({ op: 'put', key: '1', value: '14' });
-  assert.equal(inside.call({ op: 'get', key: '1' }), '14');
+  majorityClerk.call({ op: 'put', key: '1', value: '14' });
+  assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '14');
 
   let [written, read]: [boolean, string | null] = [false, null];
-  outside.begin({ op: 'put', key: '1', value: '15' }, () => {
+  minorityWriter.submit({ op: 'put', key: '1', value: '15' }, () => {
     written = true;
   });
-  reader.begin({ op: 'get', key: '1' }, (value) => {
+  minorityReader.submit({ op: 'get', key: '1' }, (value) => {
     read = value;
   });
   lab.run(1_000);
   assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
-  inside.call({ op: 'put', key: '1', value: '16' });
-  assert.equal(inside.call({ op: 'get', key: '1' }), '16');
+  majorityClerk.call({ op: 'put', key: '1', value: '16' });
+  assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '16');
   assert.deepEqual([written, read], [false, null], 'a request completed in the minority');
 
   lab.connect(...lab.ids);
   lab.run(1_000);
-  lab.until(() => written && read !== null, 'both minority requests to complete', 3_000);
+  lab.runUntil(() => written && read !== null, 'both minority requests to complete', 3_000);
   assert.ok(read === '15' || read === '16', `${read}`);
-  assert.equal(inside.call({ op: 'get', key: '1' }), '15');
+  assert.equal(majorityClerk.call({ op: 'get', key: '1' }), '15');
   lab.verify();
 });
 
 test('a leader that was paused while a new leader was elected does not serve a stale read', async () => {
-  await using lab = await Lab.open({ seed: 3031, replicas: 3 });
+  await using lab = await RaftHarness.open({ seed: 3031, replicas: 3 });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'put', key: '1', value: 'before' });
-  const old = lab.leader();
-  const rest = lab.ids.filter((id) => id !== old);
-  const { clock } = lab.sim.process(old);
-  lab.partition([old], rest); // Messages sent to it during the pause are lost.
+  const oldLeader = lab.waitForLeader();
+  const others = lab.ids.filter((id) => id !== oldLeader);
+  const { clock } = lab.sim.node(oldLeader);
+  lab.partition([oldLeader], others); // Messages sent to it during the pause are lost.
   clock?.pause();
-  lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
-  new Clerk(lab, rest).call({ op: 'put', key: '1', value: 'after' });
-  let answer: string | null = null;
-  new Clerk(lab, [old]).begin({ op: 'get', key: '1' }, (value) => {
-    answer = value;
+  lab.runUntil(() => others.some((id) => lab.isLeader(id)), 'a new leader');
+  new Clerk(lab, others).call({ op: 'put', key: '1', value: 'after' });
+  let result: string | null = null;
+  new Clerk(lab, [oldLeader]).submit({ op: 'get', key: '1' }, (value) => {
+    result = value;
   });
   lab.run(0.2); // The read arrives at the old leader.
-  assert.ok(lab.leads(old), 'the old leader must not know of the new term yet');
-  lab.connect(old);
+  assert.ok(lab.isLeader(oldLeader), 'the old leader must not know of the new term yet');
+  lab.connect(oldLeader);
   clock?.resume();
-  lab.until(() => answer !== null, 'a response');
-  assert.equal(answer, 'after');
+  lab.runUntil(() => result !== null, 'a response');
+  assert.equal(result, 'after');
 });
 
 test('a read forwarded to a deposed leader does not return a stale value', async () => {
-  await using lab = await Lab.open({ seed: 3032, replicas: 5 });
+  await using lab = await RaftHarness.open({ seed: 3032, replicas: 5 });
   new Clerk(lab).call({ op: 'put', key: '1', value: 'before' });
-  const old = lab.leader();
-  const follower = lab.next(old);
-  const rest = lab.ids.filter((id) => id !== old && id !== follower);
+  const oldLeader = lab.waitForLeader();
+  const follower = lab.nextId(oldLeader);
+  const others = lab.ids.filter((id) => id !== oldLeader && id !== follower);
   lab.run(500); // Let the follower receive the write.
-  lab.partition([old, follower], rest);
-  for (const id of [old, follower]) lab.sim.process(id).clock?.pause();
-  lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
-  new Clerk(lab, rest).call({ op: 'put', key: '1', value: 'after' });
-  for (const id of [old, follower]) lab.sim.process(id).clock?.resume();
-  const before = lab.sim.node(follower).metrics().forwarded;
-  let answer: string | null = null;
-  new Clerk(lab, [follower]).begin({ op: 'get', key: '1' }, (value) => {
-    answer = value;
+  lab.partition([oldLeader, follower], others);
+  for (const id of [oldLeader, follower]) lab.sim.node(id).clock?.pause();
+  lab.runUntil(() => others.some((id) => lab.isLeader(id)), 'a new leader');
+  new Clerk(lab, others).call({ op: 'put', key: '1', value: 'after' });
+  for (const id of [oldLeader, follower]) lab.sim.node(id).clock?.resume();
+  const forwardedBefore = lab.sim.kvNode(follower).metrics().forwarded;
+  let result: string | null = null;
+  new Clerk(lab, [follower]).submit({ op: 'get', key: '1' }, (value) => {
+    result = value;
   });
-  lab.until(() => lab.sim.node(follower).metrics().forwarded > before, 'the read to be forwarded');
-  assert.ok(lab.leads(old), 'the old leader must not know of the new term yet');
+  lab.runUntil(() => lab.sim.kvNode(follower).metrics().forwarded > forwardedBefore, 'the read to be forwarded');
+  assert.ok(lab.isLeader(oldLeader), 'the old leader must not know of the new term yet');
   lab.run(400);
-  assert.equal(answer, null);
+  assert.equal(result, null);
   lab.connect(...lab.ids);
-  lab.until(() => answer !== null, 'a response');
-  assert.equal(answer, 'after');
+  lab.runUntil(() => result !== null, 'a response');
+  assert.equal(result, 'after');
 });

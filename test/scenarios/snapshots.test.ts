@@ -7,11 +7,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { KvNodeOptions } from '../../ts/kv/replica.js';
 import { seededTest, seeds } from '../support/seeds.js';
-import { Lab } from '../support/simulated/lab.js';
+import { RaftHarness } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
-import { type GenericOptions, generic } from './generic.js';
-import { randomKeys } from './random-keys.js';
-import { appendOneByOne } from './speed.js';
+import { type WorkloadOptions, runOwnKeyWorkload } from './generic.js';
+import { runRandomKeyWorkload } from './random-keys.js';
+import { appendSequentially } from './speed.js';
 
 const KiB = 1024;
 const MiB = 1024 * KiB;
@@ -19,92 +19,92 @@ const VALUE_BYTES = 50 * KiB;
 const RECORD_BYTES_MIN = 150; // The record size of one small put.
 const MAX_LOG_BYTES = MiB;
 /** Options that compact the log after about six values of `VALUE_BYTES`. */
-const CUT: Partial<KvNodeOptions> = {
+const SMALL_LOG: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: MAX_LOG_BYTES, trailingLogBytes: 128 * KiB },
   storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
 };
 /** The equivalent options for the small values that clerks write. */
-const CUT_SMALL: Partial<KvNodeOptions> = {
+const TINY_LOG: Partial<KvNodeOptions> = {
   limits: { maxLogBytes: 16 * KiB, trailingLogBytes: 4 * KiB },
   storage: { segmentBytes: 16 * KiB, frameBytesMax: 4 * KiB, flushLogBytes: 4 * KiB },
 };
 
-interface Install {
+interface InstallCase {
   readonly name: string;
-  readonly away: 'none' | 'partitioned' | 'crashed';
+  readonly fault: 'none' | 'partitioned' | 'crashed';
   readonly unreliable: boolean;
 }
 
-const CASES: readonly Install[] = [
-  { name: 'SnapshotBasic2D', away: 'none', unreliable: false },
-  { name: 'SnapshotInstall2D', away: 'partitioned', unreliable: false },
-  { name: 'SnapshotInstallUnreliable2D', away: 'partitioned', unreliable: true },
-  { name: 'SnapshotInstallCrash2D', away: 'crashed', unreliable: false },
-  { name: 'SnapshotInstallUnCrash2D', away: 'crashed', unreliable: true },
+const CASES: readonly InstallCase[] = [
+  { name: 'SnapshotBasic2D', fault: 'none', unreliable: false },
+  { name: 'SnapshotInstall2D', fault: 'partitioned', unreliable: false },
+  { name: 'SnapshotInstallUnreliable2D', fault: 'partitioned', unreliable: true },
+  { name: 'SnapshotInstallCrash2D', fault: 'crashed', unreliable: false },
+  { name: 'SnapshotInstallUnCrash2D', fault: 'crashed', unreliable: true },
 ];
 
 /** Estimates the size of a replica's log from its number of entries. */
-function logBytes(lab: Lab, id: number): number {
+function logBytes(lab: RaftHarness, id: number): number {
   const { firstIndex, lastIndex } = lab.raft(id);
   return (lastIndex - firstIndex + 1) * VALUE_BYTES;
 }
 
-for (const { name, away, unreliable } of CASES) {
+for (const { name, fault, unreliable } of CASES) {
   for (const seed of seeds(5101)) {
-    const who = away === 'none' ? 'no faults' : `one replica repeatedly ${away}`;
+    const faultDescription = fault === 'none' ? 'no faults' : `one replica repeatedly ${fault}`;
     seededTest(
-      `${name}: with ${who}, the log stays within twice its limit and all replicas converge`,
+      `${name}: with ${faultDescription}, the log stays within twice its limit and all replicas converge`,
       seed,
       async () => {
-        await using lab = await Lab.open({ seed, replicas: 3, options: CUT });
+        await using lab = await RaftHarness.open({ seed, replicas: 3, options: SMALL_LOG });
         lab.unreliable = unreliable;
-        lab.one(3, { bytes: VALUE_BYTES });
+        lab.commitOne(3, { bytes: VALUE_BYTES });
         for (let round = 0; round < 30; round++) {
-          const leader = lab.leader();
-          const victim = round % 3 === 1 ? leader : lab.next(leader);
-          if (away === 'partitioned') lab.disconnect(victim);
-          if (away === 'crashed') await lab.crash(victim);
-          if (away !== 'none') lab.one(2, { bytes: VALUE_BYTES });
-          const sender = away === 'none' || victim !== leader ? leader : lab.leader();
+          const leader = lab.waitForLeader();
+          const victim = round % 3 === 1 ? leader : lab.nextId(leader);
+          if (fault === 'partitioned') lab.disconnect(victim);
+          if (fault === 'crashed') await lab.crash(victim);
+          if (fault !== 'none') lab.commitOne(2, { bytes: VALUE_BYTES });
+          const sender = fault === 'none' || victim !== leader ? leader : lab.waitForLeader();
           for (let i = 0; i < 11; i++) {
             lab.propose(sender, VALUE_BYTES);
             lab.run(5);
           }
-          lab.one(2, { bytes: VALUE_BYTES });
+          lab.commitOne(2, { bytes: VALUE_BYTES });
           lab.run(100); // Let the store flush and the log be compacted.
           for (const id of lab.ids) {
             if (lab.isUp(id))
               assert.ok(logBytes(lab, id) <= 2 * MAX_LOG_BYTES + MiB, `${logBytes(lab, id)} bytes of log on node ${id}`);
           }
-          if (away === 'partitioned') lab.connect(victim);
-          if (away === 'crashed') await lab.restart(victim);
-          if (away !== 'none') lab.one(3, { bytes: VALUE_BYTES });
+          if (fault === 'partitioned') lab.connect(victim);
+          if (fault === 'crashed') await lab.restart(victim);
+          if (fault !== 'none') lab.commitOne(3, { bytes: VALUE_BYTES });
         }
         lab.unreliable = false;
         lab.verify();
-        const installed = lab.ids.map((id) => lab.sim.node(id).metrics().snapshotsInstalled);
-        if (away === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
+        const installed = lab.ids.map((id) => lab.sim.kvNode(id).metrics().snapshotsInstalled);
+        if (fault === 'partitioned') assert.ok(Math.max(...installed) > 0, 'no snapshot was installed');
       },
     );
   }
 }
 
 test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can then form a quorum', async () => {
-  await using lab = await Lab.open({ seed: 5201, replicas: 3, options: CUT });
+  await using lab = await RaftHarness.open({ seed: 5201, replicas: 3, options: SMALL_LOG });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'put', key: 'a', value: 'A' });
-  const [one, two, three] = lab.ids as [number, number, number];
-  lab.partition([one, two], [three]);
-  const first = new Clerk(lab, [one, two]);
-  for (let i = 0; i < 50; i++) first.call({ op: 'put', key: `${i}`, value: `${i}${'x'.repeat(VALUE_BYTES)}` });
+  const [nodeA, nodeB, nodeC] = lab.ids as [number, number, number];
+  lab.partition([nodeA, nodeB], [nodeC]);
+  const firstClerk = new Clerk(lab, [nodeA, nodeB]);
+  for (let i = 0; i < 50; i++) firstClerk.call({ op: 'put', key: `${i}`, value: `${i}${'x'.repeat(VALUE_BYTES)}` });
   lab.run(1_000);
-  first.call({ op: 'put', key: 'b', value: 'B' });
-  for (const id of [one, two]) assert.ok(logBytes(lab, id) <= 3 * MAX_LOG_BYTES, `${logBytes(lab, id)}`);
+  firstClerk.call({ op: 'put', key: 'b', value: 'B' });
+  for (const id of [nodeA, nodeB]) assert.ok(logBytes(lab, id) <= 3 * MAX_LOG_BYTES, `${logBytes(lab, id)}`);
 
-  lab.partition([one, three], [two]);
-  const second = new Clerk(lab, [one, three]);
-  second.call({ op: 'put', key: 'c', value: 'C' });
-  second.call({ op: 'put', key: 'd', value: 'D' });
+  lab.partition([nodeA, nodeC], [nodeB]);
+  const secondClerk = new Clerk(lab, [nodeA, nodeC]);
+  secondClerk.call({ op: 'put', key: 'c', value: 'C' });
+  secondClerk.call({ op: 'put', key: 'd', value: 'D' });
   for (const [key, value] of [
     ['a', 'A'],
     ['b', 'B'],
@@ -112,9 +112,9 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
     ['49', '49'],
   ] as const) {
     // biome-ignore format: a table
-    assert.ok(second.call({ op: 'get', key }).startsWith(value), key);
+    assert.ok(secondClerk.call({ op: 'get', key }).startsWith(value), key);
   }
-  assert.ok(lab.sim.node(three).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
+  assert.ok(lab.sim.kvNode(nodeC).metrics().snapshotsInstalled > 0, 'no snapshot was installed');
   lab.connect(...lab.ids);
   clerk.call({ op: 'put', key: 'e', value: 'E' });
   for (const [key, value] of [
@@ -128,7 +128,7 @@ test('SnapshotRPC3B: a partitioned replica catches up from a snapshot, and can t
   lab.verify();
 });
 
-const RECOVER: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string })[] = [
+const RECOVERY_CASES: readonly (Omit<WorkloadOptions, 'seed'> & { readonly name: string })[] = [
   { name: 'SnapshotRecover3B', clients: 1, replicas: 5, crash: true },
   { name: 'SnapshotRecoverManyClients3B', clients: 20, replicas: 5, crash: true },
   { name: 'SnapshotUnreliable3B', clients: 5, replicas: 5, unreliable: true },
@@ -139,19 +139,19 @@ const RECOVER: readonly (Omit<GenericOptions, 'seed'> & { readonly name: string 
   },
 ];
 
-const CUTTING = {
-  options: CUT_SMALL,
-  verify: (lab: Lab) =>
+const WITH_COMPACTION = {
+  options: TINY_LOG,
+  verify: (lab: RaftHarness) =>
     assert.ok(
       lab.ids.some((id) => lab.raft(id).firstIndex > 1),
       'no log was compacted',
     ),
 };
 
-for (const [i, { name, ...options }] of RECOVER.entries()) {
+for (const [i, { name, ...options }] of RECOVERY_CASES.entries()) {
   for (const seed of seeds(5301 + i)) {
     seededTest(`${name}: with log compaction, each append is applied once and in order, and each read returns the current value`, seed, () =>
-      generic({ seed, ...options, ...CUTTING }),
+      runOwnKeyWorkload({ seed, ...options, ...WITH_COMPACTION }),
     );
   }
 }
@@ -160,11 +160,11 @@ for (const seed of seeds(5401)) {
   const title =
     'SnapshotUnreliableRecoverConcurrentPartitionLinearizable3B: with log compaction, 15 clients see a linearizable history';
   const faults = { unreliable: true, crash: true, partitions: true };
-  seededTest(title, seed, () => randomKeys({ seed, clients: 15, replicas: 7, ...faults, ...CUTTING }));
+  seededTest(title, seed, () => runRandomKeyWorkload({ seed, clients: 15, replicas: 7, ...faults, ...WITH_COMPACTION }));
 }
 
 test('SnapshotSize3B: during 400 writes to one key, the size of every log stays bounded', async () => {
-  await using lab = await Lab.open({ seed: 5501, replicas: 3, options: CUT_SMALL });
+  await using lab = await RaftHarness.open({ seed: 5501, replicas: 3, options: TINY_LOG });
   const clerk = new Clerk(lab);
   for (let i = 0; i < 200; i++) {
     for (const value of ['0', '1']) {
@@ -184,6 +184,6 @@ test('SnapshotSize3B: during 400 writes to one key, the size of every log stays 
 });
 
 test('Speed3B: with log compaction, 1,000 sequential appends still take less than 5 ms each', async () => {
-  const { cut } = await appendOneByOne(5301, CUT_SMALL);
-  assert.ok(cut, 'the log was never compacted');
+  const { compacted } = await appendSequentially(5301, TINY_LOG);
+  assert.ok(compacted, 'the log was never compacted');
 });

@@ -1,7 +1,7 @@
 // The workload of Speed3A and Speed3B in MIT 6.824: the sequential requests of one client must not wait for a tick.
 import assert from 'node:assert/strict';
 import type { KvNodeOptions } from '../../ts/kv/replica.js';
-import { Lab } from '../support/simulated/lab.js';
+import { RaftHarness } from '../support/simulated/lab.js';
 import { Clerk } from './clerk.js';
 
 const APPENDS = 1_000;
@@ -9,8 +9,8 @@ const APPENDS = 1_000;
 const APPEND_MS_MAX = 5;
 
 /** Runs the appends and asserts their average latency. Returns whether the leader's log was compacted. */
-export async function appendOneByOne(seed: number, options: Partial<KvNodeOptions> = {}): Promise<{ cut: boolean }> {
-  await using lab = await Lab.open({ seed, replicas: 3, options });
+export async function appendSequentially(seed: number, options: Partial<KvNodeOptions> = {}): Promise<{ compacted: boolean }> {
+  await using lab = await RaftHarness.open({ seed, replicas: 3, options });
   const clerk = new Clerk(lab);
   clerk.call({ op: 'get', key: 'x' });
   const start = lab.now;
@@ -21,5 +21,5 @@ export async function appendOneByOne(seed: number, options: Partial<KvNodeOption
   }
   assert.ok(lab.now - start < APPENDS * APPEND_MS_MAX, `${lab.now - start} ms`);
   assert.equal(clerk.call({ op: 'get', key: 'x' }), expected);
-  return { cut: lab.raft(lab.leader()).firstIndex > 1 };
+  return { compacted: lab.raft(lab.waitForLeader()).firstIndex > 1 };
 }

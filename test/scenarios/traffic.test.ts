@@ -7,27 +7,27 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../ts/proto/peer-frames.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { readFrame } from '../support/simulated/frames.js';
-import { Lab, type Proposal } from '../support/simulated/lab.js';
-import { Asker } from '../support/simulated/simulation.js';
+import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
+import { FrameClient } from '../support/simulated/simulation.js';
 
 const FOLLOWERS = 2;
-const EACH = 2 * FOLLOWERS; // One request to each follower, and its response.
+const MESSAGES_PER_ROUND = 2 * FOLLOWERS; // One request to each follower, and its response.
 const HEARTBEAT_MS = 100;
 const FRAME_BYTES = encodeRaftFrame([]).length + RAFT_MESSAGE_BYTES; // A frame with one message.
 // 64 allows for the key and padding.
 const RECORD_BYTES = RECORD_HEADER_BYTES + BATCH_BYTES_EMPTY + COMMAND_HEADER_BYTES + FRAME_HEADER_BYTES + 64;
 
 /** Returns the maximum number of heartbeats and heartbeat responses in `ms` milliseconds. */
-const heartbeats = (ms: number): number => EACH * (Math.floor(ms / HEARTBEAT_MS) + 1);
+const heartbeatMessages = (ms: number): number => MESSAGES_PER_ROUND * (Math.floor(ms / HEARTBEAT_MS) + 1);
 
-async function quietLab(seed: number): Promise<{ readonly lab: Lab; readonly leader: number }> {
-  const lab = await Lab.open({ seed, replicas: 3 });
-  const leader = lab.leader();
+async function openIdleLab(seed: number): Promise<{ readonly lab: RaftHarness; readonly leader: number }> {
+  const lab = await RaftHarness.open({ seed, replicas: 3 });
+  const leader = lab.waitForLeader();
   lab.run(500);
   return { lab, leader };
 }
 
-function proposeAt(lab: Lab, leader: number, bytes = 0): Proposal {
+function proposeAt(lab: RaftHarness, leader: number, bytes = 0): Proposal {
   const proposal = lab.propose(leader, bytes);
   assert.ok(proposal !== null);
   return proposal;
@@ -35,94 +35,94 @@ function proposeAt(lab: Lab, leader: number, bytes = 0): Proposal {
 
 for (const seed of [2601, 2602, 2603]) {
   test(`Count2B: the first election, with handshakes and the leader's initial entries, costs at most 60 messages; seed ${seed}`, async () => {
-    await using lab = await Lab.open({ seed, replicas: 3 });
-    lab.until(() => lab.ids.some((id) => lab.leads(id)) && lab.committedOn(2) === 3, 'all replicas to commit the initial entries');
-    const { messages, frames } = lab.traffic();
+    await using lab = await RaftHarness.open({ seed, replicas: 3 });
+    lab.runUntil(() => lab.ids.some((id) => lab.isLeader(id)) && lab.countApplied(2) === 3, 'all replicas to commit the initial entries');
+    const { messages, frames } = lab.trafficSince();
     assert.ok(frames >= messages && frames <= 60, `${frames} frames`);
   });
 }
 
 test('Count2B: after the leader of three replicas crashes, the election costs at most 13 messages besides heartbeats', async () => {
-  const { lab, leader } = await quietLab(2604);
+  const { lab, leader } = await openIdleLab(2604);
   await using _ = lab;
   await lab.crash(leader);
-  const rest = lab.ids.filter((id) => id !== leader);
-  const { term } = lab.raft(rest[0] ?? 0);
-  const before = lab.traffic();
-  lab.until(() => rest.some((id) => lab.leads(id)), 'a new leader');
-  const elected = lab.now;
+  const others = lab.ids.filter((id) => id !== leader);
+  const { term } = lab.raft(others[0] ?? 0);
+  const before = lab.trafficSince();
+  lab.runUntil(() => others.some((id) => lab.isLeader(id)), 'a new leader');
+  const electedAt = lab.now;
   lab.run(1_000);
   assert.equal(lab.term(), term + 1, 'the election must take exactly one term');
-  const { messages } = lab.traffic(before);
+  const { messages } = lab.trafficSince(before);
   // Six request-response pairs: pre-vote, vote, the new leader's two initial entries, and a commit index update for
   // each. Both followers detect the crash at once, so one extra pre-vote request is sent.
-  const most = 6 * 2 + 1 + 2 * (Math.floor((lab.now - elected) / HEARTBEAT_MS) + 1);
-  assert.ok(messages <= most, `${messages} messages, at most ${most}`);
+  const limit = 6 * 2 + 1 + 2 * (Math.floor((lab.now - electedAt) / HEARTBEAT_MS) + 1);
+  assert.ok(messages <= limit, `${messages} messages, at most ${limit}`);
 });
 
 test('Count2B: twelve proposals in one turn share one entry, and cost at most 8 messages besides heartbeats', async () => {
-  const { lab, leader } = await quietLab(2605);
+  const { lab, leader } = await openIdleLab(2605);
   await using _ = lab;
   const { lastIndex } = lab.raft(leader);
-  const [start, before] = [lab.now, lab.traffic()];
+  const [start, before] = [lab.now, lab.trafficSince()];
   const proposals = Array.from({ length: 12 }, () => proposeAt(lab, leader));
-  lab.until(() => proposals.every((p) => lab.isOn(p, 3)), 'agreement');
+  lab.runUntil(() => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)), 'agreement');
   assert.equal(lab.raft(leader).lastIndex, lastIndex + 1);
-  const { messages } = lab.traffic(before);
-  assert.ok(messages <= 2 * EACH + heartbeats(lab.now - start), `${messages} messages`);
+  const { messages } = lab.trafficSince(before);
+  assert.ok(messages <= 2 * MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start), `${messages} messages`);
 });
 
 test('Count2B: twelve sequential proposals cost at most 84 messages in total, and at most 8 each besides heartbeats', async () => {
-  const { lab, leader } = await quietLab(2606);
+  const { lab, leader } = await openIdleLab(2606);
   await using _ = lab;
-  const [start, before] = [lab.now, lab.traffic()];
+  const [start, before] = [lab.now, lab.trafficSince()];
   const proposals = Array.from({ length: 12 }, () => {
     const proposal = proposeAt(lab, leader);
-    lab.until(() => lab.committedOn(lab.placeOf(proposal)?.index ?? 0) > 0, 'commit');
+    lab.runUntil(() => lab.countApplied(lab.waitForEntryId(proposal)?.index ?? 0) > 0, 'commit');
     return proposal;
   });
-  const indexes = proposals.map((p) => lab.placeOf(p)?.index ?? 0);
+  const indexes = proposals.map((proposal) => lab.waitForEntryId(proposal)?.index ?? 0);
   assert.deepEqual(indexes, indexes.map((_, i) => (indexes[0] ?? 0) + i)); // biome-ignore format: one line
-  lab.until(() => proposals.every((p) => lab.isOn(p, 3)), 'agreement');
-  const { messages } = lab.traffic(before);
-  const most = Math.min(84, 12 * 2 * EACH + heartbeats(lab.now - start));
-  assert.ok(messages <= most, `${messages} messages, at most ${most}`);
+  lab.runUntil(() => proposals.every((proposal) => lab.isAppliedOn(proposal, 3)), 'agreement');
+  const { messages } = lab.trafficSince(before);
+  const limit = Math.min(84, 12 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start));
+  assert.ok(messages <= limit, `${messages} messages, at most ${limit}`);
 });
 
 test('Count2B: an idle second costs exactly 40 messages, all heartbeats and their responses', async () => {
-  const { lab } = await quietLab(2607);
+  const { lab } = await openIdleLab(2607);
   await using _ = lab;
-  const before = lab.traffic();
+  const before = lab.trafficSince();
   lab.run(1_000);
-  const { messages, bytes } = lab.traffic(before);
-  assert.equal(messages, 10 * EACH);
+  const { messages, bytes } = lab.trafficSince(before);
+  assert.equal(messages, 10 * MESSAGES_PER_ROUND);
   assert.equal(bytes, messages * FRAME_BYTES);
 });
 
 test('Count2B: fifty reads in one turn share one ReadIndex round of at most 4 messages, and append no entry', async () => {
-  const { lab, leader } = await quietLab(2608);
+  const { lab, leader } = await openIdleLab(2608);
   await using _ = lab;
   const { lastIndex } = lab.raft(leader);
-  const asker = new Asker(lab.sim);
-  const [start, before] = [lab.now, lab.traffic()];
-  const requests = Array.from({ length: 50 }, () => asker.send(leader, readFrame(['a'])));
-  lab.until(() => requests.every((request) => asker.answers.get(request)?.kind === 'values'), 'the values');
-  const { messages, bytes } = lab.traffic(before);
-  assert.ok(messages <= EACH + heartbeats(lab.now - start), `${messages} messages`);
+  const client = new FrameClient(lab.sim);
+  const [start, before] = [lab.now, lab.trafficSince()];
+  const requests = Array.from({ length: 50 }, () => client.send(leader, readFrame(['a'])));
+  lab.runUntil(() => requests.every((request) => client.responses.get(request)?.kind === 'values'), 'the values');
+  const { messages, bytes } = lab.trafficSince(before);
+  assert.ok(messages <= MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start), `${messages} messages`);
   assert.equal(bytes, messages * FRAME_BYTES);
   assert.equal(lab.raft(leader).lastIndex, lastIndex);
 });
 
 test('RPCBytes2B: each 5,000-byte value is sent once per follower, with under 260 bytes of overhead and 168 per message', async () => {
-  const { lab } = await quietLab(2609);
+  const { lab } = await openIdleLab(2609);
   await using _ = lab;
-  const first = lab.one(3, { retry: false });
-  const [start, before] = [lab.now, lab.traffic()];
-  for (let i = 0; i < 10; i++) assert.equal(lab.one(3, { retry: false, bytes: 5_000 }), first + 1 + i);
-  const { messages, bytes } = lab.traffic(before);
-  assert.ok(messages <= 10 * 2 * EACH + heartbeats(lab.now - start), `${messages} messages`);
-  const most = FOLLOWERS * 10 * (5_000 + RECORD_BYTES) + messages * FRAME_BYTES;
-  assert.ok(bytes <= most && most < 3 * 50_000, `${bytes} bytes, at most ${most}`);
+  const firstIndex = lab.commitOne(3, { retry: false });
+  const [start, before] = [lab.now, lab.trafficSince()];
+  for (let i = 0; i < 10; i++) assert.equal(lab.commitOne(3, { retry: false, bytes: 5_000 }), firstIndex + 1 + i);
+  const { messages, bytes } = lab.trafficSince(before);
+  assert.ok(messages <= 10 * 2 * MESSAGES_PER_ROUND + heartbeatMessages(lab.now - start), `${messages} messages`);
+  const limit = FOLLOWERS * 10 * (5_000 + RECORD_BYTES) + messages * FRAME_BYTES;
+  assert.ok(bytes <= limit && limit < 3 * 50_000, `${bytes} bytes, at most ${limit}`);
   assert.ok(RECORD_BYTES < 260 && FRAME_BYTES === 168);
   lab.verify();
 });

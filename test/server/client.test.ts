@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client.js';
 import { Server } from '../../ts/server/server.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
-import { FRONTS, http } from '../support/http.js';
-import { serve, stop, withServed } from '../support/served-replica.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
+import { HTTP_BACKENDS, http } from '../support/http.js';
+import { startServedNode, stopServedNode, withServedNode } from '../support/served-replica.js';
 
-for (const kind of FRONTS) {
-  describe(`client over ${kind}`, { timeout: TEST_MS }, () => {
+for (const backend of HTTP_BACKENDS) {
+  describe(`client over ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('thousands of writes issued in one turn are visible to reads, scans and HTTP', () =>
-      withServed(kind, async ({ server }) => {
+      withServedNode(backend, async ({ server }) => {
         await using client = await Client.connect(server.address);
         const kv = client.as('utf8', 'utf8');
         await Promise.all(Array.from({ length: 5_000 }, (_, i) => kv.put(`k${i}`, `${i}`)));
@@ -25,37 +25,37 @@ for (const kind of FRONTS) {
       }));
 
     test('large values that are written and read concurrently arrive intact', () =>
-      withServed(kind, async ({ server }) => {
+      withServedNode(backend, async ({ server }) => {
         await using client = await Client.connect(server.address);
         const value = Buffer.alloc(900_000, 'eraft');
         await Promise.all(Array.from({ length: 24 }, (_, i) => client.put(`big${i}`, value, { timeoutMs: 30_000 })));
         const values = await Promise.all(
           Array.from({ length: 24 }, (_, i) => client.get(`big${i}`, { timeoutMs: 30_000 })),
         );
-        for (const got of values) assert.ok(got !== undefined && Buffer.compare(got, value) === 0);
+        for (const actual of values) assert.ok(actual !== undefined && Buffer.compare(actual, value) === 0);
       }));
 
     test('after a server restart, the client reconnects and applies each pending write once', () =>
-      withFolder(async (dir) => {
-        let served = await serve(kind, dir);
+      withTempDir(async (dir) => {
+        let served = await startServedNode(backend, dir);
         const { port, address } = served.server;
         try {
           await using client = await Client.connect(address, { timeoutMs: 30_000 });
           for (let n = 1; n <= 20; n += 1) await client.increment('n');
-          await stop(served);
-          const waiting = Promise.all(Array.from({ length: 20 }, () => client.increment('n')));
-          served = await serve(kind, dir, {}, port);
-          await waiting;
+          await stopServedNode(served);
+          const pendingWrites = Promise.all(Array.from({ length: 20 }, () => client.increment('n')));
+          served = await startServedNode(backend, dir, {}, port);
+          await pendingWrites;
           assert.equal(await client.as('utf8', 'utf8').get('n'), '40');
         } finally {
-          await stop(served);
+          await stopServedNode(served);
         }
       }));
 
     test('listening on a port that is in use fails with ERAFT_PORT_IN_USE', () =>
-      withServed(kind, async ({ server }) => {
-        for (const other of FRONTS) {
-          await assert.rejects(Server.listen({ server: other, port: server.port }), { code: 'ERAFT_PORT_IN_USE' });
+      withServedNode(backend, async ({ server }) => {
+        for (const otherBackend of HTTP_BACKENDS) {
+          await assert.rejects(Server.listen({ server: otherBackend, port: server.port }), { code: 'ERAFT_PORT_IN_USE' });
         }
       }));
   });

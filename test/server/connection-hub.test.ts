@@ -9,11 +9,11 @@ import { readFrameHeader } from '../../ts/proto/frame.js';
 import { ConnectionHub } from '../../ts/server/connection-hub.js';
 import type { BackendSocket } from '../../ts/server/fronts/front.js';
 import { DEFAULT_SERVER_LIMITS, Server } from '../../ts/server/server.js';
-import { FakeReplica, HELLO, work } from './fake-replica.js';
+import { FakeNode, HELLO, writeFrame } from './fake-replica.js';
 
 test('responses of the same turn share one socket write, and those of the next turn use another', async () => {
   const writes: number[][] = [];
-  const front: BackendSocket = {
+  const socket: BackendSocket = {
     remote: '',
     bufferedBytes: 0,
     send: (frames) => writes.push(frames.map((frame) => readFrameHeader(frame).request)) > 0,
@@ -23,15 +23,15 @@ test('responses of the same turn share one socket write, and those of the next t
     terminate: () => undefined,
   };
   const hub = new ConnectionHub(DEFAULT_SERVER_LIMITS, SILENT_LOGGER);
-  const replica = new FakeReplica();
-  hub.attach(replica);
-  const connection = hub.open(front);
+  const node = new FakeNode();
+  hub.attach(node);
+  const connection = hub.open(socket);
   connection.onFrame(encodeHello(HELLO), true);
-  for (const n of [1, 2, 3, 4]) connection.onFrame(work(n), true);
+  for (const n of [1, 2, 3, 4]) connection.onFrame(writeFrame(n), true);
   await new Promise(setImmediate);
-  for (const held of replica.held.slice(0, 3)) held.answer();
+  for (const frame of node.pending.slice(0, 3)) frame.respond();
   await new Promise(setImmediate);
-  replica.held[3]?.answer();
+  node.pending[3]?.respond();
   await new Promise(setImmediate);
   assert.deepEqual(writes, [[0, 0], [1, 2, 3], [4]]);
   connection.onClose(1000);
@@ -39,21 +39,21 @@ test('responses of the same turn share one socket write, and those of the next t
 
 test('when some clients flood the server, a request from another client is still admitted', () => {
   const hub = new ConnectionHub({ ...DEFAULT_SERVER_LIMITS, bytesInFlightTotalMax: 100 * KiB }, SILENT_LOGGER);
-  const replica = new FakeReplica();
-  hub.attach(replica);
+  const node = new FakeNode();
+  hub.attach(node);
   const connect = () => {
-    const nothing = (): undefined => undefined;
-    const front = { remote: '', bufferedBytes: 0, send: () => true, pause: nothing, resume: nothing };
-    const connection = hub.open({ ...front, close: nothing, terminate: nothing });
+    const noop = (): undefined => undefined;
+    const socket = { remote: '', bufferedBytes: 0, send: () => true, pause: noop, resume: noop };
+    const connection = hub.open({ ...socket, close: noop, terminate: noop });
     connection.onFrame(encodeHello(HELLO), true);
     return connection;
   };
-  const greedy = [connect(), connect(), connect(), connect()];
-  for (const connection of greedy) for (let n = 1; n <= 100; n += 1) connection.onFrame(work(n, KiB), true);
-  const modest = connect();
-  modest.onFrame(work(1, KiB), true);
-  assert.equal(replica.held.at(-1)?.from, modest);
-  for (const connection of [...greedy, modest]) connection.onClose(1000);
+  const heavyClients = [connect(), connect(), connect(), connect()];
+  for (const connection of heavyClients) for (let n = 1; n <= 100; n += 1) connection.onFrame(writeFrame(n, KiB), true);
+  const lightClient = connect();
+  lightClient.onFrame(writeFrame(1, KiB), true);
+  assert.equal(node.pending.at(-1)?.requester, lightClient);
+  for (const connection of [...heavyClients, lightClient]) connection.onClose(1000);
   assert.equal(hub.requestMemory.usedBytes, 0);
 });
 

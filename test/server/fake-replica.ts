@@ -10,31 +10,31 @@ import { decodeHello, encodeError, encodeWelcome, type Hello } from '../../ts/pr
 import { FRAME, type FrameHeader, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import type { MetricsSnapshot, Requester, LeaderInfo, ServedNode, ServedService } from '../../ts/server/served.js';
 
-export const CLUSTER = '0123456789abcdef0123456789abcdef';
+export const CLUSTER_ID = '0123456789abcdef0123456789abcdef';
 
-export interface HeldFrame {
+export interface PendingFrame {
   readonly header: FrameHeader;
-  readonly from: Requester;
+  readonly requester: Requester;
   /** Sends a response with a body of `bytes` bytes. */
-  answer(bytes?: number): void;
+  respond(bytes?: number): void;
 }
 
 const EMPTY_HISTOGRAM = { bounds: [0.001, 1], counts: [2, 1, 1], sum: 4.5, count: 4 };
 
-export class FakeReplica implements ServedNode, ServedService {
+export class FakeNode implements ServedNode, ServedService {
   readonly access = new AccessControl(ALLOW_ALL_POLICY, new AuditLog(SILENT_LOGGER, systemClock({ keepAlive: false })));
-  readonly clusterId = CLUSTER;
+  readonly clusterId = CLUSTER_ID;
   readonly nodeId = 7;
   leader: LeaderInfo = { id: 7, address: '127.0.0.1:2460' };
   endpoints = '127.0.0.1:2460,other:1';
   /** The requests that were left for the test to respond to. */
-  readonly held: HeldFrame[] = [];
+  readonly pending: PendingFrame[] = [];
   /** Returns the body size of an immediate response to a request, or undefined to add the request to `pending`. */
-  answerNow: ((header: FrameHeader) => number | undefined) | undefined;
+  autoRespond: ((header: FrameHeader) => number | undefined) | undefined;
   readonly snapshots = {
     compact: () => Promise.reject(new EraftError('ERAFT_IO', 'there is no disk')),
   };
-  #onHeld: (() => void) | undefined;
+  #onPending: (() => void) | undefined;
   readonly #listeners = new Set<(leader: LeaderInfo, endpoints: string) => void>();
 
   get service(): ServedService {
@@ -45,30 +45,30 @@ export class FakeReplica implements ServedNode, ServedService {
     yield await Promise.reject<Uint8Array>(new EraftError('ERAFT_IO', 'there is no disk'));
   }
 
-  handle(frame: Uint8Array, from: Requester): void {
+  handle(frame: Uint8Array, requester: Requester): void {
     const header = readFrameHeader(frame);
-    if (header.kind === FRAME.hello) this.#greet(frame, from);
-    else if (header.kind <= FRAME.closeReadSnapshot) this.#work(header, from);
-    else from.reply(encodeError(new EraftError('ERAFT_BAD_REQUEST', 'unknown kind'), header.group, header.request));
+    if (header.kind === FRAME.hello) this.#handleHello(frame, requester);
+    else if (header.kind <= FRAME.closeReadSnapshot) this.#handleRequest(header, requester);
+    else requester.reply(encodeError(new EraftError('ERAFT_BAD_REQUEST', 'unknown kind'), header.group, header.request));
   }
 
-  #work(header: FrameHeader, from: Requester): void {
-    const answer = (bytes = 0): void =>
-      from.reply(encodeFrame(FRAME.writeReply, header.group, header.request, 0, new Uint8Array(bytes)));
-    const now = this.answerNow?.(header);
-    if (now === undefined) {
-      this.held.push({ header, from, answer });
-      this.#onHeld?.();
+  #handleRequest(header: FrameHeader, requester: Requester): void {
+    const respond = (bytes = 0): void =>
+      requester.reply(encodeFrame(FRAME.writeReply, header.group, header.request, 0, new Uint8Array(bytes)));
+    const responseBytes = this.autoRespond?.(header);
+    if (responseBytes === undefined) {
+      this.pending.push({ header, requester, respond });
+      this.#onPending?.();
     } else {
-      answer(now);
+      respond(responseBytes);
     }
   }
 
   /** Resolves when `pending` has at least `count` requests. */
-  async holds(count: number): Promise<void> {
-    while (this.held.length < count) {
+  async waitForPending(count: number): Promise<void> {
+    while (this.pending.length < count) {
       await new Promise<void>((resolve) => {
-        this.#onHeld = resolve;
+        this.#onPending = resolve;
       });
     }
   }
@@ -108,7 +108,7 @@ export class FakeReplica implements ServedNode, ServedService {
   }
 
   clusterStatus(): ReturnType<ServedService['clusterStatus']> {
-    return Promise.resolve({ clusterId: CLUSTER, leader: this.leader.id, featureLevel: 1, nodes: [] });
+    return Promise.resolve({ clusterId: CLUSTER_ID, leader: this.leader.id, featureLevel: 1, nodes: [] });
   }
 
   metrics(): MetricsSnapshot {
@@ -125,23 +125,23 @@ export class FakeReplica implements ServedNode, ServedService {
     } as MetricsSnapshot;
   }
 
-  #greet(frame: Uint8Array, from: Requester): void {
+  #handleHello(frame: Uint8Array, requester: Requester): void {
     const hello = decodeHello(frameBody(frame));
-    const refusal =
+    const error =
       hello.versionMin > 1 || hello.versionMax < 1
         ? new EraftError('ERAFT_VERSION', 'only version 1')
-        : hello.cluster !== '' && hello.cluster !== CLUSTER
+        : hello.cluster !== '' && hello.cluster !== CLUSTER_ID
           ? new EraftError('ERAFT_WRONG_CLUSTER', 'another cluster')
           : undefined;
-    if (refusal !== undefined) {
-      from.reply(encodeError(refusal, 1, 0));
+    if (error !== undefined) {
+      requester.reply(encodeError(error, 1, 0));
       return;
     }
-    from.reply(
+    requester.reply(
       encodeWelcome({
         version: 1,
         features: 0n,
-        cluster: CLUSTER,
+        cluster: CLUSTER_ID,
         node: 7,
         server: 'fake',
         keyBytesMax: LIMITS.keyBytesMax,
@@ -154,9 +154,9 @@ export class FakeReplica implements ServedNode, ServedService {
   }
 }
 
-export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER, client: 'test' };
+export const HELLO: Hello = { versionMin: 1, versionMax: 1, features: 0n, cluster: CLUSTER_ID, client: 'test' };
 
 /** Returns a write frame with the request id `request` and a body of `bytes` zeros. */
-export function work(request: number, bytes = 8): Uint8Array {
+export function writeFrame(request: number, bytes = 8): Uint8Array {
   return encodeFrame(FRAME.write, 1, request, 0, new Uint8Array(bytes));
 }

@@ -7,72 +7,72 @@ import { EraftError } from '../../ts/base/errors.js';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import type { BackendRequest, BackendResponse } from '../../ts/server/fronts/front.js';
 import { openBackend } from '../../ts/server/fronts/fronts.js';
-import { TEST_MS } from '../support/directories.js';
-import { FRONT_OPTIONS, FRONTS, fronted, http, NO_EVENTS, raw, signal } from '../support/http.js';
+import { TEST_TIMEOUT_MS } from '../support/directories.js';
+import { BACKEND_OPTIONS, HTTP_BACKENDS, backendRunner, http, NOOP_CONNECTION_EVENTS, connectRaw, deferred } from '../support/http.js';
 
 test('auto selects uWebSockets.js when it can be loaded', async () => {
-  const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
-  const front = await openBackend('auto', FRONT_OPTIONS, handlers, SILENT_LOGGER);
-  assert.equal(front.kind, 'uws');
-  await front.close();
+  const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
+  const backend = await openBackend('auto', BACKEND_OPTIONS, handlers, SILENT_LOGGER);
+  assert.equal(backend.kind, 'uws');
+  await backend.close();
 });
 
-for (const kind of FRONTS) {
-  const withFront = fronted(kind);
+for (const backendKind of HTTP_BACKENDS) {
+  const withBackend = backendRunner(backendKind);
 
-  describe(`backend ${kind}: HTTP`, { timeout: TEST_MS }, () => {
+  describe(`backend ${backendKind}: HTTP`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('the handler receives the method, path, query and headers unchanged', async () => {
-      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
-        const seen = [r.method, r.path, r.query, r.header('if-match'), r.header('if-none-match')];
+      const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
+        const seen = [incoming.method, incoming.path, incoming.query, incoming.header('if-match'), incoming.header('if-none-match')];
         response.send(201, { 'X-Test': 'a' }, JSON.stringify(seen));
       };
-      await withFront({ onRequest }, async (front) => {
-        const answer = await http(front.port, '/v1/kv/a%2Fb//c%20%00?x=1&y', {
+      await withBackend({ onRequest }, async (backend) => {
+        const result = await http(backend.port, '/v1/kv/a%2Fb//c%20%00?x=1&y', {
           method: 'DELETE',
           headers: { 'If-Match': '"7"' },
         });
-        assert.equal(answer.status, 201);
-        assert.equal(answer.headers['x-test'], 'a');
-        assert.deepEqual(JSON.parse(answer.body.toString()), ['DELETE', '/v1/kv/a%2Fb//c%20%00', 'x=1&y', '"7"', '']);
-        const bare = await http(front.port, '/v1/scan');
-        assert.deepEqual(JSON.parse(bare.body.toString()), ['GET', '/v1/scan', '', '', '']);
+        assert.equal(result.status, 201);
+        assert.equal(result.headers['x-test'], 'a');
+        assert.deepEqual(JSON.parse(result.body.toString()), ['DELETE', '/v1/kv/a%2Fb//c%20%00', 'x=1&y', '"7"', '']);
+        const withoutQuery = await http(backend.port, '/v1/scan');
+        assert.deepEqual(JSON.parse(withoutQuery.body.toString()), ['GET', '/v1/scan', '', '', '']);
       });
     });
 
     test('a path with the longest valid key, percent-encoded, is accepted', async () => {
-      await withFront({ onRequest: (r, response) => response.send(200, {}, String(r.path.length)) }, async (front) => {
+      await withBackend({ onRequest: (incoming, response) => response.send(200, {}, String(incoming.path.length)) }, async (backend) => {
         const path = `/${'%41'.repeat(4_096)}`;
-        assert.equal((await http(front.port, path)).body.toString(), String(path.length));
+        assert.equal((await http(backend.port, path)).body.toString(), String(path.length));
       });
     });
 
     test('a handler can read the whole body and respond asynchronously', async () => {
-      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
-        void r.body(1_000_000).then((body) => response.send(200, {}, body));
+      const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
+        void incoming.body(1_000_000).then((body) => response.send(200, {}, body));
       };
-      await withFront({ onRequest }, async (front) => {
+      await withBackend({ onRequest }, async (backend) => {
         const body = Buffer.alloc(700_000, 'eraft');
-        const answer = await http(front.port, '/', { method: 'PUT', body });
-        assert.equal(Buffer.compare(answer.body, body), 0);
-        const empty = await http(front.port, '/', { method: 'POST' });
+        const result = await http(backend.port, '/', { method: 'PUT', body });
+        assert.equal(Buffer.compare(result.body, body), 0);
+        const empty = await http(backend.port, '/', { method: 'POST' });
         assert.equal(empty.body.length, 0);
       });
     });
 
     test('a body over the limit is rejected, with or without Content-Length', async () => {
       const errors: unknown[] = [];
-      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
-        r.body(1_000).catch((error: unknown) => {
+      const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
+        incoming.body(1_000).catch((error: unknown) => {
           errors.push(error);
           response.send(413, {}, '');
         });
       };
-      await withFront({ onRequest }, async (front) => {
-        const announced = await http(front.port, '/', { method: 'PUT', body: Buffer.alloc(1_001) });
-        assert.equal(announced.status, 413);
-        const large = await http(front.port, '/', { method: 'PUT', body: Buffer.alloc(20_000_000) });
+      await withBackend({ onRequest }, async (backend) => {
+        const withContentLength = await http(backend.port, '/', { method: 'PUT', body: Buffer.alloc(1_001) });
+        assert.equal(withContentLength.status, 413);
+        const large = await http(backend.port, '/', { method: 'PUT', body: Buffer.alloc(20_000_000) });
         assert.equal(large.status, 413);
-        const chunked = httpRequest({ host: '127.0.0.1', port: front.port, method: 'PUT', agent: false });
+        const chunked = httpRequest({ host: '127.0.0.1', port: backend.port, method: 'PUT', agent: false });
         chunked.on('error', () => undefined);
         chunked.write(Buffer.alloc(800));
         chunked.write(Buffer.alloc(800));
@@ -97,8 +97,8 @@ for (const kind of FRONTS) {
         await response.drained();
         response.abortStream('last words');
       };
-      await withFront({ onRequest }, async (front) => {
-        const socket = await raw(front.port);
+      await withBackend({ onRequest }, async (backend) => {
+        const socket = await connectRaw(backend.port);
         socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
         let text = '';
         socket.on('data', (chunk) => {
@@ -110,17 +110,17 @@ for (const kind of FRONTS) {
     });
 
     test('a client that disconnects in the middle of its body makes the read fail with ERAFT_ABORTED', async () => {
-      const started = signal();
-      const failed = signal<unknown>();
-      const onRequest = (r: BackendRequest, response: BackendResponse): void => {
-        r.body(1_000).catch((error: unknown) => {
+      const started = deferred();
+      const failed = deferred<unknown>();
+      const onRequest = (incoming: BackendRequest, response: BackendResponse): void => {
+        incoming.body(1_000).catch((error: unknown) => {
           response.send(200, {}, 'nobody hears this');
           failed.fire(error);
         });
         started.fire();
       };
-      await withFront({ onRequest }, async (front) => {
-        const socket = await raw(front.port);
+      await withBackend({ onRequest }, async (backend) => {
+        const socket = await connectRaw(backend.port);
         socket.write('PUT / HTTP/1.1\r\nHost: a\r\nContent-Length: 500\r\n\r\nhalf');
         await started.promise;
         socket.destroy();
@@ -130,14 +130,14 @@ for (const kind of FRONTS) {
     });
 
     test('a disconnect before the response is reported to the handler, and a late response is ignored', async () => {
-      const arrived = signal<BackendResponse>();
-      const aborted = signal();
+      const arrived = deferred<BackendResponse>();
+      const aborted = deferred();
       const onRequest = (_: BackendRequest, response: BackendResponse): void => {
         response.onAborted = () => aborted.fire();
         arrived.fire(response);
       };
-      await withFront({ onRequest }, async (front) => {
-        const socket = await raw(front.port);
+      await withBackend({ onRequest }, async (backend) => {
+        const socket = await connectRaw(backend.port);
         socket.write('GET / HTTP/1.1\r\nHost: a\r\n\r\n');
         const response = await arrived.promise;
         assert.equal(response.aborted, false);
@@ -154,7 +154,7 @@ for (const kind of FRONTS) {
     });
 
     test('a streamed response waits for a slow reader and arrives complete', async () => {
-      const blocked = signal();
+      const blocked = deferred();
       const chunk = Buffer.alloc(256 * 1024, 'abcdefgh');
       let chunks = 0;
       const request = async (_: BackendRequest, response: BackendResponse): Promise<void> => {
@@ -169,9 +169,9 @@ for (const kind of FRONTS) {
         }
         response.end();
       };
-      await withFront({ onRequest: (r, response) => void request(r, response) }, async (front) => {
-        const call = httpRequest({ host: '127.0.0.1', port: front.port, agent: false }).end();
-        const [response] = await once(call, 'response');
+      await withBackend({ onRequest: (incoming, response) => void request(incoming, response) }, async (backend) => {
+        const clientRequest = httpRequest({ host: '127.0.0.1', port: backend.port, agent: false }).end();
+        const [response] = await once(clientRequest, 'response');
         await blocked.promise; // Start reading only after the writer has seen backpressure.
         let bytes = 0;
         for await (const part of response) bytes += part.length;
@@ -185,26 +185,26 @@ for (const kind of FRONTS) {
         response.write('part');
         response.destroy();
       };
-      await withFront({ onRequest }, async (front) => {
-        await assert.rejects(http(front.port, '/'));
+      await withBackend({ onRequest }, async (backend) => {
+        await assert.rejects(http(backend.port, '/'));
       });
     });
 
     test('bytes that are not HTTP close only their own connection', async () => {
-      await withFront({ onRequest: (_, response) => response.send(200, {}, 'ok') }, async (front) => {
-        const socket = await raw(front.port);
+      await withBackend({ onRequest: (_, response) => response.send(200, {}, 'ok') }, async (backend) => {
+        const socket = await connectRaw(backend.port);
         socket.resume();
         socket.write('\x00\x01\x02\xff garbage\r\n\r\n');
         await once(socket, 'close');
-        assert.equal((await http(front.port, '/')).body.toString(), 'ok');
+        assert.equal((await http(backend.port, '/')).body.toString(), 'ok');
       });
     });
 
     test('a port in use fails with ERAFT_PORT_IN_USE, a cause and a next step', async () => {
-      await withFront({}, async (front) => {
-        for (const other of FRONTS) {
-          const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
-          await assert.rejects(openBackend(other, { ...FRONT_OPTIONS, port: front.port }, handlers, SILENT_LOGGER), (error) => {
+      await withBackend({}, async (backend) => {
+        for (const otherKind of HTTP_BACKENDS) {
+          const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
+          await assert.rejects(openBackend(otherKind, { ...BACKEND_OPTIONS, port: backend.port }, handlers, SILENT_LOGGER), (error) => {
             assert.ok(EraftError.is(error));
             assert.equal(error.code, 'ERAFT_PORT_IN_USE');
             assert.match(error.message, /why:.*\n.*do:/);
@@ -215,9 +215,9 @@ for (const kind of FRONTS) {
     });
 
     test('listening on an address of another machine fails with ERAFT_IO', async () => {
-      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NO_EVENTS };
-      const options = { ...FRONT_OPTIONS, host: '192.0.2.1' };
-      await assert.rejects(openBackend(kind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
+      const handlers = { onRequest: () => undefined, checkUpgrade: () => undefined, onOpen: () => NOOP_CONNECTION_EVENTS };
+      const options = { ...BACKEND_OPTIONS, host: '192.0.2.1' };
+      await assert.rejects(openBackend(backendKind, options, handlers, SILENT_LOGGER), { code: 'ERAFT_IO' });
     });
   });
 }

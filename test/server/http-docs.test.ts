@@ -22,20 +22,20 @@ test('every error code maps to the HTTP status that docs/http.md lists for it', 
 });
 
 test('an error body has code, outcome and retryable; an unknown outcome is retryable only with an Idempotency-Key', () => {
-  const body = (repeatable: boolean): Record<string, unknown> => {
+  const errorBody = (repeatable: boolean): Record<string, unknown> => {
     const error = new EraftError('ERAFT_OUTCOME_UNKNOWN', 'lost', { leader: { id: 2, address: 'a:1' } });
     return JSON.parse(String(errorResponse(error, repeatable).body));
   };
   const leader = { id: 2, address: 'a:1' };
-  const plain = { code: 'ERAFT_OUTCOME_UNKNOWN', message: 'lost', outcome: 'unknown', retryable: false, leader };
-  assert.deepEqual(body(false), plain);
-  assert.deepEqual(body(true), { ...plain, retryable: true });
-  const stranger = JSON.parse(String(errorResponse(new Error('a defect')).body));
-  assert.deepEqual([stranger.code, stranger.outcome], ['ERAFT_FAILED', 'unknown']);
+  const expected = { code: 'ERAFT_OUTCOME_UNKNOWN', message: 'lost', outcome: 'unknown', retryable: false, leader };
+  assert.deepEqual(errorBody(false), expected);
+  assert.deepEqual(errorBody(true), { ...expected, retryable: true });
+  const unexpectedError = JSON.parse(String(errorResponse(new Error('a defect')).body));
+  assert.deepEqual([unexpectedError.code, unexpectedError.outcome], ['ERAFT_FAILED', 'unknown']);
 });
 
 test("docs/http.md states the server's default limits", () => {
-  const digits = (value: number): string => value.toLocaleString('en-US');
-  assert.ok(text.includes(`${digits(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
-  assert.ok(text.includes(`${digits(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
+  const formatNumber = (value: number): string => value.toLocaleString('en-US');
+  assert.ok(text.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.httpRequestsMax)} HTTP requests`));
+  assert.ok(text.includes(`${formatNumber(DEFAULT_SERVER_LIMITS.connectionsMax)} WebSocket connections`));
 });

@@ -3,42 +3,42 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import type { ShardStatus } from '../../ts/proto/status.js';
-import { TEST_MS } from '../support/directories.js';
+import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { FRONTS, httpJson } from '../support/http.js';
-import { withServed } from '../support/served-replica.js';
+import { HTTP_BACKENDS, httpJson } from '../support/http.js';
+import { withServedNode } from '../support/served-replica.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-interface Told {
+interface ShardsResponse {
   readonly number: number;
   readonly shards: readonly ShardStatus[];
   readonly code?: string;
   readonly outcome?: string;
 }
 
-for (const kind of FRONTS) {
-  describe(`shards over HTTP on ${kind}`, { timeout: TEST_MS }, () => {
+for (const backend of HTTP_BACKENDS) {
+  describe(`shards over HTTP on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('split, move, lead and release are reflected in the shard list', () =>
-      withServed(kind, async ({ server: { port } }) => {
-        const get = async (query = '') => (await httpJson<Told>(port, `/v1/cluster/shards${query}`)).json;
+      withServedNode(backend, async ({ server: { port } }) => {
+        const get = async (query = '') => (await httpJson<ShardsResponse>(port, `/v1/cluster/shards${query}`)).json;
         const post = async (query: string) => {
-          const answer = await httpJson<Told>(port, `/v1/cluster/shards?${query}`, { method: 'POST' });
-          assert.equal(answer.status, 200, JSON.stringify(answer.json));
-          return answer.json;
+          const response = await httpJson<ShardsResponse>(port, `/v1/cluster/shards?${query}`, { method: 'POST' });
+          assert.equal(response.status, 200, JSON.stringify(response.json));
+          return response.json;
         };
-        const bounds = ({ shards }: Told) => shards.map(({ start, end }) => [start, end]);
+        const bounds = ({ shards }: ShardsResponse) => shards.map(({ start, end }) => [start, end]);
         assert.deepEqual(bounds(await get()), [['', null]]);
         await post('op=split&key=a%2Fb');
         const binary = { base64: '/wA=' };
         const split = await post('op=split&key=%ff%00');
-        const three = [
+        const threeRanges = [
           ['', 'a/b'],
           ['a/b', binary],
           [binary, null],
         ];
-        assert.deepEqual(bounds(split), three);
-        assert.deepEqual(bounds(await post('op=split&key=a%2Fb')), three, 'repeating a split must change nothing');
+        assert.deepEqual(bounds(split), threeRanges);
+        assert.deepEqual(bounds(await post('op=split&key=a%2Fb')), threeRanges, 'repeating a split must change nothing');
         const id = split.shards[1]?.id;
         const moved = await post(`op=move&id=${id}&nodes=1`);
         const { nodes, pinned } = moved.shards[1] ?? {};
@@ -49,10 +49,10 @@ for (const kind of FRONTS) {
       }));
 
     test('requests for a leaderless shard may use only half of the request slots', (t) =>
-      withServed(
-        kind,
-        async ({ server: { port }, replica }) => {
-          t.mock.method(replica.service, 'isShardLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
+      withServedNode(
+        backend,
+        async ({ server: { port }, node }) => {
+          t.mock.method(node.service, 'isShardLeaderless', (key: Uint8Array) => Buffer.from(key).toString() === 'z');
           const statusOf = async (path: string) => (await httpJson(port, path)).status;
           assert.deepEqual(
             [await statusOf('/v1/kv/z'), await statusOf('/v1/scan?prefix=z'), await statusOf('/v1/kv/a')],
@@ -63,17 +63,17 @@ for (const kind of FRONTS) {
       ));
 
     test('a backup fails with 503 when a shard is still unavailable at its timeout', (t) =>
-      withServed(kind, async ({ server: { port }, replica }) => {
-        t.mock.method(replica.service, 'backup', async function* (goOn: () => boolean) {
-          while (goOn()) await new Promise(setImmediate);
+      withServedNode(backend, async ({ server: { port }, node }) => {
+        t.mock.method(node.service, 'backup', async function* (shouldWait: () => boolean) {
+          while (shouldWait()) await new Promise(setImmediate);
           yield await Promise.reject(new EraftError('ERAFT_UNAVAILABLE', 'shard 3 has no leader'));
         });
         assert.equal((await httpJson(port, '/v1/snapshot?timeout=500')).status, 503);
       }));
 
     test('an invalid request gets 400 with an explanation', () =>
-      withServed(kind, async ({ server: { port } }) => {
-        const wrong: readonly (readonly [string, string])[] = [
+      withServedNode(backend, async ({ server: { port } }) => {
+        const invalidRequests: readonly (readonly [string, string])[] = [
           ['GET', 'at=7'],
           ['GET', 'at=0'],
           ['POST', 'op=join'],
@@ -86,9 +86,9 @@ for (const kind of FRONTS) {
           ['POST', 'op=release&id=9'],
           ['POST', 'op=replicas&count=2'],
         ];
-        for (const [method, query] of wrong) {
+        for (const [method, query] of invalidRequests) {
           const path = `/v1/cluster/shards?${query}`;
-          const { status, json } = await httpJson<Told & { message: string }>(port, path, { method });
+          const { status, json } = await httpJson<ShardsResponse & { message: string }>(port, path, { method });
           assert.deepEqual([status, json.code, json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied'], query);
           assertGolden(`${method} ${query}`, json.message);
         }

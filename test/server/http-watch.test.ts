@@ -5,55 +5,55 @@ import { on } from 'node:events';
 import { describe, test } from 'node:test';
 import { EventSource } from 'eventsource';
 import { Client } from '../../ts/client/client.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
-import { FRONTS, http, httpJson } from '../support/http.js';
-import { serve, stop, withServed } from '../support/served-replica.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
+import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
+import { startServedNode, stopServedNode, withServedNode } from '../support/served-replica.js';
 
 /** A drain timeout longer than the test timeout, so the test fails if shutdown waits for a watch. */
-const PATIENT = { drainMs: 10 * TEST_MS };
+const LONG_DRAIN = { drainMs: 10 * TEST_TIMEOUT_MS };
 
-function listen(port: number, query: string) {
+function openWatch(port: number, query: string) {
   const source = new EventSource(`http://127.0.0.1:${port}/v1/watch?${query}`);
   const events = on(source, 'message');
-  const heard: string[] = [];
+  const received: string[] = [];
   return {
     async next(count: number): Promise<string[]> {
-      while (heard.length < count) {
+      while (received.length < count) {
         const [{ data }] = (await events.next()).value;
-        for (const { type, key = '', value = '' } of JSON.parse(data)) heard.push(`${type} ${key} ${value}`.trim());
+        for (const { type, key = '', value = '' } of JSON.parse(data)) received.push(`${type} ${key} ${value}`.trim());
       }
-      return heard.splice(0, count);
+      return received.splice(0, count);
     },
     [Symbol.dispose]: () => source.close(),
   };
 }
 
-for (const kind of FRONTS) {
-  describe(`watches on ${kind}`, { timeout: TEST_MS }, () => {
+for (const backend of HTTP_BACKENDS) {
+  describe(`watches on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('a watch does not delay shutdown, and resumes from Last-Event-ID after a restart', () =>
-      withFolder(async (dir) => {
-        let served = await serve(kind, dir, PATIENT);
+      withTempDir(async (dir) => {
+        let served = await startServedNode(backend, dir, LONG_DRAIN);
         try {
           const { port, address } = served.server;
           await http(port, '/v1/kv/a1', { method: 'PUT', body: 'x' });
           await using client = await Client.connect(address);
           const next = client.as('utf8', 'utf8').watch({ key: 'a2' })[Symbol.asyncIterator]().next();
           await client.put('b', '');
-          using events = listen(port, 'prefix=a&initial');
+          using events = openWatch(port, 'prefix=a&initial');
           assert.deepEqual(await events.next(2), ['put a1 x', 'ready']);
-          await stop(served);
-          served = await serve(kind, dir, PATIENT, port);
+          await stopServedNode(served);
+          served = await startServedNode(backend, dir, LONG_DRAIN, port);
           await http(port, '/v1/kv/a2', { method: 'PUT', body: 'y' });
           assert.deepEqual(await events.next(1), ['put a2 y']);
           assert.equal((await next).value.value, 'y');
         } finally {
-          await stop(served);
+          await stopServedNode(served);
         }
       }));
 
     test('a watch reports the expiry of a key, for every way of setting a TTL', () =>
-      withServed(kind, async ({ server: { port } }) => {
-        using events = listen(port, 'key=k&initial');
+      withServedNode(backend, async ({ server: { port } }) => {
+        using events = openWatch(port, 'key=k&initial');
         await events.next(1);
         const post = (path: string, body = '') =>
           httpJson<{ idempotencyKey: string }>(port, path, { method: 'POST', body });
@@ -73,25 +73,25 @@ for (const kind of FRONTS) {
       }));
 
     test('a malformed cursor or a cursor from another cluster is rejected', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         assert.equal((await http(port, '/v1/watch?cursor=7')).status, 400);
-        const withCursor = async (query: string, rest: string) =>
-          (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${rest}` })).status;
+        const withCursor = async (query: string, positions: string) =>
+          (await http(port, `/v1/watch?${query}`, { method: 'POST', body: `${'a'.repeat(32)}~${positions}` })).status;
         assert.equal(await withCursor('prefix=a', 'Yg~1.0.YQ.~2.0..'), 400, 'the cursor extends beyond the watched range');
         assert.equal(await withCursor('initial', '~9.0..'.repeat(60_000)), 503);
         assert.equal((await http(port, '/v1/watch', { method: 'POST', body: `${'a'.repeat(32)}~~1.0..` })).status, 410);
       }));
 
     test('a client with more watches than its limit of requests in flight receives every event', () =>
-      withServed(kind, async ({ server }) => {
-        await using client = await Client.connect(server.address, { timeoutMs: TEST_MS });
+      withServedNode(backend, async ({ server }) => {
+        await using client = await Client.connect(server.address, { timeoutMs: TEST_TIMEOUT_MS });
         const kv = client.as('utf8', 'utf8');
         const keys = Array.from({ length: 2_000 }, (_, i) => `k${i}`);
-        const heard = Promise.all(keys.map((key) => kv.watch({ key })[Symbol.asyncIterator]().next()));
+        const received = Promise.all(keys.map((key) => kv.watch({ key })[Symbol.asyncIterator]().next()));
         await kv.put('other', '');
         await Promise.all(keys.map((key) => kv.put(key, key)));
         assert.deepEqual(
-          (await heard).map(({ value }) => value.value),
+          (await received).map(({ value }) => value.value),
           keys,
         );
       }));

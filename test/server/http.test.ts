@@ -4,14 +4,14 @@ import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { KvNode } from '../../ts/kv/replica.js';
 import { Server } from '../../ts/server/server.js';
-import { TEST_MS, withFolder } from '../support/directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
-import { FRONTS, http, httpJson } from '../support/http.js';
-import { withServed } from '../support/served-replica.js';
+import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
+import { withServedNode } from '../support/served-replica.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-interface Failure {
+interface ErrorBody {
   readonly code: string;
   readonly message: string;
   readonly outcome: string | null;
@@ -20,22 +20,22 @@ interface Failure {
   readonly bytesMax?: number;
 }
 
-const utf8 = (text: string): Buffer => Buffer.from(text);
+const utf8 = (source: string): Buffer => Buffer.from(source);
 
 /** Returns V8's error message for invalid JSON, which differs between Node.js versions. */
-function jsonSyntaxError(text: string): string {
+function jsonSyntaxError(source: string): string {
   try {
-    JSON.parse(text);
+    JSON.parse(source);
   } catch (error) {
     return (error as Error).message;
   }
-  return assert.fail(`${text} is valid JSON`);
+  return assert.fail(`${source} is valid JSON`);
 }
 
-for (const kind of FRONTS) {
-  describe(`HTTP on ${kind}`, { timeout: TEST_MS }, () => {
+for (const backend of HTTP_BACKENDS) {
+  describe(`HTTP on ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {
     test('PUT, GET and DELETE handle binary keys and values, and the ETag is the revision', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const value = Buffer.from([0, 1, 255, 10, 13, 0]);
         const put = await httpJson<{ revision: number }>(port, '/v1/kv/a%2Fb%00%ff', { method: 'PUT', body: value });
         assert.equal(put.status, 200);
@@ -49,43 +49,43 @@ for (const kind of FRONTS) {
         assert.equal(Buffer.compare(stale.body, value), 0);
         const unchanged = await http(port, '/v1/kv/a/b%00%ff', { headers: { 'If-None-Match': `${put.headers.etag}` } });
         assert.deepEqual([unchanged.status, unchanged.body.length], [304, 0]);
-        const gone = await httpJson<{ revision: number }>(port, '/v1/kv/a%2Fb%00%ff', { method: 'DELETE' });
-        assert.ok(gone.status === 200 && gone.json.revision > put.json.revision);
-        const missing = await httpJson<Failure>(port, '/v1/kv/a%2Fb%00%ff');
+        const deleted = await httpJson<{ revision: number }>(port, '/v1/kv/a%2Fb%00%ff', { method: 'DELETE' });
+        assert.ok(deleted.status === 200 && deleted.json.revision > put.json.revision);
+        const missing = await httpJson<ErrorBody>(port, '/v1/kv/a%2Fb%00%ff');
         assert.deepEqual([missing.status, missing.json.code, missing.json.outcome], [404, 'KEY_NOT_FOUND', null]);
       }));
 
     test('a key with an empty value is returned with 200 and an empty body', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         await http(port, '/v1/kv/empty', { method: 'PUT' });
         const got = await http(port, '/v1/kv/empty');
         assert.deepEqual([got.status, got.body.length], [200, 0]);
       }));
 
     test('If-Match and If-None-Match make a write conditional', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const put = (headers: Record<string, string>, body: string, method = 'PUT') =>
-          httpJson<Failure & { revision: number }>(port, '/v1/kv/k', { method, headers, body });
+          httpJson<ErrorBody & { revision: number }>(port, '/v1/kv/k', { method, headers, body });
         assert.equal((await put({ 'If-Match': '*' }, 'x')).status, 412);
         const first = await put({ 'If-None-Match': '*' }, 'one');
         assert.equal(first.status, 200);
-        const again = await put({ 'If-None-Match': '*' }, 'two');
-        assert.deepEqual([again.status, again.json.code, again.json.outcome], [412, 'CONDITION_FAILED', 'not-applied']);
-        assert.equal(again.headers.etag, first.headers.etag);
+        const duplicate = await put({ 'If-None-Match': '*' }, 'two');
+        assert.deepEqual([duplicate.status, duplicate.json.code, duplicate.json.outcome], [412, 'CONDITION_FAILED', 'not-applied']);
+        assert.equal(duplicate.headers.etag, first.headers.etag);
         const current = { key: 'k', value: 'one', revision: first.json.revision };
-        assert.deepEqual(again.json.failed, [{ index: 0, current }]);
+        assert.deepEqual(duplicate.json.failed, [{ index: 0, current }]);
         const second = await put({ 'If-Match': `${first.headers.etag}` }, 'two');
         assert.equal(second.status, 200);
         assert.equal((await put({ 'If-Match': `${first.headers.etag}` }, 'three')).status, 412);
         assert.equal((await put({ 'If-Match': `${first.headers.etag}` }, '', 'DELETE')).status, 412);
         assert.equal((await http(port, '/v1/kv/k')).body.toString(), 'two');
         assert.equal((await put({ 'If-Match': `${second.headers.etag}` }, '', 'DELETE')).status, 200);
-        for (const bad of ['W/"1"', '"a"', '1', '"1", "2"'])
-          assert.equal((await put({ 'If-Match': bad }, 'x')).status, 400);
+        for (const invalid of ['W/"1"', '"a"', '1', '"1", "2"'])
+          assert.equal((await put({ 'If-Match': invalid }, 'x')).status, 400);
       }));
 
     test('append returns the new length, and increment returns the new value or rejects a non-integer', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const post = (path: string, body = '') =>
           httpJson<Record<string, unknown>>(port, path, { method: 'POST', body });
         assert.equal((await post('/v1/kv/log?op=append', 'ab')).json.length, 2);
@@ -94,21 +94,21 @@ for (const kind of FRONTS) {
         assert.equal((await post('/v1/kv/n?op=increment')).json.value, 1);
         assert.equal((await post('/v1/kv/n?op=increment', '41\n')).json.value, 42);
         assert.equal((await post('/v1/kv/n?op=increment', '-50')).json.value, -8);
-        const text = await post('/v1/kv/log?op=increment');
-        assert.deepEqual([text.status, text.json.code, text.json.outcome], [409, 'ERAFT_NOT_A_NUMBER', 'not-applied']);
+        const source = await post('/v1/kv/log?op=increment');
+        assert.deepEqual([source.status, source.json.code, source.json.outcome], [409, 'ERAFT_NOT_A_NUMBER', 'not-applied']);
         assert.equal((await post('/v1/kv/n?op=increment', '1.5')).status, 400);
         assert.equal((await post('/v1/kv/n?op=double')).status, 400);
       }));
 
     test('a JSON transaction applies only if all conditions hold, and a malformed one gets 400', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const transact = (body: unknown) =>
-          httpJson<Failure & { ok: boolean; revision: number }>(port, '/v1/transact', {
+          httpJson<ErrorBody & { ok: boolean; revision: number }>(port, '/v1/transact', {
             method: 'POST',
             body: typeof body === 'string' ? body : JSON.stringify(body),
           });
         const bytes = { base64: Buffer.from([255, 0]).toString('base64') };
-        const made = await transact({
+        const committed = await transact({
           when: [{ key: 'a', exists: false }],
           ops: [
             { put: 'a', value: '1' },
@@ -117,7 +117,7 @@ for (const kind of FRONTS) {
             { append: 'a', value: '2' },
           ],
         });
-        assert.deepEqual([made.status, made.json.ok], [200, true]);
+        assert.deepEqual([committed.status, committed.json.ok], [200, true]);
         assert.equal((await http(port, '/v1/kv/a')).body.toString(), '12');
         assert.deepEqual([...(await http(port, '/v1/kv/%ff%00')).body], [255, 0]);
         const refused = await transact({
@@ -133,7 +133,7 @@ for (const kind of FRONTS) {
           [409, 'CONDITION_FAILED', 'not-applied'],
         );
         assert.deepEqual(refused.json.failed, [
-          { index: 1, current: { key: bytes, value: bytes, revision: made.json.revision } },
+          { index: 1, current: { key: bytes, value: bytes, revision: committed.json.revision } },
           { index: 2, current: null },
         ]);
         assert.equal((await http(port, '/v1/kv/a')).status, 200);
@@ -149,14 +149,14 @@ for (const kind of FRONTS) {
           [{ ops: [{ delete: '\ud800' }] }, 'lone surrogate'],
           [{ ops: [{ increment: 'a', by: 1.5 }] }, 'fractional increment'],
         ] as const) {
-          const bad = await transact(body);
-          assert.deepEqual([bad.status, bad.json.code, bad.json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied']);
-          assertGolden(`transaction: ${label}`, bad.json.message.replace(jsonSyntaxError('{'), '<syntax error>'));
+          const invalid = await transact(body);
+          assert.deepEqual([invalid.status, invalid.json.code, invalid.json.outcome], [400, 'ERAFT_BAD_REQUEST', 'not-applied']);
+          assertGolden(`transaction: ${label}`, invalid.json.message.replace(jsonSyntaxError('{'), '<syntax error>'));
         }
       }));
 
     test('a scan streams its range as NDJSON, and invalid parameters get 400', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const value = 'v'.repeat(64 * KiB);
         for (let batch = 0; batch < 4; batch += 1) {
           const ops = Array.from({ length: 25 }, (_, i) => ({
@@ -166,41 +166,41 @@ for (const kind of FRONTS) {
           await http(port, '/v1/transact', { method: 'POST', body: JSON.stringify({ ops }) });
         }
         await http(port, '/v1/kv/%ff%fe', { method: 'PUT', body: Buffer.from([128]) });
-        const lines = async (query: string) => {
-          const answer = await http(port, `/v1/scan${query}`);
-          assert.equal(answer.status, 200);
-          assert.equal(answer.headers['content-type'], 'application/x-ndjson');
-          return answer.body
+        const scanLines = async (query: string) => {
+          const response = await http(port, `/v1/scan${query}`);
+          assert.equal(response.status, 200);
+          assert.equal(response.headers['content-type'], 'application/x-ndjson');
+          return response.body
             .toString()
             .split('\n')
             .filter(Boolean)
             .map((line) => JSON.parse(line));
         };
-        const all = await lines('');
+        const all = await scanLines('');
         assert.equal(all.length, 101);
         assert.deepEqual([all[0].key, all[0].value], ['k000', value]);
         const last = { key: { base64: '//4=' }, value: { base64: 'gA==' }, revision: all[100].revision };
         assert.deepEqual(all[100], last);
-        const keys = async (query: string) => (await lines(query)).map((line) => line.key);
+        const keys = async (query: string) => (await scanLines(query)).map((line) => line.key);
         assert.deepEqual(await keys('?prefix=k00&limit=2&keysOnly'), ['k000', 'k001']);
         assert.deepEqual(await keys('?gt=k000&lte=k002&keysOnly=1&consistency=stale'), ['k001', 'k002']);
         assert.deepEqual(await keys('?gte=k010&lt=k012&reverse=true&snapshot'), ['k011', 'k010']);
-        assert.deepEqual(await lines('?prefix=none'), []);
+        assert.deepEqual(await scanLines('?prefix=none'), []);
         for (const [key, bytes] of [
           ['zeros-few', 3],
           ['zeros-many', 5_000],
         ] as const)
           await http(port, `/v1/kv/${key}`, { method: 'PUT', body: Buffer.alloc(bytes) });
-        const [few, many] = await lines('?prefix=zeros');
+        const [few, many] = await scanLines('?prefix=zeros');
         assert.deepEqual([few.value, many.value], ['\0\0\0', { base64: Buffer.alloc(5_000).toString('base64') }]);
-        for (const bad of ['?limit=0', '?limt=1', '?limit=1&limit=2', '?consistency=maybe', '?prefix=%4']) {
-          const answer = await httpJson<Failure>(port, `/v1/scan${bad}`);
-          assert.deepEqual([answer.status, answer.json.code], [400, 'ERAFT_BAD_REQUEST'], bad);
+        for (const invalid of ['?limit=0', '?limt=1', '?limit=1&limit=2', '?consistency=maybe', '?prefix=%4']) {
+          const response = await httpJson<ErrorBody>(port, `/v1/scan${invalid}`);
+          assert.deepEqual([response.status, response.json.code], [400, 'ERAFT_BAD_REQUEST'], invalid);
         }
       }));
 
     test('an invalid key, value, path, method or parameter gets the matching status and error code', () =>
-      withServed(kind, async ({ server: { port } }) => {
+      withServedNode(backend, async ({ server: { port } }) => {
         const cases: readonly (readonly [string, string, string | Buffer, number, string])[] = [
           ['PUT', '/v1/kv/', 'x', 400, 'ERAFT_KEY_EMPTY'],
           ['GET', '/v1/kv/', '', 400, 'ERAFT_KEY_EMPTY'],
@@ -215,9 +215,9 @@ for (const kind of FRONTS) {
           ['POST', '/v1/transact', Buffer.alloc(4 * MiB + 1), 413, 'ERAFT_FRAME_TOO_LARGE'],
         ];
         for (const [method, path, body, status, code] of cases) {
-          const answer = await httpJson<Failure>(port, path, { method, body });
-          assert.deepEqual([answer.status, answer.json.code], [status, code], `${method} ${path.slice(0, 40)}`);
-          assert.ok('outcome' in answer.json && answer.json.message.length > 0);
+          const response = await httpJson<ErrorBody>(port, path, { method, body });
+          assert.deepEqual([response.status, response.json.code], [status, code], `${method} ${path.slice(0, 40)}`);
+          assert.ok('outcome' in response.json && response.json.message.length > 0);
         }
         const largest = `/v1/kv/${'%6b'.repeat(LIMITS.keyBytesMax)}`;
         assert.equal(
@@ -228,13 +228,13 @@ for (const kind of FRONTS) {
       }));
 
     test('the status, health, readiness and metrics endpoints report a healthy leader', () =>
-      withServed(kind, async ({ server: { port }, replica }) => {
+      withServedNode(backend, async ({ server: { port }, node }) => {
         await http(port, '/v1/kv/a', { method: 'PUT', body: utf8('1') });
         const status = await httpJson<{ clusterId: string; leader: number; replicas: { role: string }[] }>(
           port,
           '/v1/status',
         );
-        assert.deepEqual([status.json.clusterId, status.json.leader], [replica.clusterId, 1]);
+        assert.deepEqual([status.json.clusterId, status.json.leader], [node.clusterId, 1]);
         assert.equal(status.json.replicas[0]?.role, 'leader');
         assert.equal((await http(port, '/health')).status, 200);
         assert.deepEqual((await httpJson(port, '/ready')).json, { ready: true, role: 'leader', leader: 1 });
@@ -258,19 +258,19 @@ for (const kind of FRONTS) {
       }));
 
     test('without a leader, writes and reads fail at their timeout, as do stale reads on a node without data', () =>
-      withFolder(async (dir) => {
-        const server = await Server.listen({ server: kind });
+      withTempDir(async (dir) => {
+        const server = await Server.listen({ server: backend });
         const peers = { 1: '127.0.0.1:0', 2: '127.0.0.1:9' };
         const replica = await KvNode.open({ dir, id: 1, peers, clientAddress: server.address });
         server.serve(replica);
         const { port } = server;
-        const put = await httpJson<Failure>(port, '/v1/kv/a?timeout=100', { method: 'PUT', body: 'x' });
+        const put = await httpJson<ErrorBody>(port, '/v1/kv/a?timeout=100', { method: 'PUT', body: 'x' });
         assert.deepEqual([put.status, put.json.code], [503, 'ERAFT_UNAVAILABLE']);
         assert.deepEqual([put.json.outcome, put.json.retryable], ['not-applied', true]);
         assert.equal(put.headers['retry-after'], '1');
-        const get = await httpJson<Failure>(port, '/v1/kv/a?timeout=100');
+        const get = await httpJson<ErrorBody>(port, '/v1/kv/a?timeout=100');
         assert.ok(get.status === 503 || get.status === 504, get.body.toString());
-        const stale = await httpJson<Failure>(port, '/v1/kv/a?consistency=stale&timeout=100');
+        const stale = await httpJson<ErrorBody>(port, '/v1/kv/a?consistency=stale&timeout=100');
         assert.deepEqual([stale.status, stale.json.code], [504, 'ERAFT_READ_TIMEOUT']);
         assert.equal((await http(port, '/ready')).status, 503);
         assert.equal((await http(port, '/health')).status, 200);
@@ -279,28 +279,28 @@ for (const kind of FRONTS) {
       }));
 
     test('concurrent requests over the limit get 429', () =>
-      withServed(
-        kind,
+      withServedNode(
+        backend,
         async ({ server: { port } }) => {
-          const answers = await Promise.all(
+          const responses = await Promise.all(
             Array.from({ length: 40 }, () => http(port, '/v1/kv/a', { method: 'PUT', body: 'x' })),
           );
-          const codes = new Set(answers.map((answer) => answer.status));
-          for (const answer of answers) assert.ok(answer.status === 200 || answer.headers['retry-after'] === '1');
-          assert.deepEqual([...codes].sort(), [200, 429]);
+          const statuses = new Set(responses.map((response) => response.status));
+          for (const response of responses) assert.ok(response.status === 200 || response.headers['retry-after'] === '1');
+          assert.deepEqual([...statuses].sort(), [200, 429]);
         },
         { httpRequestsMax: 2 },
       ));
 
     test('shutdown responds to requests in flight, and then refuses connections', () =>
-      withServed(kind, async ({ server }) => {
+      withServedNode(backend, async ({ server }) => {
         const { port } = server;
         const put = http(port, '/v1/kv/a', { method: 'PUT', body: 'x' });
         await new Promise(setImmediate);
-        const answered = put.then((answer) => answer.status);
+        const putStatus = put.then((response) => response.status);
         await http(port, '/health');
         await server.close();
-        assert.ok([200, 503].includes(await answered));
+        assert.ok([200, 503].includes(await putStatus));
         await assert.rejects(http(port, '/health'));
       }));
   });

@@ -7,19 +7,19 @@ import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 
-function opened(): { cluster: FakeCluster; writer: IdempotentWriter } {
+function setUp(): { cluster: FakeCluster; writer: IdempotentWriter } {
   const cluster = new FakeCluster();
-  return { cluster, writer: new IdempotentWriter({ handle: (frame, from) => from.reply(cluster.handle(frame)) }) };
+  return { cluster, writer: new IdempotentWriter({ handle: (frame, requester) => requester.reply(cluster.handle(frame)) }) };
 }
 
-async function increment(writer: IdempotentWriter, name: string, key = 'k'): Promise<unknown> {
-  const place = parseIdempotencyKey(name);
-  assert.ok(place);
-  return await writer.write(place, { operations: [{ increment: key, by: 1 }], when: [] }, 1_000);
+async function increment(writer: IdempotentWriter, idempotencyKey: string, key = 'k'): Promise<unknown> {
+  const parsedKey = parseIdempotencyKey(idempotencyKey);
+  assert.ok(parsedKey);
+  return await writer.write(parsedKey, { operations: [{ increment: key, by: 1 }], when: [] }, 1_000);
 }
 
 test('a session that is opened for a key belongs to the shard of that key', async () => {
-  const { cluster, writer } = opened();
+  const { cluster, writer } = setUp();
   cluster.split('m');
   for (const key of ['a', 'z']) {
     const session = await writer.register(Buffer.from(key), 1_000);
@@ -33,7 +33,7 @@ test('a session that is opened for a key belongs to the shard of that key', asyn
 });
 
 test('a session without a key works before and after the first split', async () => {
-  const { cluster, writer } = opened();
+  const { cluster, writer } = setUp();
   const before = await writer.register(undefined, 1_000);
   assert.match(before, /^\d+-[0-9a-f]{16}$/);
   await increment(writer, `${before}-1`);
@@ -45,20 +45,20 @@ test('a session without a key works before and after the first split', async () 
 test('a session whose group no longer exists, as after a restore, is reported as expired', async () => {
   const cluster = new FakeCluster();
   const writer = new IdempotentWriter({
-    handle: (frame, from) => {
+    handle: (frame, requester) => {
       const { kind, group, request } = readFrameHeader(frame);
-      const isNowhere = kind === FRAME.write && group === 77;
-      const why = new EraftError('ERAFT_UNAVAILABLE', 'no node has it');
-      from.reply(isNowhere ? encodeError(why, group, request) : cluster.handle(frame));
+      const isUnknownGroup = kind === FRAME.write && group === 77;
+      const error = new EraftError('ERAFT_UNAVAILABLE', 'no node has it');
+      requester.reply(isUnknownGroup ? encodeError(error, group, request) : cluster.handle(frame));
     },
   });
   await assert.rejects(increment(writer, `77.5-${'1'.repeat(16)}-1`), { code: 'ERAFT_SESSION_EXPIRED' });
 });
 
 test('the group id in an idempotency key defaults to 1, and an invalid one is rejected', () => {
-  const rest = `5-${'1'.repeat(16)}-1`;
-  assert.equal(parseIdempotencyKey(`7.${rest}`)?.group, 7);
-  assert.equal(parseIdempotencyKey(rest)?.group, 1);
+  const suffix = `5-${'1'.repeat(16)}-1`;
+  assert.equal(parseIdempotencyKey(`7.${suffix}`)?.group, 7);
+  assert.equal(parseIdempotencyKey(suffix)?.group, 1);
   for (const bad of ['0.', '.', '4294967296.', '1.2.'])
-    assert.throws(() => parseIdempotencyKey(bad + rest), { code: 'ERAFT_BAD_REQUEST' });
+    assert.throws(() => parseIdempotencyKey(bad + suffix), { code: 'ERAFT_BAD_REQUEST' });
 });

@@ -11,23 +11,23 @@ test('a session from before the first split still deduplicates writes to any sha
   t.after(() => rm(dir, { recursive: true }));
   await using store = await Store.open({ dir });
   const { address } = await store.serve({ listen: '127.0.0.1:0' });
-  const post = async (path: string, more: RequestInit = {}) =>
-    (await (await fetch(`http://${address}/v1/${path}`, { method: 'POST', ...more })).json()) as Record<
+  const post = async (path: string, init: RequestInit = {}) =>
+    (await (await fetch(`http://${address}/v1/${path}`, { method: 'POST', ...init })).json()) as Record<
       string,
       unknown
     >;
   const { session } = await post('sessions');
-  const count = (key: string, number: number) =>
-    post(`kv/${key}?op=increment`, { headers: { 'Idempotency-Key': `${session}-${number}` } });
-  const first = await count('a', 1);
+  const increment = (key: string, sequence: number) =>
+    post(`kv/${key}?op=increment`, { headers: { 'Idempotency-Key': `${session}-${sequence}` } });
+  const first = await increment('a', 1);
   await store.cluster.split('m');
-  assert.deepEqual(await count('a', 1), first);
-  for (const [number, key, value] of [
+  assert.deepEqual(await increment('a', 1), first);
+  for (const [sequence, key, value] of [
     [2, 'a', 2],
     [3, 'z', 1],
   ] as const) {
-    const [one, copy] = await Promise.all([count(key, number), count(key, number)]);
-    assert.deepEqual([one, copy], Array(2).fill({ ...one, value }));
+    const [original, duplicate] = await Promise.all([increment(key, sequence), increment(key, sequence)]);
+    assert.deepEqual([original, duplicate], Array(2).fill({ ...original, value }));
     assert.equal(await store.as('utf8', 'utf8').get(key), String(value));
   }
 });

@@ -11,153 +11,153 @@ import { META_GROUP } from '../../ts/proto/frame.js';
 import { nodeOf } from '../../ts/proto/replica-ids.js';
 import type { Configuration } from '../../ts/raft/index.js';
 import type { Cluster } from './cluster.js';
-import type { Replica } from './replica.js';
-import type { GroupWorld } from './world.js';
+import type { SimulatedNode } from './replica.js';
+import type { GroupChecker } from './world.js';
 
 /** A shard that has permanently lost its quorum. */
-interface Dead {
+interface LostShard {
   /** The nodes that had its voters. */
   readonly nodes: readonly number[];
   /**
    * The groups that existed at the time of the loss. A child that appears later is on the same nodes, so it is lost
    * too.
    */
-  readonly known: readonly number[];
+  readonly existingGroups: readonly number[];
 }
 
-export class Atlas {
+export class FaultBudget {
   readonly #cluster: Cluster;
   readonly #isChanging: () => boolean;
-  readonly #groups: () => readonly GroupWorld[];
-  readonly #lost = new Set<Replica>();
-  readonly #dead = new Map<number, Dead>();
+  readonly #groups: () => readonly GroupChecker[];
+  readonly #lostNodes = new Set<SimulatedNode>();
+  readonly #lostShards = new Map<number, LostShard>();
 
   /**
    * @param isChanging - Returns whether a membership change may be in progress.
    * @param groups - Returns all groups of the cluster.
    */
-  constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupWorld[]) {
+  constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupChecker[]) {
     this.#cluster = cluster;
     this.#isChanging = isChanging;
     this.#groups = groups;
   }
 
   /** The meta group's configuration, or null if it may be changing or its members disagree about it. */
-  get agreed(): Configuration | null {
+  get stableConf(): Configuration | null {
     if (this.#isChanging()) return null;
-    const known = this.#cluster.replicas.filter(({ conf }) => conf !== null);
-    const leader = known.find(({ id }) => id === this.#cluster.leader());
-    const conf = (leader ?? known[0])?.conf ?? null;
+    const withConf = this.#cluster.nodes.filter(({ conf }) => conf !== null);
+    const leader = withConf.find(({ id }) => id === this.#cluster.leader());
+    const conf = (leader ?? withConf[0])?.conf ?? null;
     if (conf === null || conf.isJoint) return null;
-    return known.every((replica) => !conf.includes(replica.id) || isSame(replica.conf, conf)) ? conf : null;
+    return withConf.every((node) => !conf.includes(node.id) || isSameConf(node.conf, conf)) ? conf : null;
   }
 
   /** Returns the nodes that are members of `conf`. */
-  membersOf(conf: Configuration): Replica[] {
-    return this.#cluster.replicas.filter(({ id }) => conf.includes(id));
+  membersOf(conf: Configuration): SimulatedNode[] {
+    return this.#cluster.nodes.filter(({ id }) => conf.includes(id));
   }
 
   /** Returns whether every group would survive the loss of this node's disk. */
-  mayLose(replica: Replica): boolean {
-    return this.#isSpare(replica) && this.#shards.every((shard) => this.#outlives(shard, replica.id) === true);
+  canLoseDisk(node: SimulatedNode): boolean {
+    return this.#canMetaGroupLose(node) && this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true);
   }
 
   /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
-  mayEmpty(replica: Replica): boolean {
-    if (!this.#isSpare(replica)) return false;
-    const outlive = this.#shards.map((shard) => this.#outlives(shard, replica.id));
-    return !outlive.includes(null) && (outlive.length === 0 || outlive.includes(true));
+  canWipeDisk(node: SimulatedNode): boolean {
+    if (!this.#canMetaGroupLose(node)) return false;
+    const survivals = this.#liveShards.map((shard) => this.#survivesWithout(shard, node.id));
+    return !survivals.includes(null) && (survivals.length === 0 || survivals.includes(true));
   }
 
-  #isSpare(replica: Replica): boolean {
-    const conf = this.agreed;
-    if (conf === null || !conf.includes(replica.id) || this.isLost(replica)) return false;
+  #canMetaGroupLose(node: SimulatedNode): boolean {
+    const conf = this.stableConf;
+    if (conf === null || !conf.includes(node.id) || this.isLost(node)) return false;
     const members = this.membersOf(conf);
-    const sound = members.filter((member) => !this.isLost(member));
-    const lost = conf.allVoters.length + conf.learners.length - sound.length;
+    const intactNodes = members.filter((member) => !this.isLost(member));
+    const lost = conf.allVoters.length + conf.learners.length - intactNodes.length;
     // Until all nodes are initialized, a node's identity check may depend on any one of its peers.
-    return lost < lostMax(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
+    return lost < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
   }
 
   /** The groups that store client keys and are not lost. */
-  get #shards(): readonly GroupWorld[] {
-    return this.#groups().filter(({ group }) => group !== META_GROUP && !this.isDead(group));
+  get #liveShards(): readonly GroupChecker[] {
+    return this.#groups().filter(({ group }) => group !== META_GROUP && !this.isShardLost(group));
   }
 
   /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */
-  #outlives(shard: GroupWorld, node: number): boolean | null {
-    const conf = this.#homeOf(shard);
-    return conf && conf.voteResult((id) => nodeOf(id) !== node && !this.isGone(nodeOf(id))) === 'won';
+  #survivesWithout(shard: GroupChecker, nodeId: number): boolean | null {
+    const conf = this.#stableConfOf(shard);
+    return conf && conf.voteResult((id) => nodeOf(id) !== nodeId && !this.isDiskGone(nodeOf(id))) === 'won';
   }
 
   /**
    * Returns the shard's configuration. Returns null if it is changing, if the replicas disagree about it, or if a voter
    * whose disk still exists is down or has applied nothing.
    */
-  #homeOf({ group, holdings }: GroupWorld): Configuration | null {
-    const running = holdings.filter(({ node: { host } }) => host?.groups.some(({ id }) => id === group));
+  #stableConfOf({ group, replicas }: GroupChecker): Configuration | null {
+    const running = replicas.filter(({ node: { multiRaft } }) => multiRaft?.groups.some(({ id }) => id === group));
     const rafts = running.flatMap(({ raft }) => raft ?? []);
     const conf = rafts.find(({ role }) => role === 'leader')?.conf;
     if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
-    const isThere = (id: number): boolean =>
-      running.some((holding) => holding.id === id && (holding.core?.applier.applied ?? 0) > 0);
-    const isWhole = conf.allVoters.every((id) => isThere(id) || this.isGone(nodeOf(id)));
-    return isWhole && rafts.every((raft) => isSame(raft.conf, conf)) ? conf : null;
+    const hasAppliedEntries = (id: number): boolean =>
+      running.some((replica) => replica.id === id && (replica.driver?.applier.applied ?? 0) > 0);
+    const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.isDiskGone(nodeOf(id)));
+    return allAccountedFor && rafts.every((raft) => isSameConf(raft.conf, conf)) ? conf : null;
   }
 
   /** Records that the node's disk is about to be wiped. Returns the ids of the shards that are lost as a result. */
-  empty(replica: Replica): readonly number[] {
-    const dying = this.#shards.filter((shard) => this.#outlives(shard, replica.id) === false);
-    const known = this.#groups().map(({ group }) => group);
-    const homes = dying.map((shard) => this.#homeOf(shard)?.allVoters.map(nodeOf) ?? []);
-    for (const [i, { group }] of dying.entries()) this.#dead.set(group, { nodes: homes[i] ?? [], known });
-    this.lose(replica);
-    return dying.map(({ group }) => group);
+  markWiped(node: SimulatedNode): readonly number[] {
+    const lostShards = this.#liveShards.filter((shard) => this.#survivesWithout(shard, node.id) === false);
+    const existingGroups = this.#groups().map(({ group }) => group);
+    const nodesByShard = lostShards.map((shard) => this.#stableConfOf(shard)?.allVoters.map(nodeOf) ?? []);
+    for (const [i, { group }] of lostShards.entries()) this.#lostShards.set(group, { nodes: nodesByShard[i] ?? [], existingGroups });
+    this.markLost(node);
+    return lostShards.map(({ group }) => group);
   }
 
   /** Returns whether the shard is permanently lost. */
-  isDead(group: number): boolean {
-    if (this.#dead.has(group)) return true;
-    const parent = this.#groups().find((world) => world.group === group)?.origin?.parent ?? 0;
-    return parent !== 0 && this.isDead(parent) && this.#dead.get(parent)?.known.includes(group) !== true;
+  isShardLost(group: number): boolean {
+    if (this.#lostShards.has(group)) return true;
+    const parent = this.#groups().find((checker) => checker.group === group)?.origin?.parent ?? 0;
+    return parent !== 0 && this.isShardLost(parent) && this.#lostShards.get(parent)?.existingGroups.includes(group) !== true;
   }
 
   /** Returns whether a lost shard has a voter on this node, which prevents the node's removal. */
-  isKept(node: number): boolean {
-    return [...this.#dead.values()].some(({ nodes }) => nodes.includes(node));
+  isInLostShard(nodeId: number): boolean {
+    return [...this.#lostShards.values()].some(({ nodes }) => nodes.includes(nodeId));
   }
 
   /** Returns whether a live shard has a replica on this node, or might have one because its leader is unknown. */
-  isUsed(node: number): boolean {
-    return this.#shards.some(({ holdings }) => {
-      const leaders = holdings.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
+  mayHostLiveShard(nodeId: number): boolean {
+    return this.#liveShards.some(({ replicas }) => {
+      const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
       const [leader] = leaders.sort((a, b) => b.term - a.term);
       return (
-        leader === undefined || [...leader.conf.allVoters, ...leader.conf.learners].some((id) => nodeOf(id) === node)
+        leader === undefined || [...leader.conf.allVoters, ...leader.conf.learners].some((id) => nodeOf(id) === nodeId)
       );
     });
   }
 
   /** Returns whether the node's disk was wiped, or the node was decommissioned. */
-  isGone(node: number): boolean {
-    return !this.#cluster.replicas.some(({ id, emptied }) => id === node && !emptied);
+  isDiskGone(nodeId: number): boolean {
+    return !this.#cluster.nodes.some(({ id, wiped }) => id === nodeId && !wiped);
   }
 
-  lose(replica: Replica): void {
-    this.#lost.add(replica);
+  markLost(node: SimulatedNode): void {
+    this.#lostNodes.add(node);
   }
 
   /** Records that the node again has all entries that it had acknowledged. */
-  regain(replica: Replica): void {
-    this.#lost.delete(replica);
+  markRepaired(node: SimulatedNode): void {
+    this.#lostNodes.delete(node);
   }
 
-  isLost(replica: Replica): boolean {
-    return this.#lost.has(replica);
+  isLost(node: SimulatedNode): boolean {
+    return this.#lostNodes.has(node);
   }
 
-  get sound(): Replica[] {
-    return this.#cluster.replicas.filter((replica) => !this.isLost(replica));
+  get intactNodes(): SimulatedNode[] {
+    return this.#cluster.nodes.filter((node) => !this.isLost(node));
   }
 }
 
@@ -165,11 +165,11 @@ export class Atlas {
  * Returns how many disks may be lost at once. They must be a minority, and within what the directory id check tolerates
  * (ts/host/members/membership.ts): two for an odd number of voters, otherwise one.
  */
-function lostMax(voters: number): number {
+function maxLostDisks(voters: number): number {
   return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);
 }
 
-function isSame(one: Configuration | null, other: Configuration): boolean {
-  const told = (conf: Configuration | null): string => `${conf?.voters} ${conf?.outgoing} ${conf?.learners}`;
-  return told(one) === told(other);
+function isSameConf(one: Configuration | null, other: Configuration): boolean {
+  const serialize = (conf: Configuration | null): string => `${conf?.voters} ${conf?.outgoing} ${conf?.learners}`;
+  return serialize(one) === serialize(other);
 }

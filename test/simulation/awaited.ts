@@ -1,20 +1,20 @@
 import { RESPONSE_HEADER_BYTES } from '../../ts/storage/index.js';
 
 /** One-shot callbacks for the storage engine's asynchronous responses, keyed by request tag. */
-export class Awaited {
+export class ResponseCallbacks {
   readonly #byTag = new Map<number, (status: number) => void>();
 
-  set(tag: number, heard: (status: number) => void): void {
-    this.#byTag.set(tag, heard);
+  set(tag: number, callback: (status: number) => void): void {
+    this.#byTag.set(tag, callback);
   }
 
-  hear(answers: DataView): void {
-    for (let at = 0; this.#byTag.size > 0 && at < answers.byteLength; ) {
-      const tag = answers.getUint32(at + 4, true);
-      const heard = this.#byTag.get(tag);
+  dispatch(responses: DataView): void {
+    for (let offset = 0; this.#byTag.size > 0 && offset < responses.byteLength; ) {
+      const tag = responses.getUint32(offset + 4, true);
+      const callback = this.#byTag.get(tag);
       this.#byTag.delete(tag);
-      heard?.(answers.getUint32(at + 8, true));
-      at += RESPONSE_HEADER_BYTES + Math.ceil(answers.getUint32(at, true) / 8) * 8;
+      callback?.(responses.getUint32(offset + 8, true));
+      offset += RESPONSE_HEADER_BYTES + Math.ceil(responses.getUint32(offset, true) / 8) * 8;
     }
   }
 }

@@ -7,46 +7,46 @@ import type { Trace } from '../../ts/simulation/trace.js';
 import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
 import { HttpClient } from './http-client.js';
-import { requestOf } from './http-requests.js';
+import { toHttpRequest } from './http-requests.js';
 import type { HistoryRecorder, Input, Output } from './linearizability/history.js';
 import type { RunOptions } from './options.js';
 import { clientAddressOf } from './replica.js';
-import { Finding } from './watch.js';
-import { type Memory, recordFailure, revisionIn, type Store, type Task, type Workload } from './workload.js';
+import { Violation } from './watch.js';
+import { type CallerState, recordFailure, maxRevisionOf, type Store, type WorkloadRequest, type Workload } from './workload.js';
 
-export interface CallersOptions {
+export interface WorkloadRunnerDeps {
   readonly options: RunOptions;
   readonly time: VirtualTime;
-  readonly chance: Prng;
+  readonly prng: Prng;
   readonly network: ClientNetwork;
   readonly workload: Workload;
   /** Returns the history of the current cluster. It changes when the cluster is recreated. */
   readonly history: () => HistoryRecorder;
   readonly trace: Trace;
-  readonly ids: readonly number[];
+  readonly nodeIds: readonly number[];
   /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
-  readonly onSettle: () => void;
-  readonly onAnswered: (input: Input, isHttp: boolean) => void;
+  readonly onPromiseSettled: () => void;
+  readonly onSuccess: (input: Input, isHttp: boolean) => void;
   readonly onConnected: (store: Store, clock: ProcessClock) => void;
-  readonly onDefect: (error: unknown) => void;
+  readonly onUnexpectedError: (error: unknown) => void;
 }
 
 const RETRY_MS = 50;
 /**
  * Multiplies the think time after a failed call, because calls with unknown outcomes make a history expensive to check.
  */
-const DOUBT_TIMES = 5;
+const BACKOFF_FACTOR = 5;
 /** After this many writes with unknown outcome, a caller whose last call failed only reads until a call succeeds. */
-const DOUBTS_MAX = 48;
+const UNKNOWN_WRITES_MAX = 48;
 
 /** The time that a client has to move from a node without a leader to one that can serve it. */
-const SEARCH_MS = 10_000;
+const FIND_LEADER_TIMEOUT_MS = 10_000;
 
 /** A caller's id in the history is `clientId * CALLER_IDS_PER_CLIENT + callerIndex`. */
-const CALLERS_EACH = 100;
+const CALLER_IDS_PER_CLIENT = 100;
 
 /** A simulated client process. */
-interface Asker {
+interface WorkloadClient {
   readonly id: number;
   readonly clock: ProcessClock;
   /** Whether the client can send requests now. */
@@ -55,47 +55,47 @@ interface Asker {
   /**
    * Whether the client discovers nodes that joined later. If not, it uses only the addresses of the initial cluster.
    */
-  readonly findsMembers: boolean;
+  readonly discoversNodes: boolean;
   /** Returns whether the client's protocol can express this request. */
-  speaks(task: Task): boolean;
+  supports(request: WorkloadRequest): boolean;
   /** Sends the request. Rejects with an `EraftError` if it fails. */
-  perform(task: Task): Promise<Output>;
+  perform(request: WorkloadRequest): Promise<Output>;
   close(): Promise<void>;
 }
 
-export class Callers {
-  readonly #o: CallersOptions;
-  readonly #clients: readonly Asker[];
+export class WorkloadRunner {
+  readonly #deps: WorkloadRunnerDeps;
+  readonly #clients: readonly WorkloadClient[];
   /** The number of calls in progress. */
-  underWay = 0;
-  answered = 0;
-  refused = 0;
-  #doubts = 0;
+  inFlight = 0;
+  succeeded = 0;
+  failed = 0;
+  #unknownWrites = 0;
   stopped = false;
 
-  constructor(o: CallersOptions) {
-    this.#o = o;
-    const { clients, httpClients } = o.options;
+  constructor(deps: WorkloadRunnerDeps) {
+    this.#deps = deps;
+    const { clients, httpClients } = deps.options;
     this.#clients = Array.from({ length: clients + httpClients }, (_, i) =>
-      i < clients ? new SimulatedClient(i + 1, o) : new SimulatedHttpClient(i + 1, o),
+      i < clients ? new SimulatedClient(i + 1, deps) : new SimulatedHttpClient(i + 1, deps),
     );
   }
 
-  get ids(): number[] {
+  get clientIds(): number[] {
     return this.#clients.map(({ id }) => id);
   }
 
   start(): void {
     for (const client of this.#clients) client.connect();
-    this.begin();
+    this.startCallers();
   }
 
   /** Starts the callers of all clients, each with fresh state. */
-  begin(): void {
+  startCallers(): void {
     this.stopped = false;
     for (const client of this.#clients) {
-      for (let lane = 0; lane < this.#o.options.lanes; lane++)
-        this.#turn(client, client.id * CALLERS_EACH + lane, { revision: 0 });
+      for (let callerIndex = 0; callerIndex < this.#deps.options.lanes; callerIndex++)
+        this.#scheduleNextCall(client, client.id * CALLER_IDS_PER_CLIENT + callerIndex, { revision: 0 });
     }
   }
 
@@ -106,23 +106,23 @@ export class Callers {
    * @throws Violation (as a rejection) if a client cannot complete the read.
    */
   async readAll(isServed: (key: string) => boolean): Promise<void> {
-    const { workload } = this.#o;
-    const tasks = workload.keys.every(isServed) ? [workload.readAll()] : workload.readEach(isServed);
-    for (const task of tasks) await this.#readBy(task);
+    const { workload } = this.#deps;
+    const requests = workload.keys.every(isServed) ? [workload.readAll()] : workload.readEach(isServed);
+    for (const request of requests) await this.#readFromAllClients(request);
   }
 
-  async #readBy(task: Task): Promise<void> {
+  async #readFromAllClients(request: WorkloadRequest): Promise<void> {
     for (const client of this.#clients) {
-      if (!client.ready || !client.speaks(task)) continue;
-      const until = this.#o.time.now() + SEARCH_MS;
-      let heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
-      while (!heard && client.findsMembers && this.#o.time.now() < until) {
+      if (!client.ready || !client.supports(request)) continue;
+      const deadline = this.#deps.time.now() + FIND_LEADER_TIMEOUT_MS;
+      let succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
+      while (!succeeded && client.discoversNodes && this.#deps.time.now() < deadline) {
         // a failure may take no virtual time
         await new Promise<void>((resolve) => client.clock.after(RETRY_MS, resolve));
-        heard = await this.call(client, client.id * CALLERS_EACH + 99, task);
+        succeeded = await this.call(client, client.id * CALLER_IDS_PER_CLIENT + 99, request);
       }
-      if (!heard && client.findsMembers)
-        throw new Finding('Liveness', `client ${client.id} cannot read although all faults are healed`);
+      if (!succeeded && client.discoversNodes)
+        throw new Violation('Liveness', `client ${client.id} cannot read although all faults are healed`);
     }
   }
 
@@ -131,20 +131,20 @@ export class Callers {
   }
 
   /** Schedules a caller's next call after a random think time, which is longer if the previous call failed. */
-  #turn(client: Asker, caller: number, memory: Memory, answered = true): void {
-    const { options, workload, chance } = this.#o;
-    client.clock.after(chance.exponential(options.thinkMs * (answered ? 1 : DOUBT_TIMES)), () => {
+  #scheduleNextCall(client: WorkloadClient, caller: number, state: CallerState, succeeded = true): void {
+    const { options, workload, prng } = this.#deps;
+    client.clock.after(prng.exponential(options.thinkMs * (succeeded ? 1 : BACKOFF_FACTOR)), () => {
       if (this.stopped) return;
       if (!client.ready) {
-        this.#turn(client, caller, memory);
+        this.#scheduleNextCall(client, caller, state);
         return;
       }
-      const readsOnly = !answered && this.#doubts >= DOUBTS_MAX;
-      let task = workload.next(memory, readsOnly);
-      while (!client.speaks(task)) task = workload.next(memory, readsOnly);
-      this.call(client, caller, task, memory).then(
-        (heard) => this.#turn(client, caller, memory, heard),
-        this.#o.onDefect,
+      const readOnly = !succeeded && this.#unknownWrites >= UNKNOWN_WRITES_MAX;
+      let request = workload.next(state, readOnly);
+      while (!client.supports(request)) request = workload.next(state, readOnly);
+      this.call(client, caller, request, state).then(
+        (succeeded) => this.#scheduleNextCall(client, caller, state, succeeded),
+        this.#deps.onUnexpectedError,
       );
     });
   }
@@ -152,68 +152,68 @@ export class Callers {
   /**
    * Makes one call and records it in the history. Returns whether it succeeded. Rethrows any error but `EraftError`.
    */
-  async call(client: Asker, caller: number, task: Task, memory: Memory = { revision: 0 }): Promise<boolean> {
-    const { time, trace } = this.#o;
-    const history = this.#o.history();
-    const op = history.call(caller, task.input, time.now());
-    if (trace.write !== null) trace.log(`client ${caller} invokes operation ${op}: ${JSON.stringify(task.input)}`);
-    this.underWay++;
+  async call(client: WorkloadClient, caller: number, request: WorkloadRequest, state: CallerState = { revision: 0 }): Promise<boolean> {
+    const { time, trace } = this.#deps;
+    const history = this.#deps.history();
+    const op = history.call(caller, request.input, time.now());
+    if (trace.write !== null) trace.log(`client ${caller} invokes operation ${op}: ${JSON.stringify(request.input)}`);
+    this.inFlight++;
     try {
-      const output = await client.perform(task);
+      const output = await client.perform(request);
       history.returned(op, output, time.now());
-      memory.revision = Math.max(memory.revision, revisionIn(output));
-      this.answered++;
-      this.#o.onAnswered(task.input, client instanceof SimulatedHttpClient);
+      state.revision = Math.max(state.revision, maxRevisionOf(output));
+      this.succeeded++;
+      this.#deps.onSuccess(request.input, client instanceof SimulatedHttpClient);
       if (trace.write !== null) trace.log(`client ${caller} completes operation ${op}: ${JSON.stringify(output)}`);
       return true;
     } catch (error) {
       if (!EraftError.is(error)) throw error;
-      this.refused++;
-      if (recordFailure(history, op, task, error, time.now())) this.#doubts++;
+      this.failed++;
+      if (recordFailure(history, op, request, error, time.now())) this.#unknownWrites++;
       if (trace.write !== null) trace.log(`client ${caller} fails operation ${op}: ${error.code} ${error.message}`);
       return false;
     } finally {
-      this.underWay--;
+      this.inFlight--;
       trace.recordEvent(`${op} answered`);
     }
   }
 }
 
-class SimulatedClient implements Asker {
-  readonly findsMembers = true;
+class SimulatedClient implements WorkloadClient {
+  readonly discoversNodes = true;
   readonly id: number;
   readonly clock: ProcessClock;
   #store: Store | null = null;
   /** The history of the cluster to which the client connected. It identifies that cluster. */
-  #met: HistoryRecorder | null = null;
-  readonly #o: CallersOptions;
+  #connectedHistory: HistoryRecorder | null = null;
+  readonly #deps: WorkloadRunnerDeps;
   #client: Client | null = null;
   #closed = false;
 
-  constructor(id: number, o: CallersOptions) {
+  constructor(id: number, deps: WorkloadRunnerDeps) {
     this.id = id;
-    this.#o = o;
-    this.clock = clockOf(o);
+    this.#deps = deps;
+    this.clock = createClientClock(deps);
   }
 
   get ready(): boolean {
     return this.#store !== null;
   }
 
-  speaks(): boolean {
+  supports(): boolean {
     return true;
   }
 
-  async perform(task: Task): Promise<Output> {
+  async perform(request: WorkloadRequest): Promise<Output> {
     const store = this.#store;
     if (store === null) throw new Error(`client ${this.id} is not connected`);
     try {
-      const output = await task.call(store);
-      if (this.#o.history() !== this.#met)
-        throw new Finding('OneCluster', `client ${this.id} got a response from a recreated cluster without reconnecting`);
+      const output = await request.call(store);
+      if (this.#deps.history() !== this.#connectedHistory)
+        throw new Violation('OneCluster', `client ${this.id} got a response from a recreated cluster without reconnecting`);
       return output;
     } catch (error) {
-      if (isOver(error) && this.#store === store) {
+      if (isWrongCluster(error) && this.#store === store) {
         this.#store = null;
         this.connect(); // as docs/api.md recommends
       }
@@ -222,8 +222,8 @@ class SimulatedClient implements Asker {
   }
 
   connect(): void {
-    const { network, ids, options, chance, onDefect } = this.#o;
-    const endpoints = chance.shuffled(ids).map(clientAddressOf);
+    const { network, nodeIds, options, prng, onUnexpectedError } = this.#deps;
+    const endpoints = prng.shuffled(nodeIds).map(clientAddressOf);
     const clientOptions = {
       timeoutMs: options.timeoutMs,
       connectTimeoutMs: 500,
@@ -231,16 +231,16 @@ class SimulatedClient implements Asker {
       queueCommandsMax: options.clientQueueCommandsMax,
     };
     const { clock } = this;
-    const environment = { clock, keepAliveClock: clock, random: chance.next, dial: network.dialOf(this.id, clock) };
+    const environment = { clock, keepAliveClock: clock, random: prng.next, dial: network.dialerFor(this.id, clock) };
     Client.connect(endpoints, clientOptions, environment).then(
       (client) => {
         this.#client = client;
         this.#store = client.as('utf8', 'utf8');
-        this.#met = this.#o.history();
-        this.#o.onConnected(this.#store, clock);
+        this.#connectedHistory = this.#deps.history();
+        this.#deps.onConnected(this.#store, clock);
       },
       (error: unknown) => {
-        if (!EraftError.is(error)) onDefect(error);
+        if (!EraftError.is(error)) onUnexpectedError(error);
         else if (!this.#closed) this.clock.after(RETRY_MS, () => this.connect());
       },
     );
@@ -252,29 +252,29 @@ class SimulatedClient implements Asker {
   }
 }
 
-class SimulatedHttpClient implements Asker {
-  readonly findsMembers = false;
+class SimulatedHttpClient implements WorkloadClient {
+  readonly discoversNodes = false;
   readonly id: number;
   readonly clock: ProcessClock;
   readonly ready = true;
   readonly #client: HttpClient;
 
-  constructor(id: number, o: CallersOptions) {
-    const { network, chance, ids, options } = o;
+  constructor(id: number, deps: WorkloadRunnerDeps) {
+    const { network, prng, nodeIds, options } = deps;
     this.id = id;
-    this.clock = clockOf(o);
-    const addresses = ids.map(clientAddressOf);
+    this.clock = createClientClock(deps);
+    const addresses = nodeIds.map(clientAddressOf);
     const { timeoutMs } = options;
-    this.#client = new HttpClient({ id, clock: this.clock, network, chance, addresses, timeoutMs });
+    this.#client = new HttpClient({ id, clock: this.clock, network, prng, addresses, timeoutMs });
   }
 
   connect(): void {}
 
-  speaks({ input }: Task): boolean {
-    return requestOf(input) !== null;
+  supports({ input }: WorkloadRequest): boolean {
+    return toHttpRequest(input) !== null;
   }
 
-  perform({ input }: Task): Promise<Output> {
+  perform({ input }: WorkloadRequest): Promise<Output> {
     return this.#client.call(input);
   }
 
@@ -282,12 +282,12 @@ class SimulatedHttpClient implements Asker {
 }
 
 /** Returns whether the error means that the client's cluster was replaced by another one. */
-function isOver(error: unknown): boolean {
+function isWrongCluster(error: unknown): boolean {
   return EraftError.is(error) && error.code === 'ERAFT_WRONG_CLUSTER';
 }
 
-function clockOf({ time, chance, options, onSettle }: CallersOptions): ProcessClock {
-  const clock = new ProcessClock(time, 1 + options.drift * (2 * chance.next() - 1));
-  clock.onRun = onSettle;
+function createClientClock({ time, prng, options, onPromiseSettled }: WorkloadRunnerDeps): ProcessClock {
+  const clock = new ProcessClock(time, 1 + options.drift * (2 * prng.next() - 1));
+  clock.onRun = onPromiseSettled;
   return clock;
 }

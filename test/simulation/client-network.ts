@@ -11,42 +11,42 @@ import type { RequestMemory } from '../../ts/server/held.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
-import { Doors } from './doors.js';
-import { HttpExchange, type HttpPlace, type HttpRequest, type HttpResponse } from './http-exchange.js';
-import { clientAddressOf, type Replica } from './replica.js';
-import type { Watch } from './watch.js';
-import { Wire, type WireOptions } from './wire.js';
+import { SimulatedListeners } from './doors.js';
+import { HttpExchange, type HttpNetwork, type HttpRequest, type HttpResponse } from './http-exchange.js';
+import { clientAddressOf, type SimulatedNode } from './replica.js';
+import type { InvariantChecker } from './watch.js';
+import { SimulatedConnection, type ConnectionOptions } from './wire.js';
 
 export interface ClientNetworkOptions {
   readonly time: VirtualTime;
   readonly trace: Trace;
   /** Returns the current nodes. */
-  readonly replicas: () => readonly Replica[];
+  readonly nodes: () => readonly SimulatedNode[];
   /** Observes every frame that a client or a node sends. */
-  readonly watch: Pick<Watch, 'asked' | 'answered'>;
+  readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
   /** Draws a one-way latency. */
   readonly latencyMs: () => number;
   /** The limits of the nodes' servers. */
   readonly limits: ServerLimits;
   readonly random: () => number;
   /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
-  readonly onSettle: () => void;
+  readonly onPromiseSettled: () => void;
 }
 
 export class ClientNetwork {
   readonly options: ClientNetworkOptions;
   /** The node that most recently had each address. */
-  readonly #byAddress = new Map<string, Replica>();
-  readonly #cut = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
+  readonly #lastNodeByAddress = new Map<string, SimulatedNode>();
+  readonly #partitions = new Map<number, ReadonlySet<number>>(); // node id to the clients that cannot reach it
   /** The header of the last batch that any client sent in a session. Used by the fault that guesses session ids. */
   lastBatch: BatchSummary | null = null;
-  readonly #wires = new Set<Wire>();
-  readonly #doors = new WeakMap<ProcessClock, Doors>();
-  readonly #place: HttpPlace = {
-    serve: (replica, request, response) => this.doorsOf(replica).request(request, response),
-    note: (from, to, bytes) => this.options.trace.bytes(from, to, bytes),
-    forget: (wire) => this.forget(wire),
-    onSettle: () => this.options.onSettle(),
+  readonly #connections = new Set<SimulatedConnection>();
+  readonly #listeners = new WeakMap<ProcessClock, SimulatedListeners>();
+  readonly #httpNetwork: HttpNetwork = {
+    serve: (node, request, response) => this.listenersOf(node).request(request, response),
+    traceBytes: (from, to, bytes) => this.options.trace.bytes(from, to, bytes),
+    unregister: (connection) => this.unregister(connection),
+    onPromiseSettled: () => this.options.onPromiseSettled(),
   };
 
   constructor(options: ClientNetworkOptions) {
@@ -54,11 +54,11 @@ export class ClientNetwork {
   }
 
   /** Returns the dial function for a client, whose event loop runs on `clock`. */
-  dialOf(client: number, clock: ProcessClock): Dial {
+  dialerFor(client: number, clock: ProcessClock): Dial {
     return ({ address }, events) => {
-      const wire = new Connection(this, this.#wireOptions(client, clock, address), events);
-      this.#wires.add(wire);
-      return wire;
+      const connection = new SimulatedWebSocket(this, this.#connectionOptions(client, clock, address), events);
+      this.#connections.add(connection);
+      return connection;
     };
   }
 
@@ -72,79 +72,79 @@ export class ClientNetwork {
     request: HttpRequest,
     done: (response: HttpResponse | null) => void,
   ): () => void {
-    const wire = new HttpExchange(this.#place, this.#wireOptions(client.id, client.clock, address), request, done);
-    this.#wires.add(wire);
-    return () => wire.abandon();
+    const connection = new HttpExchange(this.#httpNetwork, this.#connectionOptions(client.id, client.clock, address), request, done);
+    this.#connections.add(connection);
+    return () => connection.abort();
   }
 
-  #wireOptions(client: number, clock: ProcessClock, address: string): WireOptions {
-    const { time, latencyMs, replicas } = this.options;
-    const replica = replicas().find(({ place }) => clientAddressOf(place) === address) ?? this.#byAddress.get(address);
-    if (replica === undefined) throw new Error(`no node has ever listened at ${address}`);
-    this.#byAddress.set(address, replica);
-    const isCut = (one: number, other: number): boolean => this.isCut(one, other);
-    return { time, latencyMs, isCut, client, clock, replica };
+  #connectionOptions(client: number, clientClock: ProcessClock, address: string): ConnectionOptions {
+    const { time, latencyMs, nodes } = this.options;
+    const node = nodes().find(({ machineId }) => clientAddressOf(machineId) === address) ?? this.#lastNodeByAddress.get(address);
+    if (node === undefined) throw new Error(`no node has ever listened at ${address}`);
+    this.#lastNodeByAddress.set(address, node);
+    const isPartitioned = (clientId: number, nodeId: number): boolean => this.isPartitioned(clientId, nodeId);
+    return { time, latencyMs, isPartitioned, client, clientClock, node };
   }
 
   /** Returns the listeners of the node's current process, and creates them on first use. */
-  doorsOf({ node, clock }: Replica): Doors {
-    if (node === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
-    let doors = this.#doors.get(clock);
-    if (doors === undefined) {
-      const { limits, random, watch, onSettle } = this.options;
-      doors = new Doors({ service: node.service, clock, random, limits, watch, onSettle });
-      this.#doors.set(clock, doors);
+  listenersOf({ kvNode, clock }: SimulatedNode): SimulatedListeners {
+    if (kvNode === null || clock === null) throw new Error('cannot accept a connection: the node is not running');
+    let listeners = this.#listeners.get(clock);
+    if (listeners === undefined) {
+      const { limits, random, checker, onPromiseSettled } = this.options;
+      listeners = new SimulatedListeners({ service: kvNode.service, clock, random, limits, checker, onPromiseSettled });
+      this.#listeners.set(clock, listeners);
     }
-    return doors;
+    return listeners;
   }
 
   /** Resets the connections to earlier processes on the node's machine. */
-  started(replica: Replica): void {
-    this.#byAddress.set(clientAddressOf(replica.place), replica);
-    for (const wire of [...this.#wires]) if (wire.replica.place === replica.place) wire.noticeRestart(replica);
+  onNodeStarted(node: SimulatedNode): void {
+    this.#lastNodeByAddress.set(clientAddressOf(node.machineId), node);
+    for (const connection of [...this.#connections]) if (connection.node.machineId === node.machineId) connection.breakIfRestarted(node);
   }
 
   /** Closes the listeners of a node that is shutting down gracefully, after it has sent its last responses. */
-  stopping({ clock }: Replica): void {
-    if (clock !== null) this.#doors.get(clock)?.close();
+  onNodeStopping({ clock }: SimulatedNode): void {
+    if (clock !== null) this.#listeners.get(clock)?.close();
   }
 
   /** Partitions the clients from the node until `heal` is called. */
-  cut(replica: number, clients: readonly number[]): void {
-    this.#cut.set(replica, new Set(clients));
+  partition(nodeId: number, clients: readonly number[]): void {
+    this.#partitions.set(nodeId, new Set(clients));
   }
 
   /** Ends the node's partition, and breaks the connections that lost data during it. */
-  mend(replica: number): void {
-    this.#cut.delete(replica);
-    for (const wire of this.#wires) if (wire.replica.id === replica) wire.noticeLoss();
+  heal(nodeId: number): void {
+    this.#partitions.delete(nodeId);
+    for (const connection of this.#connections) if (connection.node.id === nodeId) connection.breakIfDataLost();
   }
 
-  heal(): void {
-    for (const replica of [...this.#cut.keys()]) this.mend(replica);
+  healAll(): void {
+    for (const nodeId of [...this.#partitions.keys()]) this.heal(nodeId);
   }
 
-  isCut(client: number, replica: number): boolean {
-    return this.#cut.get(replica)?.has(client) === true;
+  isPartitioned(client: number, nodeId: number): boolean {
+    return this.#partitions.get(nodeId)?.has(client) === true;
   }
 
   /** Breaks all connections of a client. */
-  reset(client: number): void {
-    for (const wire of [...this.#wires]) if (wire.client === client) wire.break('reset by peer');
+  resetClient(client: number): void {
+    for (const connection of [...this.#connections]) if (connection.client === client) connection.break('reset by peer');
   }
 
-  forget(wire: Wire): void {
-    this.#wires.delete(wire);
+  unregister(connection: SimulatedConnection): void {
+    this.#connections.delete(connection);
   }
 }
 
 /** Both ends of a simulated WebSocket. The class itself is the client's socket. */
-class Connection extends Wire implements MessageSocket {
+class SimulatedWebSocket extends SimulatedConnection implements MessageSocket {
   readonly #network: ClientNetwork;
   readonly #events: WebSocketEvents;
-  #end: ServerEnd | null = null;
+  #serverEnd: ServerEnd | null = null;
 
-  constructor(network: ClientNetwork, options: WireOptions, events: WebSocketEvents) {
+  constructor(network: ClientNetwork, options: ConnectionOptions, events: WebSocketEvents) {
     super(options);
     this.#network = network;
     this.#events = events;
@@ -152,34 +152,34 @@ class Connection extends Wire implements MessageSocket {
   }
 
   #accept(): void {
-    const { hub } = this.#network.doorsOf(this.replica);
-    const refusal = hub.checkUpgrade();
-    if (refusal !== undefined) {
-      this.back(() => this.break(`HTTP status ${refusal.status}`));
+    const { hub } = this.#network.listenersOf(this.node);
+    const rejection = hub.checkUpgrade();
+    if (rejection !== undefined) {
+      this.toClient(() => this.break(`HTTP status ${rejection.status}`));
       return;
     }
-    this.#end = new ServerEnd(this, this.#network.options.limits, hub.requestMemory);
-    this.#end.attach(hub.open(this.#end));
-    this.back(() => this.#events.onOpen());
+    this.#serverEnd = new ServerEnd(this, this.#network.options.limits, hub.requestMemory);
+    this.#serverEnd.attach(hub.open(this.#serverEnd));
+    this.toClient(() => this.#events.onOpen());
   }
 
   // ---- Client side
 
   send(payload: Uint8Array): void {
     const frame = copySlice(payload, 0, payload.length); // the client reuses its buffer while the frame is in flight
-    this.#network.options.watch.asked(this, frame);
+    this.#network.options.checker.onRequest(this, frame);
     if (frame[0] === FRAME.write) {
-      const head = decodeBatchSummary(frameBody(frame));
-      if (head.session !== 0) this.#network.lastBatch = head;
+      const header = decodeBatchSummary(frameBody(frame));
+      if (header.session !== 0) this.#network.lastBatch = header;
     }
-    this.toProcess(() => {
-      this.#network.options.trace.bytes(-this.client, this.replica.id, frame);
-      this.#end?.arrived(frame);
+    this.toServer(() => {
+      this.#network.options.trace.bytes(-this.client, this.node.id, frame);
+      this.#serverEnd?.onFrame(frame);
     });
   }
 
   ping(): void {
-    this.toProcess(() => this.back(() => this.#events.onActivity()));
+    this.toServer(() => this.toClient(() => this.#events.onActivity()));
   }
 
   close(): void {
@@ -187,72 +187,72 @@ class Connection extends Wire implements MessageSocket {
   }
 
   terminate(): void {
-    if (this.over) return;
-    this.#forget();
+    if (this.closed) return;
+    this.#release();
   }
 
-  break(why: string): void {
-    if (this.over) return;
-    this.#forget();
-    this.clock.poll(() => this.#events.onClosed(why));
+  break(reason: string): void {
+    if (this.closed) return;
+    this.#release();
+    this.clientClock.poll(() => this.#events.onClosed(reason));
   }
 
-  #forget(): void {
-    this.over = true;
-    this.#network.forget(this);
-    this.leave(() => this.#end?.left());
+  #release(): void {
+    this.closed = true;
+    this.#network.unregister(this);
+    this.notifyServer(() => this.#serverEnd?.onClientClosed());
   }
 
   // ---- Called by ServerEnd
 
-  carry(frame: Uint8Array, arrived: () => void): void {
-    this.#network.options.watch.answered(this, frame);
-    this.back(() => {
-      this.#network.options.trace.bytes(this.replica.id, -this.client, frame);
-      arrived();
+  sendToClient(frame: Uint8Array, onDelivered: () => void): void {
+    this.#network.options.checker.onResponse(this, frame);
+    this.toClient(() => {
+      this.#network.options.trace.bytes(this.node.id, -this.client, frame);
+      onDelivered();
       this.#events.onMessage(frame, true);
     });
   }
 
-  hangUp(why: string): void {
-    this.back(() => this.break(why));
+  closeFromServer(reason: string): void {
+    this.toClient(() => this.break(reason));
   }
 
   /** Runs `run` in the server's process after one network latency. */
-  told(run: () => void): void {
-    this.leave(run);
+  runOnServer(run: () => void): void {
+    this.notifyServer(run);
   }
 }
 
-const ABNORMAL = 1006;
+const ABNORMAL_CLOSURE = 1006;
 
 /** The server's side of a WebSocket, as the connection layer sees it. */
 class ServerEnd implements BackendSocket {
   readonly remote: string;
   /** Bytes that were sent but have not reached the client yet. */
   bufferedBytes = 0;
-  readonly #wire: Connection;
+  readonly #connection: SimulatedWebSocket;
   readonly #inbox: FrameInbox;
-  readonly #bytesMax: number;
+  readonly #bufferedBytesMax: number;
   #events: ConnectionEvents | null = null;
   #paused = false;
 
-  constructor(wire: Connection, { pausedBytesMax, bufferedBytesMax }: ServerLimits, held: RequestMemory) {
-    this.#wire = wire;
-    this.#bytesMax = bufferedBytesMax;
-    this.remote = `client ${wire.client}`;
-    this.#inbox = new FrameInbox(pausedBytesMax, held, (bytes, binary) => this.#events?.onFrame(bytes, binary));
+  constructor(connection: SimulatedWebSocket, { pausedBytesMax, bufferedBytesMax }: ServerLimits, requestMemory: RequestMemory) {
+    this.#connection = connection;
+    this.#bufferedBytesMax = bufferedBytesMax;
+    this.remote = `client ${connection.client}`;
+    this.#inbox = new FrameInbox(pausedBytesMax, requestMemory, (bytes, binary) => this.#events?.onFrame(bytes, binary));
   }
 
   attach(events: ConnectionEvents): void {
     this.#events = events;
   }
 
-  arrived(frame: Uint8Array): void {
+  onFrame(frame: Uint8Array): void {
     if (!this.#inbox.receive(frame, true)) this.close(INBOX_FULL.code, INBOX_FULL.reason);
   }
 
-  left(code = ABNORMAL): void {
+  onClientClosed(code = ABNORMAL_CLOSURE): void {
     const events = this.#events;
     this.#events = null;
     this.#inbox.clear();
@@ -264,12 +264,12 @@ class ServerEnd implements BackendSocket {
     for (const frame of frames) {
       const { length } = frame;
       this.bufferedBytes += length;
-      this.#wire.carry(frame, () => {
+      this.#connection.sendToClient(frame, () => {
         this.bufferedBytes -= length;
-        if (this.#paused || this.bufferedBytes === 0) this.#wire.told(() => this.#events?.onDrain());
+        if (this.#paused || this.bufferedBytes === 0) this.#connection.runOnServer(() => this.#events?.onDrain());
       });
     }
-    if (this.bufferedBytes <= this.#bytesMax) return true;
+    if (this.bufferedBytes <= this.#bufferedBytesMax) return true;
     this.terminate();
     return false;
   }
@@ -285,12 +285,12 @@ class ServerEnd implements BackendSocket {
   }
 
   close(code: number, reason: string): void {
-    this.#wire.hangUp(reason);
-    this.#wire.told(() => this.left(code));
+    this.#connection.closeFromServer(reason);
+    this.#connection.runOnServer(() => this.onClientClosed(code));
   }
 
   terminate(): void {
-    this.#wire.hangUp('reset by peer');
-    this.#wire.told(() => this.left());
+    this.#connection.closeFromServer('reset by peer');
+    this.#connection.runOnServer(() => this.onClientClosed());
   }
 }

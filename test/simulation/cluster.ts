@@ -3,53 +3,53 @@
 import type { KvNode, KvNodeOptions } from '../../ts/kv/replica.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
-import { Replica, type ReplicaWatch, type Surroundings } from './replica.js';
+import { SimulatedNode, type NodeObserver, type NodeEnvironment } from './replica.js';
 
 const MiB = 1024 * 1024;
-const SMALL = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB, memtableBytes: 4 * MiB };
+const SMALL_STORAGE = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB, memtableBytes: 4 * MiB };
 
 export interface ClusterOptions {
   readonly ids: readonly number[];
   readonly random: () => number;
   readonly options?: Partial<KvNodeOptions>;
   readonly sessionsMax?: number;
-  readonly rateOf?: (id: number) => number;
+  readonly clockRateOf?: (id: number) => number;
   readonly diskMs?: (id: number) => number;
-  readonly watch?: ReplicaWatch;
+  readonly observer?: NodeObserver;
 }
 
-let clusters = 0;
+let clusterCount = 0;
 
 export class Cluster implements AsyncDisposable {
   readonly time = new VirtualTime();
   readonly random: () => number;
   readonly hub: MemoryHub;
-  #replicas: readonly Replica[];
-  #lives = 0;
-  readonly #surroundings: Surroundings;
+  #nodes: readonly SimulatedNode[];
+  #nodesCreated = 0;
+  readonly #environment: NodeEnvironment;
 
-  constructor(o: ClusterOptions) {
-    this.random = o.random;
+  constructor(config: ClusterOptions) {
+    this.random = config.random;
     const clock = new ProcessClock(this.time);
     this.hub = new MemoryHub({ clock, random: this.random, delayMs: 0.2, jitterMs: 1, queueBytesMax: 64 * MiB });
-    this.#surroundings = {
+    this.#environment = {
       time: this.time,
       hub: this.hub,
       random: this.random,
-      ids: o.ids,
-      name: `simulation-${process.pid}-${clusters++}`,
-      options: { ...o.options, storage: { ...SMALL, ...o.options?.storage } },
-      sessionsMax: o.sessionsMax,
-      rateOf: o.rateOf ?? (() => 1),
-      diskMs: o.diskMs ?? (() => 0.1 + 0.4 * this.random()),
-      watch: o.watch ?? {},
+      ids: config.ids,
+      name: `simulation-${process.pid}-${clusterCount++}`,
+      options: { ...config.options, storage: { ...SMALL_STORAGE, ...config.options?.storage } },
+      sessionsMax: config.sessionsMax,
+      clockRateOf: config.clockRateOf ?? (() => 1),
+      diskMs: config.diskMs ?? (() => 0.1 + 0.4 * this.random()),
+      observer: config.observer ?? {},
     };
-    this.#replicas = o.ids.map((id) => new Replica(id, ++this.#lives, this.#surroundings));
+    this.#nodes = config.ids.map((id) => new SimulatedNode(id, ++this.#nodesCreated, this.#environment));
   }
 
   /** The ids of all nodes, including removed ones. A joining node that has no id yet is omitted. */
   get ids(): readonly number[] {
-    return this.#replicas.map(({ id }) => id).filter((id) => id !== 0);
+    return this.#nodes.map(({ id }) => id).filter((id) => id !== 0);
   }
 
   /**
@@ -57,83 +57,83 @@ export class Cluster implements AsyncDisposable {
    *
    * @param machineId - An unused machine. Default: a new one.
    */
-  add(join: NonNullable<KvNodeOptions['join']>, place = this.#places + 1): Replica {
-    const replica = new Replica(place, ++this.#lives, this.#surroundings, join);
-    this.#replicas = [...this.#replicas, replica];
-    return replica;
+  addJoiningNode(join: NonNullable<KvNodeOptions['join']>, machineId = this.#lastMachineId + 1): SimulatedNode {
+    const node = new SimulatedNode(machineId, ++this.#nodesCreated, this.#environment, join);
+    this.#nodes = [...this.#nodes, node];
+    return node;
   }
 
-  get #places(): number {
-    return Math.max(...this.#replicas.map(({ place }) => place));
+  get #lastMachineId(): number {
+    return Math.max(...this.#nodes.map(({ machineId }) => machineId));
   }
 
   /** Destroys all nodes and their disks, and creates a new initial cluster on the original machines. */
-  async renew(): Promise<void> {
-    for (const replica of this.#replicas) await replica.crash();
-    for (const replica of this.#replicas) this.retire(replica);
-    this.#replicas = this.#surroundings.ids.map((id) => new Replica(id, ++this.#lives, this.#surroundings));
+  async recreate(): Promise<void> {
+    for (const node of this.#nodes) await node.crash();
+    for (const node of this.#nodes) this.decommission(node);
+    this.#nodes = this.#environment.ids.map((id) => new SimulatedNode(id, ++this.#nodesCreated, this.#environment));
   }
 
   /** Permanently removes a stopped node and frees its disk. */
-  retire(replica: Replica): void {
-    this.#replicas = this.#replicas.filter((other) => other !== replica);
-    replica.forget();
+  decommission(node: SimulatedNode): void {
+    this.#nodes = this.#nodes.filter((other) => other !== node);
+    node.free();
   }
 
-  get replicas(): readonly Replica[] {
-    return this.#replicas;
+  get nodes(): readonly SimulatedNode[] {
+    return this.#nodes;
   }
 
   /** Returns the node with this id, whether it is running or not. */
-  process(id: number): Replica {
-    const found = this.#replicas.find((replica) => replica.id === id);
+  node(id: number): SimulatedNode {
+    const found = this.#nodes.find((node) => node.id === id);
     if (found === undefined) throw new Error(`the cluster has no node ${id}`);
     return found;
   }
 
-  node(id: number): KvNode {
-    const { node } = this.process(id);
-    if (node === null) throw new Error(`node ${id} is not running`);
-    return node;
+  kvNode(id: number): KvNode {
+    const { kvNode } = this.node(id);
+    if (kvNode === null) throw new Error(`node ${id} is not running`);
+    return kvNode;
   }
 
   start(id: number): Promise<void> {
-    return this.process(id).start();
+    return this.node(id).start();
   }
 
   /** Simulates a power failure: unsynced writes are lost or torn. */
   crash(id: number): Promise<void> {
-    return this.process(id).crash();
+    return this.node(id).crash();
   }
 
   /** Replaces the node's disk, so that its next start finds an empty one. */
   wipe(id: number): void {
-    this.process(id).wipe();
+    this.node(id).wipe();
   }
 
   /** Returns the id of a meta group leader that a quorum of the running nodes follows, or 0 if there is none. */
   leader(among: readonly number[] = this.ids): number {
-    const rafts = among.flatMap((id) => this.process(id).raft ?? []);
+    const rafts = among.flatMap((id) => this.node(id).raft ?? []);
     for (const { id, role, term, conf } of rafts) {
-      const follows = (elector: number): boolean =>
-        rafts.some((other) => other.id === elector && other.leader === id && other.term === term);
-      if (role === 'leader' && conf.voteResult(follows) === 'won') return id;
+      const isFollower = (voter: number): boolean =>
+        rafts.some((other) => other.id === voter && other.leader === id && other.term === term);
+      if (role === 'leader' && conf.voteResult(isFollower) === 'won') return id;
     }
     return 0;
   }
 
   describe(): string {
-    return [...this.replicas]
-      .map(({ id, node, log }) => {
-        const status = node?.service.status();
-        const what = status === undefined ? 'down' : JSON.stringify({ ...status, peers: undefined });
-        return `${id}: ${what}\n  ${log.slice(-8).join('\n  ')}`;
+    return [...this.nodes]
+      .map(({ id, kvNode, log }) => {
+        const status = kvNode?.service.status();
+        const summary = status === undefined ? 'down' : JSON.stringify({ ...status, peers: undefined });
+        return `${id}: ${summary}\n  ${log.slice(-8).join('\n  ')}`;
       })
       .join('\n');
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const replica of this.replicas) if (replica.node !== null || replica.storage !== null) await replica.crash();
-    for (const replica of this.replicas) replica.forget();
+    for (const node of this.nodes) if (node.kvNode !== null || node.storage !== null) await node.crash();
+    for (const node of this.nodes) node.free();
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RunEvent } from './faults/stage.js';
-import { drawOptions, override } from './options.js';
+import { drawOptions, applySettings } from './options.js';
 import { runSeed } from './run-seed.js';
 import { Simulation } from './simulation.js';
 
@@ -15,14 +15,14 @@ interface Run {
 async function run(seed: number, ...settings: readonly string[]): Promise<Run> {
   const lines: string[] = [];
   const events: RunEvent[] = [];
-  const result = await runSeed(override(drawOptions(seed), ['placeEveryMs=0', ...settings]), {
+  const result = await runSeed(applySettings(drawOptions(seed), ['placeEveryMs=0', ...settings]), {
     write: (line) => {
       lines.push(line);
       for (const [code] of line.matchAll(/ERAFT_\w+/g)) events.push({ event: 'error', code });
     },
     onEvent: (event) => events.push(event),
   });
-  assert.equal(result.finding, null, `${result.finding}\n${result.details}\n${result.replay}`);
+  assert.equal(result.violation, null, `${result.violation}\n${result.details}\n${result.replay}`);
   return { log: lines.join('\n'), events };
 }
 
@@ -45,7 +45,7 @@ test('with more clients than sessions, some clients get ERAFT_SESSION_EXPIRED', 
 
 test('writes with a guessed session id violate no invariant', async () => {
   const { events } = await run(3, 'replicas=1', 'faults=guess', 'faultEveryMs=50', 'safetyMs=5000');
-  assert.ok(events.filter((each) => matches(each, { event: 'fault', name: 'guess' })).length > 10);
+  assert.ok(events.filter((item) => matches(item, { event: 'fault', name: 'guess' })).length > 10);
 });
 
 test('a log with bit rot is repaired, and a node with a wiped disk detects an identity mismatch', async () => {
@@ -64,10 +64,10 @@ test('after log repair a node counts as intact again, so bit rot can hit further
     'healAll=true',
     'placeEveryMs=0',
   ];
-  const simulation = new Simulation(override(drawOptions(2), settings));
-  const { finding, faults } = await simulation.run();
-  assert.equal(finding, null);
-  assert.equal(simulation.atlas.sound.length, 3);
+  const simulation = new Simulation(applySettings(drawOptions(2), settings));
+  const { violation, faults } = await simulation.run();
+  assert.equal(violation, null);
+  assert.equal(simulation.faultBudget.intactNodes.length, 3);
   assert.ok(faults > 1, 'bit rot should be injected again after the first repair');
 });
 
@@ -80,7 +80,7 @@ test('a node whose data directory is rolled back detects it and repairs its log'
 test('in a sharded cluster a node with a wiped disk is replaced, both with and without lost shards', async () => {
   const settings = ['replicas=5', 'faults=emptied-disk', 'faultEveryMs=300', 'safetyMs=10000', 'anew=false'];
   const runs = [13, 16].map((seed) => run(seed, ...settings, 'changeEveryMs=0', 'placeEveryMs=500'));
-  const events = (await Promise.all(runs)).flatMap((each) => each.events);
+  const events = (await Promise.all(runs)).flatMap((item) => item.events);
   assertHappened(events, { event: 'disk-emptied', lostShards: 0 });
   assert.ok(events.some(({ event, lostShards }) => event === 'disk-emptied' && lostShards !== 0));
   assertHappened(events, { event: 'membership-changed', what: 'replace' });
@@ -110,7 +110,7 @@ test('a failed store write or flush stops the node, which then restarts', async 
 
 test('a node detects a full disk and recovers when space is available', async () => {
   const settings = ['replicas=1', 'faults=full-disk', 'faultEveryMs=500', 'safetyMs=13000', 'valueBytes=2000'];
-  const more = [
+  const extraSettings = [
     'segmentBytes=262144',
     'thinkMs=5',
     'reads=0.2',
@@ -119,15 +119,15 @@ test('a node detects a full disk and recovers when space is available', async ()
     'maxLogBytes=-1',
     'placeEveryMs=0',
   ];
-  const simulation = new Simulation(override(drawOptions(4), [...settings, ...more]));
-  const { watch } = simulation;
-  const check = watch.check.bind(watch);
-  let full = 0;
-  watch.check = () => {
-    if (simulation.replicas[0]?.host?.progress.diskFull === true) full++;
+  const simulation = new Simulation(applySettings(drawOptions(4), [...settings, ...extraSettings]));
+  const { checker } = simulation;
+  const check = checker.check.bind(checker);
+  let diskFullChecks = 0;
+  checker.check = () => {
+    if (simulation.nodes[0]?.multiRaft?.progress.diskFull === true) diskFullChecks++;
     check();
   };
-  const { finding } = await simulation.run();
-  assert.equal(finding, null);
-  assert.ok(full > 0);
+  const { violation } = await simulation.run();
+  assert.equal(violation, null);
+  assert.ok(diskFullChecks > 0);
 });

@@ -3,14 +3,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runJobs } from './jobs.js';
 import { drawOptions } from './options.js';
-import { type Result, runSeed } from './run-seed.js';
+import { type RunResult, runSeed } from './run-seed.js';
 
 const SEEDS = [3, 7, 12, 19, 31, 44];
 
 /** Returns the fields that must be equal in two runs of one seed. */
-const facts = ({ seed, finding, events, operations, elections, faults, hash }: Result): unknown[] => [
+const fingerprint = ({ seed, violation, events, operations, elections, faults, hash }: RunResult): unknown[] => [
   seed,
-  finding,
+  violation,
   events,
   operations,
   elections,
@@ -19,26 +19,26 @@ const facts = ({ seed, finding, events, operations, elections, faults, hash }: R
 ];
 
 test('a seed produces the same trace in any process, and different seeds produce different traces', async () => {
-  const here: unknown[][] = [];
+  const inProcess: unknown[][] = [];
   for (const seed of SEEDS) {
-    here.push(facts(await runSeed(drawOptions(seed))));
-    assert.deepEqual(facts(await runSeed(drawOptions(seed))), here.at(-1), `the second run of seed ${seed} differs from the first`);
+    inProcess.push(fingerprint(await runSeed(drawOptions(seed))));
+    assert.deepEqual(fingerprint(await runSeed(drawOptions(seed))), inProcess.at(-1), `the second run of seed ${seed} differs from the first`);
   }
-  const there = new Map<number, unknown[]>();
-  const rest = [...SEEDS];
-  const onResult = (result: Result): void => void there.set(result.seed, facts(result));
-  await runJobs({ jobs: 2, settings: [], next: () => rest.shift() ?? null, onResult });
+  const inWorkers = new Map<number, unknown[]>();
+  const remainingSeeds = [...SEEDS];
+  const onResult = (result: RunResult): void => void inWorkers.set(result.seed, fingerprint(result));
+  await runJobs({ jobs: 2, settings: [], next: () => remainingSeeds.shift() ?? null, onResult });
   assert.deepEqual(
-    SEEDS.map((seed) => there.get(seed)),
-    here,
+    SEEDS.map((seed) => inWorkers.get(seed)),
+    inProcess,
   );
-  assert.equal(new Set(here.map((each) => each.at(-1))).size, SEEDS.length);
+  assert.equal(new Set(inProcess.map((fields) => fields.at(-1))).size, SEEDS.length);
 });
 
 test('writing a log does not change the run', async () => {
   const lines: string[] = [];
   const plain = await runSeed(drawOptions(5));
-  const told = await runSeed(drawOptions(5), { write: (line) => lines.push(line) });
-  assert.deepEqual(facts(told), facts(plain));
+  const logged = await runSeed(drawOptions(5), { write: (line) => lines.push(line) });
+  assert.deepEqual(fingerprint(logged), fingerprint(plain));
   assert.ok(lines.length > 1_000);
 });

@@ -9,86 +9,86 @@ import {
   corruptMemoryDisk,
   type Storage,
 } from '../../ts/storage/index.js';
-import type { Holdings } from './holdings.js';
+import type { ReplicaTracker } from './holdings.js';
 
 /** A saved copy of a data directory. */
-interface FolderCopy {
+interface DirectoryCopy {
   readonly disk: number;
-  readonly held: ReturnType<Holdings['copy']>;
+  readonly replicas: ReturnType<ReplicaTracker['copy']>;
   /** How many incarnations the node had when the copy was made. */
-  readonly openings: number;
+  readonly incarnationCount: number;
 }
 
-export abstract class Disk {
+export abstract class SimulatedDisk {
   /** Tracks what the disk should contain for each group. */
-  abstract readonly holdings: Holdings;
+  abstract readonly tracker: ReplicaTracker;
   /** Whether the disk was replaced with an empty one. */
-  emptied = false;
-  limited = false;
+  wiped = false;
+  isCapacityLimited = false;
   /** Describes where bits were flipped in acknowledged data. Empty if there is no undetected bit rot. */
-  rotten = '';
+  bitRot = '';
   /** Whether the log was corrupted or rolled back, and log repair has not finished. */
   repairing = false;
   /** Whether the data directory was rolled back to an older copy, and the node has not detected it yet. */
-  unaware = false;
+  hasUndetectedRollback = false;
   readonly #name: string;
   /** The number of the in-memory disk in use. A wipe or a rollback switches to another one. */
-  #current = 0;
-  #disks = 1;
+  #currentDisk = 0;
+  #diskCount = 1;
   #uid = '';
   /** The ids of the node's incarnations, oldest first. */
-  readonly #openings: string[] = [];
+  readonly #incarnations: string[] = [];
   /** The incarnations that a rollback erased from the data directory. Peers may still remember them. */
-  #forgotten: readonly string[] = [];
-  #copy: FolderCopy | null = null;
+  #lostIncarnations: readonly string[] = [];
+  #copy: DirectoryCopy | null = null;
 
   /** @param name - A name that is unique within the test process. */
   constructor(name: string) {
     this.#name = name;
   }
 
-  get memory(): string {
-    return this.#memoryOf(this.#current);
+  get memoryName(): string {
+    return this.#memoryNameOf(this.#currentDisk);
   }
 
-  #memoryOf(disk: number): string {
+  #memoryNameOf(disk: number): string {
     return `${this.#name}-${disk}`;
   }
 
   /** Called when a process has opened the storage. */
-  protected opened(storage: Storage): void {
+  protected onOpened(storage: Storage): void {
     const { identity, incarnations } = storage;
     const groups = storage.recoveredGroups();
-    const isDamaged = groups.some(({ damaged }) => damaged !== undefined);
-    const isRotten = isDamaged && this.rotten !== '';
-    if (isRotten) {
-      this.rotten = '';
+    const isCorrupt = groups.some(({ damaged }) => damaged !== undefined);
+    const foundBitRot = isCorrupt && this.bitRot !== '';
+    if (foundBitRot) {
+      this.bitRot = '';
       this.repairing = true;
     }
     this.#uid = identity.uid;
-    this.#openings.push(incarnations.current);
-    const notes = new TextDecoder().decode(incarnations.membershipRecord());
-    const accounted = this.#forgotten.length === 0 || this.#forgotten.some((opening) => notes.includes(opening));
-    this.unaware = !accounted && !isDamaged;
-    this.holdings.opened(groups, isRotten);
+    this.#incarnations.push(incarnations.current);
+    const savedNotes = new TextDecoder().decode(incarnations.membershipRecord());
+    const rollbackRecorded = this.#lostIncarnations.length === 0 || this.#lostIncarnations.some((incarnation) => savedNotes.includes(incarnation));
+    this.hasUndetectedRollback = !rollbackRecorded && !isCorrupt;
+    this.tracker.onOpened(groups, foundBitRot);
   }
 
   /** Limits the disk's capacity to `bytes`. -1 removes the limit. */
-  limit(bytes: number): void {
-    this.limited = bytes >= 0;
-    setMemoryDiskCapacity(this.memory, bytes);
+  limitCapacity(bytes: number): void {
+    this.isCapacityLimited = bytes >= 0;
+    setMemoryDiskCapacity(this.memoryName, bytes);
   }
 
   /** Makes the given numbers of upcoming store writes and flushes fail. */
   failStore(writes: number, flushes: number): void {
-    injectStoreFailures(this.memory, writes, flushes);
+    injectStoreFailures(this.memoryName, writes, flushes);
   }
 
   /** Called when log repair has restored all entries that the node had acknowledged. */
-  repaired(): void {
+  onRepaired(): void {
     this.repairing = false;
-    this.#forgotten = [];
-    this.holdings.repaired();
+    this.#lostIncarnations = [];
+    this.tracker.onRepaired();
   }
 
   get hasCopy(): boolean {
@@ -96,61 +96,61 @@ export abstract class Disk {
   }
 
   /** Saves a copy of the data directory. The node must be down. */
-  copyFolder(): void {
-    const disk = this.#disks++;
-    copyMemoryDisk(this.memory, this.#memoryOf(disk));
-    this.#copy = { disk, held: this.holdings.copy(), openings: this.#openings.length };
+  copyDirectory(): void {
+    const disk = this.#diskCount++;
+    copyMemoryDisk(this.memoryName, this.#memoryNameOf(disk));
+    this.#copy = { disk, replicas: this.tracker.copy(), incarnationCount: this.#incarnations.length };
   }
 
   /** Returns whether each of `others` has durably recorded an incarnation of node `id` that the saved copy lacks. */
-  protected isMissedOn(id: number, others: readonly Disk[]): boolean {
-    const since = this.#openings.slice(this.#copy?.openings);
-    return this.hasCopy && others.every((other) => since.includes(other.#remembers(id, this.#uid)));
+  protected wouldPeersDetectRollback(id: number, others: readonly SimulatedDisk[]): boolean {
+    const sinceCopy = this.#incarnations.slice(this.#copy?.incarnationCount);
+    return this.hasCopy && others.every((other) => sinceCopy.includes(other.#lastKnownIncarnation(id, this.#uid)));
   }
 
   /** Returns the latest incarnation of node `id` that this disk has recorded, or '' if there is none. */
-  #remembers(id: number, uid: string): string {
-    const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memory);
-    const openings = new Incarnations({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
-    return openings.incarnationsOf(id, uid).at(-1) ?? '';
+  #lastKnownIncarnation(id: number, uid: string): string {
+    const membershipRecord = (): Uint8Array => readMemoryDiskMembership(this.memoryName);
+    const incarnations = new Incarnations({ current: '', has: () => true, membershipRecord, setMembershipRecord: () => undefined }, '');
+    return incarnations.incarnationsOf(id, uid).at(-1) ?? '';
   }
 
   /** Replaces the data directory with its saved copy. */
-  putBack(): void {
+  rollBack(): void {
     if (this.#copy === null) throw new Error(`cannot roll back ${this.#name}: no copy was saved`);
-    const { disk, held, openings } = this.#copy;
+    const { disk, replicas, incarnationCount } = this.#copy;
     this.#copy = null;
-    this.#forgotten = this.#openings.slice(openings);
-    this.#current = disk;
+    this.#lostIncarnations = this.#incarnations.slice(incarnationCount);
+    this.#currentDisk = disk;
     this.repairing = true; // Set first, because the copy may bring back replicas that were removed after it was made.
-    this.holdings.replace(held);
-    this.limit(this.limited ? 1 : -1);
+    this.tracker.replace(replicas);
+    this.limitCapacity(this.isCapacityLimited ? 1 : -1);
   }
 
   /**
    * Flips bits in the log while the node is down. Returns their location, or '' if the log has no acknowledged data.
    */
-  rot(seed: number): string {
-    this.rotten = corruptMemoryDisk(this.memory, seed);
-    return this.rotten;
+  injectBitRot(seed: number): string {
+    this.bitRot = corruptMemoryDisk(this.memoryName, seed);
+    return this.bitRot;
   }
 
   /** Replaces the disk with an empty one. */
   wipe(): void {
-    this.#current = this.#disks++;
+    this.#currentDisk = this.#diskCount++;
     this.#copy = null;
-    this.emptied = true;
-    this.holdings.replace([]);
+    this.wiped = true;
+    this.tracker.replace([]);
   }
 
   /** Frees the memory of the disk and its copies. */
-  forget(): void {
-    for (let disk = 0; disk < this.#disks; disk++) deleteMemoryDisk(this.#memoryOf(disk));
+  free(): void {
+    for (let disk = 0; disk < this.#diskCount; disk++) deleteMemoryDisk(this.#memoryNameOf(disk));
   }
 }
 
 /** Where `rotMemory` has flipped bits. */
-export interface Rot {
+export interface BitRotLocation {
   /** The sequence number of the damaged frame. */
   readonly frame: number;
   /** The index of the last entry in that frame; undefined if the frame holds no entries. */
@@ -161,7 +161,7 @@ export interface Rot {
  * Parses the result of `rotMemory`; undefined if it damaged nothing. Only the numbers after the file name are read: the
  * frame, and for a frame with entries the first index, the last index and the group.
  */
-export function parseRot(description: string): Rot | undefined {
+export function parseBitRot(description: string): BitRotLocation | undefined {
   if (description === '') return undefined;
   const numbers = description.split('.log')[1]?.match(/\d+/g)?.map(Number) ?? [];
   if (numbers.length !== 1 && numbers.length !== 4)

@@ -10,42 +10,42 @@ import { HttpApi } from '../../ts/server/http/api.js';
 import { IdempotentWriter } from '../../ts/server/http/idempotent-writer.js';
 import { keyValueWriter } from '../../ts/server/http/writes.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
-import type { Watch } from './watch.js';
+import type { InvariantChecker } from './watch.js';
 
-export interface DoorsOptions {
+export interface ListenersDeps {
   readonly service: KvService;
   readonly clock: Clock;
   readonly random: Random;
   readonly limits: ServerLimits;
   /** Observes the frames between the HTTP API and the key-value service. */
-  readonly watch: Pick<Watch, 'asked' | 'answered'>;
+  readonly checker: Pick<InvariantChecker, 'onRequest' | 'onResponse'>;
   /** Called when a promise may have settled, so that its continuations run before virtual time advances. */
-  readonly onSettle: () => void;
+  readonly onPromiseSettled: () => void;
 }
 
-export class Doors {
+export class SimulatedListeners {
   readonly hub: ConnectionHub;
   readonly http: HttpApi;
-  readonly #o: DoorsOptions;
-  #soon: (() => void)[] = [];
+  readonly #deps: ListenersDeps;
+  #deferred: (() => void)[] = [];
 
-  constructor(options: DoorsOptions) {
-    this.#o = options;
-    const { service, clock, random, limits, onSettle } = options;
+  constructor(options: ListenersDeps) {
+    this.#deps = options;
+    const { service, clock, random, limits, onPromiseSettled } = options;
     const defer = (run: () => void): void => {
-      if (this.#soon.push(run) === 1) clock.endOfTurn(() => this.#flush());
+      if (this.#deferred.push(run) === 1) clock.endOfTurn(() => this.#flush());
     };
     this.hub = new ConnectionHub(limits, SILENT_LOGGER, { clock, defer });
     this.hub.attach(service);
     const { responseMemory } = this.hub;
     responseMemory.onRead = () => service.resumeReads();
     this.http = new HttpApi(limits, responseMemory, SILENT_LOGGER, true);
-    const settling = settlingClock(clock, onSettle);
-    const watched = watchedService(options);
+    const notifying = notifyingClock(clock, onPromiseSettled);
+    const observed = observedService(options);
     const kv = new KeyValueClient({
-      transport: new LocalTransport(watched, () => responseMemory.sendCapacityFor(0)),
-      clock: settling,
-      keepAliveClock: settling,
+      transport: new LocalTransport(observed, () => responseMemory.sendCapacityFor(0)),
+      clock: notifying,
+      keepAliveClock: notifying,
       random,
     });
     this.http.attach({
@@ -54,7 +54,7 @@ export class Doors {
       cluster: kv.cluster,
       users: kv.users,
       write: keyValueWriter(kv),
-      idempotent: new IdempotentWriter(watched, random, clock),
+      idempotent: new IdempotentWriter(observed, random, clock),
       status: () => service.clusterStatus(),
       trend: () => [],
       metrics: async () => ({ type: 'text/plain', text: '' }),
@@ -70,8 +70,8 @@ export class Doors {
    * A backup advances through a chain of promises that no simulated event signals, so this runs them every millisecond.
    */
   #settleUntilDone(): void {
-    this.#o.onSettle();
-    if (this.http.stats.inFlight > 0) this.#o.clock.after(1, () => this.#settleUntilDone());
+    this.#deps.onPromiseSettled();
+    if (this.http.stats.inFlight > 0) this.#deps.clock.after(1, () => this.#settleUntilDone());
   }
 
   /** Shuts down gracefully: sends the pending responses, then closes the connections. */
@@ -82,32 +82,32 @@ export class Doors {
   }
 
   #flush(): void {
-    const due = this.#soon;
-    this.#soon = [];
-    for (const run of due) run();
+    const callbacks = this.#deferred;
+    this.#deferred = [];
+    for (const run of callbacks) run();
   }
 }
 
 /** Wraps `clock` so that `onPromiseSettled` is called after each of its callbacks. */
-function settlingClock(clock: Clock, onSettle: () => void): Clock {
-  const settling = (run: () => void) => (): void => {
+function notifyingClock(clock: Clock, onPromiseSettled: () => void): Clock {
+  const withNotification = (run: () => void) => (): void => {
     run();
-    onSettle();
+    onPromiseSettled();
   };
   return {
     now: () => clock.now(),
-    after: (ms, run) => clock.after(ms, settling(run)),
-    endOfTurn: (run) => clock.endOfTurn(settling(run)),
+    after: (ms, run) => clock.after(ms, withNotification(run)),
+    endOfTurn: (run) => clock.endOfTurn(withNotification(run)),
   };
 }
 
 /**
  * Wraps the service to report each request and response to the checker, and to signal that a promise may have settled.
  */
-function watchedService({ service, watch, onSettle }: DoorsOptions): FrameService {
+function observedService({ service, checker, onPromiseSettled }: ListenersDeps): FrameService {
   return {
     handle: (frame, from) => {
-      watch.asked(from, frame);
+      checker.onRequest(from, frame);
       service.handle(frame, {
         get alive() {
           return from.alive;
@@ -115,10 +115,10 @@ function watchedService({ service, watch, onSettle }: DoorsOptions): FrameServic
         get sendCapacity() {
           return from.sendCapacity ?? 'any';
         },
-        reply: (answer) => {
-          watch.answered(from, answer);
-          from.reply(answer);
-          onSettle();
+        reply: (response) => {
+          checker.onResponse(from, response);
+          from.reply(response);
+          onPromiseSettled();
         },
       });
     },

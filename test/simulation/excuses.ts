@@ -1,13 +1,13 @@
 // Distinguishes node failures that an injected disk fault explains from those that indicate a bug.
 import { EraftError } from '../../ts/base/errors.js';
 import type { DiskFault } from '../../ts/storage/index.js';
-import type { Replica } from './replica.js';
+import type { SimulatedNode } from './replica.js';
 
 /** `store` means that store writes or flushes fail. The other faults affect operations on WAL and snapshot files. */
-export type Trouble = DiskFault | 'store';
+export type InjectedFault = DiskFault | 'store';
 
 /** The errors with which a node may fail to start while it has an injected disk fault. */
-const PASSING: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
+const EXPECTED_OPEN_ERRORS: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
 
 /** `snapshot` stands for installing a snapshot or removing a replica, which use both the store and files. */
 export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
@@ -22,41 +22,41 @@ export function failedOperation({ message }: Error): FailedOperation {
   return /cannot (install the snapshot at|remove the replica of) /.test(message) ? 'snapshot' : 'other';
 }
 
-export class Excuses {
-  readonly #troubles = new Map<Replica, Set<Trouble>>();
+export class ExpectedFailures {
+  readonly #faults = new Map<SimulatedNode, Set<InjectedFault>>();
 
-  add(replica: Replica, trouble: Trouble): void {
-    const troubles = this.#troubles.get(replica) ?? new Set();
-    this.#troubles.set(replica, troubles.add(trouble));
+  add(node: SimulatedNode, fault: InjectedFault): void {
+    const faults = this.#faults.get(node) ?? new Set();
+    this.#faults.set(node, faults.add(fault));
   }
 
   /** Returns whether the node's disk simulates a power loss, after which it works again only after a crash. */
-  needsCrash(replica: Replica): boolean {
-    return this.#troubles.get(replica)?.has('power-loss') === true;
+  needsCrash(node: SimulatedNode): boolean {
+    return this.#faults.get(node)?.has('power-loss') === true;
   }
 
   /** Forgets the node's injected faults, because a crash clears them. */
-  crashed(replica: Replica): void {
-    this.#troubles.delete(replica);
+  onCrashed(node: SimulatedNode): void {
+    this.#faults.delete(node);
   }
 
   /** Returns a description of the node's failure if no injected fault explains it, and '' otherwise. */
-  judge(replica: Replica): string {
-    const { failed } = replica;
-    const troubles = this.#troubles.get(replica);
-    if (failed === null) return '';
-    if (troubles === undefined && !replica.limited) return failed.message;
-    if (failed.code !== 'ERAFT_FAILED') return `${failed.code}: ${failed.message}`;
-    const store = troubles?.has('store') === true;
-    const files = replica.limited || (troubles?.size ?? 0) > Number(store);
-    const operation = failedOperation(failed);
-    const excused = { 'store-write': store, 'store-flush': store, snapshot: store || files, other: files }[operation];
-    return excused ? '' : `${failed.message} (not explained by the injected faults: ${[...(troubles ?? [])].join(', ')})`;
+  checkFailure(node: SimulatedNode): string {
+    const { failure } = node;
+    const faults = this.#faults.get(node);
+    if (failure === null) return '';
+    if (faults === undefined && !node.isCapacityLimited) return failure.message;
+    if (failure.code !== 'ERAFT_FAILED') return `${failure.code}: ${failure.message}`;
+    const hasStoreFault = faults?.has('store') === true;
+    const hasFileFault = node.isCapacityLimited || (faults?.size ?? 0) > Number(hasStoreFault);
+    const operation = failedOperation(failure);
+    const isExpected = { 'store-write': hasStoreFault, 'store-flush': hasStoreFault, snapshot: hasStoreFault || hasFileFault, other: hasFileFault }[operation];
+    return isExpected ? '' : `${failure.message} (not explained by the injected faults: ${[...(faults ?? [])].join(', ')})`;
   }
 
   /** Returns whether an injected fault explains why the node failed to start with `error`. */
-  excuse(replica: Replica, error: unknown): boolean {
-    if (!this.#troubles.has(replica) && !replica.limited) return false;
-    return EraftError.is(error) && PASSING.has(error.code);
+  isExpectedOpenError(node: SimulatedNode, error: unknown): boolean {
+    if (!this.#faults.has(node) && !node.isCapacityLimited) return false;
+    return EraftError.is(error) && EXPECTED_OPEN_ERRORS.has(error.code);
   }
 }

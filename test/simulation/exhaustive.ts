@@ -1,6 +1,6 @@
 // A brute-force linearizability checker that tries every order and every unreported revision. It is the oracle for the
 // real checker, with which it shares only the history types. It has its own model of the store.
-import type { Change, Condition, Input, Operation, Output, Seen } from './linearizability/index.js';
+import type { Change, Condition, Input, Operation, Output, ObservedEntry } from './linearizability/index.js';
 
 export type Store = ReadonlyMap<string, { readonly value: string; readonly revision: number }>;
 
@@ -10,13 +10,13 @@ export function execute(
   input: Input,
   revision: number,
 ): { readonly output: Output; readonly store: Store } {
-  if (input.op === 'get') return { store, output: { entries: input.keys.map((key) => shownOf(store, key)) } };
+  if (input.op === 'get') return { store, output: { entries: input.keys.map((key) => entryOf(store, key)) } };
   if (input.op === 'scan')
-    return { store, output: { entries: rangeIn(store, input).map((key) => ({ key, ...shownOf(store, key) })) } };
+    return { store, output: { entries: keysInRange(store, input).map((key) => ({ key, ...entryOf(store, key) })) } };
   if (input.op === 'deleteRange') {
-    const gone = rangeIn(store, input);
-    const left = new Map([...store].filter(([key]) => !gone.includes(key)));
-    return { store: left, output: { revision, count: gone.length } };
+    const deleted = keysInRange(store, input);
+    const remaining = new Map([...store].filter(([key]) => !deleted.includes(key)));
+    return { store: remaining, output: { revision, count: deleted.length } };
   }
   if (input.op === 'transact') return transact(store, input, revision);
   const after = new Map(store);
@@ -28,28 +28,28 @@ export function execute(
         : input.op === 'delete'
           ? { delete: input.key }
           : { increment: input.key, by: input.by };
-  if (!changeIt(after, change, revision)) return { store, output: { refused: true } };
+  if (!applyChange(after, change, revision)) return { store, output: { refused: true } };
   const value = after.get(input.key)?.value ?? '';
   const output: Output = { revision };
   if (input.op === 'put' || input.op === 'delete')
-    return { store: after, output: { ...output, previous: shownOf(store, input.key) } };
+    return { store: after, output: { ...output, previous: entryOf(store, input.key) } };
   if (input.op === 'append') return { store: after, output: { ...output, length: Buffer.from(value).length } };
   return { store: after, output: { ...output, value: Number(value) } };
 }
 
 function transact(store: Store, input: Input & { op: 'transact' }, revision: number): { output: Output; store: Store } {
   const failed = input.when.flatMap((condition, index) =>
-    holds(store, condition) ? [] : [{ index, current: shownOf(store, condition.key) }],
+    holds(store, condition) ? [] : [{ index, current: entryOf(store, condition.key) }],
   );
   if (failed.length > 0) return { store, output: { failed } };
   const after = new Map(store);
   for (const change of input.changes) {
-    if (!changeIt(after, change, revision)) return { store, output: { refused: true } };
+    if (!applyChange(after, change, revision)) return { store, output: { refused: true } };
   }
   return { store: after, output: { revision } };
 }
 
-function changeIt(store: Map<string, { value: string; revision: number }>, change: Change, revision: number): boolean {
+function applyChange(store: Map<string, { value: string; revision: number }>, change: Change, revision: number): boolean {
   if ('put' in change) store.set(change.put, { value: change.value, revision });
   else if ('append' in change) {
     store.set(change.append, { value: `${store.get(change.append)?.value ?? ''}${change.value}`, revision });
@@ -69,12 +69,12 @@ function holds(store: Store, condition: Condition): boolean {
   return (entry?.revision ?? 0) === condition.revision;
 }
 
-function shownOf(store: Store, key: string): Seen | null {
+function entryOf(store: Store, key: string): ObservedEntry | null {
   return store.get(key) ?? null;
 }
 
 /** Assumes ASCII keys. */
-function rangeIn(store: Store, range: Input & { op: 'scan' | 'deleteRange' }): string[] {
+function keysInRange(store: Store, range: Input & { op: 'scan' | 'deleteRange' }): string[] {
   const keys = [...store.keys()].filter((key) => key >= range.first && (range.end === '' || key < range.end)).sort();
   if (range.reverse === true) keys.reverse();
   return keys.slice(0, range.limit ?? keys.length);
@@ -90,18 +90,18 @@ export function isLinearizable(history: readonly Operation[]): boolean {
  *
  * @param knownRevisions - All revisions that appear in the history's inputs and outputs.
  */
-function hasOrder(left: readonly Operation[], store: Store, last: number, named: ReadonlySet<number>): boolean {
-  const open = left.filter((op) => typeof op.outcome !== 'string');
-  if (open.length === 0) return true;
-  const soonest = Math.min(...open.map((op) => op.return));
-  for (const op of left) {
-    if (op.call > soonest || op.outcome === 'not-applied') continue;
+function hasOrder(remaining: readonly Operation[], store: Store, lastRevision: number, knownRevisions: ReadonlySet<number>): boolean {
+  const completed = remaining.filter((op) => typeof op.outcome !== 'string');
+  if (completed.length === 0) return true;
+  const earliestReturn = Math.min(...completed.map((op) => op.return));
+  for (const op of remaining) {
+    if (op.call > earliestReturn || op.outcome === 'not-applied') continue;
     if (op.outcome === 'unknown' && (op.input.op === 'get' || op.input.op === 'scan')) continue;
-    const rest = left.filter((other) => other !== op);
-    for (const revision of revisionsFor(op, last, named)) {
+    const others = remaining.filter((other) => other !== op);
+    for (const revision of candidateRevisions(op, lastRevision, knownRevisions)) {
       const { output, store: after } = execute(store, op.input, revision);
-      if (typeof op.outcome !== 'string' && !agrees(op.outcome, output)) continue;
-      if (hasOrder(rest, after, Math.max(last, revision), named)) return true;
+      if (typeof op.outcome !== 'string' && !outputMatches(op.outcome, output)) continue;
+      if (hasOrder(others, after, Math.max(lastRevision, revision), knownRevisions)) return true;
     }
   }
   return false;
@@ -111,38 +111,38 @@ function hasOrder(left: readonly Operation[], store: Store, last: number, named:
  * Returns the revisions that `op` may have. An unreported revision is a known one, or a fraction that stands for an
  * unseen one.
  */
-function revisionsFor(op: Operation, last: number, named: ReadonlySet<number>): number[] {
-  const told = typeof op.outcome === 'string' ? undefined : op.outcome;
-  const silent =
-    op.input.op === 'get' || op.input.op === 'scan' || told?.failed !== undefined || told?.refused === true;
-  if (silent) return [last];
-  if (told?.revision !== undefined) return told.revision > last ? [told.revision] : [];
-  return [...[...named].filter((each) => each > last), last + 1 / 1024];
+function candidateRevisions(op: Operation, lastRevision: number, knownRevisions: ReadonlySet<number>): number[] {
+  const observed = typeof op.outcome === 'string' ? undefined : op.outcome;
+  const isReadOnly =
+    op.input.op === 'get' || op.input.op === 'scan' || observed?.failed !== undefined || observed?.refused === true;
+  if (isReadOnly) return [lastRevision];
+  if (observed?.revision !== undefined) return observed.revision > lastRevision ? [observed.revision] : [];
+  return [...[...knownRevisions].filter((item) => item > lastRevision), lastRevision + 1 / 1024];
 }
 
 /** Compares only the fields that the client observed, except that success and failure must always match. */
-function agrees(told: Output, real: Output): boolean {
-  if ((told.failed === undefined) !== (real.failed === undefined)) return false;
-  if ((told.refused ?? false) !== (real.refused ?? false)) return false;
-  return covers(told, real);
+function outputMatches(observed: Output, actual: Output): boolean {
+  if ((observed.failed === undefined) !== (actual.failed === undefined)) return false;
+  if ((observed.refused ?? false) !== (actual.refused ?? false)) return false;
+  return isSubsetOf(observed, actual);
 }
 
-function covers(told: unknown, real: unknown): boolean {
-  if (told === undefined) return true;
-  if (Array.isArray(told)) {
-    return Array.isArray(real) && told.length === real.length && told.every((each, at) => covers(each, real[at]));
+function isSubsetOf(observed: unknown, actual: unknown): boolean {
+  if (observed === undefined) return true;
+  if (Array.isArray(observed)) {
+    return Array.isArray(actual) && observed.length === actual.length && observed.every((item, index) => isSubsetOf(item, actual[index]));
   }
-  if (typeof told !== 'object' || told === null) return told === real;
-  if (typeof real !== 'object' || real === null) return false;
-  return Object.entries(told).every(([name, value]) => covers(value, (real as Record<string, unknown>)[name]));
+  if (typeof observed !== 'object' || observed === null) return observed === actual;
+  if (typeof actual !== 'object' || actual === null) return false;
+  return Object.entries(observed).every(([name, value]) => isSubsetOf(value, (actual as Record<string, unknown>)[name]));
 }
 
 function* revisionsIn(history: readonly Operation[]): Generator<number> {
   for (const { input, outcome } of history) {
-    if (input.op === 'transact') for (const each of input.when) if ('revision' in each) yield each.revision;
+    if (input.op === 'transact') for (const item of input.when) if ('revision' in item) yield item.revision;
     if (typeof outcome === 'string') continue;
-    const seen = [...(outcome.entries ?? []), outcome.previous, ...(outcome.failed ?? []).map((each) => each.current)];
-    for (const revision of [outcome.revision, ...seen.map((each) => each?.revision)])
+    const seen = [...(outcome.entries ?? []), outcome.previous, ...(outcome.failed ?? []).map((item) => item.current)];
+    for (const revision of [outcome.revision, ...seen.map((item) => item?.revision)])
       if (revision !== undefined) yield revision;
   }
 }

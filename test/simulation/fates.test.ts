@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkHistory, type History } from './linearizability/index.js';
-import { drawOptions, override } from './options.js';
-import { type Chapter, Simulation } from './simulation.js';
+import { drawOptions, applySettings } from './options.js';
+import { type ClusterHistory, Simulation } from './simulation.js';
 
 const SETTINGS = [
   'replicas=3',
@@ -18,42 +18,42 @@ const SETTINGS = [
   'placeEveryMs=0',
 ];
 
-function doubtfulIn(history: History): number[] {
+function unknownAppendsIn(history: History): number[] {
   return history.flatMap((op, i) => (op.outcome === 'unknown' && op.input.op === 'append' ? [i] : []));
 }
 
 /** Returns the histories of the first seed that leaves some append with an unknown outcome. */
-async function run(): Promise<Chapter> {
+async function runWithUnknownAppends(): Promise<ClusterHistory> {
   for (let seed = 1; seed <= 20; seed++) {
-    const outcome = await new Simulation(override(drawOptions(seed), SETTINGS)).run();
-    assert.equal(outcome.finding, null, `seed ${seed} ${SETTINGS.join(' ')}`);
-    const [chapter] = outcome.chapters;
-    if (chapter !== undefined && doubtfulIn(chapter.history).length > 0) return chapter;
+    const outcome = await new Simulation(applySettings(drawOptions(seed), SETTINGS)).run();
+    assert.equal(outcome.violation, null, `seed ${seed} ${SETTINGS.join(' ')}`);
+    const [clusterHistory] = outcome.histories;
+    if (clusterHistory !== undefined && unknownAppendsIn(clusterHistory.history).length > 0) return clusterHistory;
   }
   throw new Error('no seed left an append with an unknown outcome');
 }
 
 test('a write with unknown outcome resolves to its revision in the log, or to not applied', async () => {
-  const { history, settled } = await run();
-  for (const i of doubtfulIn(history)) {
-    const { outcome = 'unknown' } = settled[i] ?? {};
+  const { history, resolved } = await runWithUnknownAppends();
+  for (const i of unknownAppendsIn(history)) {
+    const { outcome = 'unknown' } = resolved[i] ?? {};
     assert.ok(outcome === 'not-applied' || (typeof outcome === 'object' && (outcome.revision ?? 0) > 0));
   }
-  assert.equal(checkHistory(settled).ok, true);
+  assert.equal(checkHistory(resolved).ok, true);
   assert.deepEqual(
-    settled.filter((_, i) => history[i]?.outcome !== 'unknown'),
+    resolved.filter((_, i) => history[i]?.outcome !== 'unknown'),
     history.filter((op) => op.outcome !== 'unknown'),
   );
 });
 
 test('an impossible read is rejected with and without resolved outcomes', async () => {
-  const { history, settled } = await run();
+  const { history, resolved } = await runWithUnknownAppends();
   const last = history.findLastIndex((op) => op.input.op === 'get' && typeof op.outcome === 'object');
-  for (const ops of [history, settled]) {
-    const lying = ops.map((op, i) => {
+  for (const ops of [history, resolved]) {
+    const corrupted = ops.map((op, i) => {
       if (i !== last || op.input.op !== 'get') return op;
       return { ...op, outcome: { entries: op.input.keys.map(() => ({ value: 'never', revision: 1 })) } };
     });
-    assert.equal(checkHistory(lying).ok, false);
+    assert.equal(checkHistory(corrupted).ok, false);
   }
 });

@@ -17,22 +17,22 @@ import {
   decodeSecret,
 } from '../../ts/proto/command-batch.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
-import { batchName } from './disk-image.js';
-import { isWide, Ledger, type Place } from './ledger.js';
+import { batchId } from './disk-image.js';
+import { isCrossShard, TxnLockModel, type ApplyContext } from './ledger.js';
 import type { History, Input, Operation } from './linearizability/history.js';
-import type { Scope } from './scope.js';
+import type { ShardRange } from './scope.js';
 
 /** A group's committed log, as the invariant checker has recorded it. */
-export interface Committed {
+export interface CommittedLog {
   readonly group: number;
   readonly committed: readonly { readonly term: number; readonly crc: number }[];
   /** The split that created the group. The entries up to it are also in the parent's log. */
   readonly origin: { readonly parent: number; readonly index: number } | null;
   /** Returns the group's key range after entry `index` is applied. */
-  scopeAt(index: number): Scope;
+  rangeAt(index: number): ShardRange;
 }
 
-export interface Applied extends DecodedCommand {
+export interface AppliedCommand extends DecodedCommand {
   readonly revision: number;
   /** The id of the command's batch, as `group/session/sequence`. */
   readonly batch: string;
@@ -40,11 +40,11 @@ export interface Applied extends DecodedCommand {
   readonly time: number;
 }
 
-const COMMANDS = 2;
+const COMMANDS_RECORD_KIND = 2;
 const PREFIX_BYTES = 8;
 
 /** Collects the records that any node submits to its WAL, and replays the committed ones. */
-export class Fates {
+export class OutcomeResolver {
   readonly #sessionsMax: number;
   readonly #records = new Map<string, Uint8Array>(); // keyed by index, term and checksum
 
@@ -53,40 +53,40 @@ export class Fates {
   }
 
   /** Copies the command records in `slab[start..end)`. */
-  note(slab: Uint8Array, start: number, end: number): void {
+  addRecords(slab: Uint8Array, start: number, end: number): void {
     const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
-    for (let at = start; at < end; ) {
-      const next = at + RECORD_HEADER_BYTES + padded(view.getUint32(at + 4, true));
-      const name = nameOf(u64(view, at + 16), u64(view, at + 24), view.getUint32(at, true));
-      if (view.getUint8(at + 9) === COMMANDS && !this.#records.has(name)) this.#records.set(name, slab.slice(at, next));
-      at = next;
+    for (let offset = start; offset < end; ) {
+      const next = offset + RECORD_HEADER_BYTES + padded(view.getUint32(offset + 4, true));
+      const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
+      if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id)) this.#records.set(id, slab.slice(offset, next));
+      offset = next;
     }
   }
 
   /**
    * Returns the history with each identifiable unknown write resolved, to its revision in the log or to not applied.
    */
-  settle(history: History, logs: readonly Committed[]): History {
-    const last = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, placeOf(op))));
-    const unknown = history.some((op) => op.outcome === 'unknown' && markOf(op.input) !== null);
-    const revisions = this.#revisions(unknown ? logs : []);
+  resolve(history: History, logs: readonly CommittedLog[]): History {
+    const lastPosition = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
+    const hasUnknownWrites = history.some((op) => op.outcome === 'unknown' && fingerprintOf(op.input) !== null);
+    const revisions = this.#revisionsByFingerprint(hasUnknownWrites ? logs : []);
     return history.map((op) => {
-      const mark = op.outcome === 'unknown' ? markOf(op.input) : null;
-      if (mark === null) return op;
-      const revision = revisions.get(mark);
+      const fingerprint = op.outcome === 'unknown' ? fingerprintOf(op.input) : null;
+      if (fingerprint === null) return op;
+      const revision = revisions.get(fingerprint);
       if (revision === undefined) return { ...op, outcome: 'not-applied' };
-      return { ...op, return: last + 1, outcome: { revision } };
+      return { ...op, return: lastPosition + 1, outcome: { revision } };
     });
   }
 
   /** Returns the revision of each applied write that has a fingerprint. */
-  #revisions(logs: readonly Committed[]): Map<string, number> {
-    const found = new Map<string, number>();
-    for (const applied of this.applied(logs)) {
-      const mark = markOfCommand(applied);
-      if (mark !== null) found.set(mark, applied.revision);
+  #revisionsByFingerprint(logs: readonly CommittedLog[]): Map<string, number> {
+    const revisions = new Map<string, number>();
+    for (const command of this.appliedCommands(logs)) {
+      const fingerprint = fingerprintOfCommand(command);
+      if (fingerprint !== null) revisions.set(fingerprint, command.revision);
     }
-    return found;
+    return revisions;
   }
 
   /**
@@ -94,48 +94,48 @@ export class Fates {
    *
    * @param logs - Ordered so that each parent precedes its children.
    */
-  *applied(logs: readonly Committed[]): Generator<Applied> {
-    const inherited = new Map<number, Ledger>();
-    for (const { group, committed, origin, scopeAt } of logs) {
-      const sessions = new Sessions(this.#sessionsMax);
-      const ledger = inherited.get(group) ?? new Ledger(group);
-      const heirs = new Map(
+  *appliedCommands(logs: readonly CommittedLog[]): Generator<AppliedCommand> {
+    const inheritedLocks = new Map<number, TxnLockModel>();
+    for (const { group, committed, origin, rangeAt } of logs) {
+      const sessions = new SessionModel(this.#sessionsMax);
+      const locks = inheritedLocks.get(group) ?? new TxnLockModel(group);
+      const childByIndex = new Map(
         logs.flatMap((log) => (log.origin?.parent === group ? [[log.origin.index, log.group]] : [])),
       );
       for (const [i, { term, crc }] of committed.entries()) {
         if (i < (origin?.index ?? 0)) continue;
-        const [record, heir] = [this.#records.get(nameOf(i + 1, term, crc)), heirs.get(i + 1)];
-        if (record !== undefined) yield* appliedOf(record, sessions, ledger, { group, scope: scopeAt(i), term });
-        if (heir !== undefined) inherited.set(heir, new Ledger(heir, ledger));
+        const [record, child] = [this.#records.get(recordId(i + 1, term, crc)), childByIndex.get(i + 1)];
+        if (record !== undefined) yield* replayRecord(record, sessions, locks, { group, range: rangeAt(i), term });
+        if (child !== undefined) inheritedLocks.set(child, new TxnLockModel(child, locks));
       }
     }
   }
 }
 
-function* appliedOf(record: Uint8Array, sessions: Sessions, ledger: Ledger, place: Place): Generator<Applied> {
+function* replayRecord(record: Uint8Array, sessions: SessionModel, locks: TxnLockModel, context: ApplyContext): Generator<AppliedCommand> {
   const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
   let revision = u64(view, 40);
-  for (let at = RECORD_HEADER_BYTES; at < record.length; ) {
-    const length = view.getUint32(at, true);
-    const body = record.subarray(at + PREFIX_BYTES, at + PREFIX_BYTES + length);
+  for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
+    const length = view.getUint32(offset, true);
+    const body = record.subarray(offset + PREFIX_BYTES, offset + PREFIX_BYTES + length);
     const commands = decodeCommands(body);
     const { session, sequence } = decodeBatchSummary(body);
-    const batch = `${place.group}/${batchName(session, sequence)}`;
-    const wide = commands.some(isWide);
-    const isNext = sessions.take(
+    const batch = `${context.group}/${batchId(session, sequence)}`;
+    const wide = commands.some(isCrossShard);
+    const isAccepted = sessions.acceptBatch(
       body,
       revision,
-      commands.every((each) => ledger.has(each, wide, place)),
+      commands.every((part) => locks.canAccessKeys(part, wide, context)),
     );
     if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
-    for (let c = 0; c < commands.length; revision++) {
-      const command = commands[c] as DecodedCommand;
+    for (let commandIndex = 0; commandIndex < commands.length; revision++) {
+      const command = commands[commandIndex] as DecodedCommand;
       const parts = command.kind === COMMAND.transact ? command.parts : 0;
-      if (isNext && ledger.take(command, revision, place))
-        yield* commands.slice(c, c + 1 + parts).map((each) => ({ ...each, revision, batch, time: u64(view, 32) }));
-      c += 1 + parts;
+      if (isAccepted && locks.apply(command, revision, context))
+        yield* commands.slice(commandIndex, commandIndex + 1 + parts).map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
+      commandIndex += 1 + parts;
     }
-    at += PREFIX_BYTES + padded(length);
+    offset += PREFIX_BYTES + padded(length);
   }
 }
 
@@ -146,7 +146,7 @@ interface Session {
 }
 
 /** A model of the session table, which decides whether a batch is applied. See docs/log-format.md. */
-class Sessions {
+class SessionModel {
   readonly #max: number;
   readonly #sessions = new Map<number, Session>();
 
@@ -155,14 +155,14 @@ class Sessions {
   }
 
   /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
-  take(body: Uint8Array, revision: number, isHere: boolean): boolean {
+  acceptBatch(body: Uint8Array, revision: number, ownsKeys: boolean): boolean {
     const { session, sequence } = decodeBatchSummary(body);
-    if (session === 0) return isHere;
-    const known = this.#sessions.get(session);
-    if (known?.secret !== decodeSecret(body)) return false;
-    known.lastUsed = revision;
-    if (sequence !== known.sequence + 1 || !isHere) return false;
-    known.sequence = sequence;
+    if (session === 0) return ownsKeys;
+    const state = this.#sessions.get(session);
+    if (state?.secret !== decodeSecret(body)) return false;
+    state.lastUsed = revision;
+    if (sequence !== state.sequence + 1 || !ownsKeys) return false;
+    state.sequence = sequence;
     return true;
   }
 
@@ -176,11 +176,11 @@ class Sessions {
   }
 }
 
-function placeOf(op: Operation): number {
+function returnPositionOf(op: Operation): number {
   return Number.isFinite(op.return) ? op.return : 0;
 }
 
-function nameOf(index: number, term: number, crc: number): string {
+function recordId(index: number, term: number, crc: number): string {
   return `${index}/${term}/${crc}`;
 }
 
@@ -188,8 +188,8 @@ function padded(bytes: number): number {
   return Math.ceil(bytes / 8) * 8;
 }
 
-function u64(view: DataView, at: number): number {
-  return view.getUint32(at, true) + view.getUint32(at + 4, true) * 0x1_0000_0000;
+function u64(view: DataView, offset: number): number {
+  return view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
 }
 
 /**
@@ -197,7 +197,7 @@ function u64(view: DataView, at: number): number {
  * Returns null for deletions and conditional writes, whose presence in the log does not identify them or show their
  * result.
  */
-function markOf(input: Input): string | null {
+function fingerprintOf(input: Input): string | null {
   if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;
   if (input.op === 'increment') return `${input.key} ${input.by}`;
   if (input.op !== 'transact' || input.when.length > 0) return null;
@@ -209,7 +209,7 @@ function markOf(input: Input): string | null {
   return null;
 }
 
-function markOfCommand({ kind, key, value, number }: DecodedCommand): string | null {
+function fingerprintOfCommand({ kind, key, value, number }: DecodedCommand): string | null {
   if (kind === COMMAND.put || kind === COMMAND.append) return `${text(key)} ${text(value)}`;
   return kind === COMMAND.increment ? `${text(key)} ${number}` : null;
 }

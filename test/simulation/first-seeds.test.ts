@@ -6,7 +6,7 @@ import { runSeed } from './run-seed.js';
 
 for (const seed of consecutiveSeeds(3)) {
   seededTest('a simulated cluster keeps every invariant under faults, and recovers', seed, async () => {
-    const { finding, details, replay } = await runSeed(drawOptions(seed));
-    assert.equal(finding, null, `${finding}\n${details}\nreplay: ${replay}`);
+    const { violation, details, replay } = await runSeed(drawOptions(seed));
+    assert.equal(violation, null, `${violation}\n${details}\nreplay: ${replay}`);
   });
 }

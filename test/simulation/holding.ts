@@ -3,30 +3,30 @@ import type { PendingRequest } from '../../ts/kv/pending.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
 import { DiskImage } from './disk-image.js';
-import type { Replica } from './replica.js';
+import type { SimulatedNode } from './replica.js';
 
 /** The simulator's view of one replica: its live Raft state, and a model of what its disk should contain. */
-export class Holding {
-  readonly node: Replica;
+export class TrackedReplica {
+  readonly node: SimulatedNode;
   readonly group: number;
   /** The expected contents of the disk. */
   image = new DiskImage();
   /**
    * The disk's contents before a wipe, rollback or bit rot. The votes and acknowledgements in it were valid when sent.
    */
-  lost: DiskImage | null = null;
+  lostImage: DiskImage | null = null;
   /** Whether the replica's removal has started. It must not send or write anything from then on. */
-  isGone = false;
+  isRemoved = false;
   /** Whether the removal is durable. The replica must never reappear from then on. */
-  hasLeft = false;
+  isRemovalDurable = false;
   readonly #id: ReplicaId;
-  #host: object | null = null;
-  #core: RaftDriver<PendingRequest> | null = null;
+  #multiRaft: object | null = null;
+  #driver: RaftDriver<PendingRequest> | null = null;
 
   /**
    * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
    */
-  constructor(node: Replica, group: number, id: ReplicaId) {
+  constructor(node: SimulatedNode, group: number, id: ReplicaId) {
     this.node = node;
     this.group = group;
     this.#id = id;
@@ -38,17 +38,17 @@ export class Holding {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get core(): RaftDriver<PendingRequest> | null {
-    const { host } = this.node;
-    if (host === null || this.isGone) return null;
-    if (this.group === META_GROUP) return host.group;
-    if (this.#host !== host) this.#core = null;
-    this.#host = host;
-    this.#core ??= host.groups.find(({ id }) => id === this.group) ?? null;
-    return this.#core;
+  get driver(): RaftDriver<PendingRequest> | null {
+    const { multiRaft } = this.node;
+    if (multiRaft === null || this.isRemoved) return null;
+    if (this.group === META_GROUP) return multiRaft.group;
+    if (this.#multiRaft !== multiRaft) this.#driver = null;
+    this.#multiRaft = multiRaft;
+    this.#driver ??= multiRaft.groups.find(({ id }) => id === this.group) ?? null;
+    return this.#driver;
   }
 
   get raft(): RaftNode | null {
-    return this.core?.raft ?? null;
+    return this.driver?.raft ?? null;
   }
 }

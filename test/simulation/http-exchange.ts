@@ -1,8 +1,8 @@
 // One simulated HTTP request and its response, on a dedicated connection.
 import { EraftError } from '../../ts/base/errors.js';
 import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/fronts/front.js';
-import type { Replica } from './replica.js';
-import { Wire, type WireOptions } from './wire.js';
+import type { SimulatedNode } from './replica.js';
+import { SimulatedConnection, type ConnectionOptions } from './wire.js';
 
 export interface HttpRequest {
   readonly method: string;
@@ -20,65 +20,65 @@ export interface HttpResponse {
 }
 
 /** The part of the client network that an exchange uses. */
-export interface HttpPlace {
-  serve(replica: Replica, request: BackendRequest, response: BackendResponse): void;
+export interface HttpNetwork {
+  serve(node: SimulatedNode, request: BackendRequest, response: BackendResponse): void;
   /** Adds delivered bytes to the trace. */
-  note(from: number, to: number, bytes: Uint8Array): void;
-  forget(wire: Wire): void;
+  traceBytes(from: number, to: number, bytes: Uint8Array): void;
+  unregister(connection: SimulatedConnection): void;
   /** Called when a promise may have settled. */
-  onSettle(): void;
+  onPromiseSettled(): void;
 }
 
-export class HttpExchange extends Wire {
-  readonly #place: HttpPlace;
+export class HttpExchange extends SimulatedConnection {
+  readonly #network: HttpNetwork;
   readonly #done: (response: HttpResponse | null) => void;
-  #response: Response | null = null;
+  #response: SimulatedResponse | null = null;
 
   constructor(
-    place: HttpPlace,
-    options: WireOptions,
+    network: HttpNetwork,
+    options: ConnectionOptions,
     request: HttpRequest,
     done: (response: HttpResponse | null) => void,
   ) {
     super(options);
-    this.#place = place;
+    this.#network = network;
     this.#done = done;
     this.dial(() => {
-      place.note(-this.client, this.replica.id, Buffer.from(JSON.stringify(request)));
-      this.#response = new Response((response) => this.#answer(response));
-      place.serve(this.replica, new Request(request), this.#response);
-      place.onSettle();
+      network.traceBytes(-this.client, this.node.id, Buffer.from(JSON.stringify(request)));
+      this.#response = new SimulatedResponse((response) => this.#respond(response));
+      network.serve(this.node, new SimulatedRequest(request), this.#response);
+      network.onPromiseSettled();
     });
   }
 
   /** Aborts the request from the client's side. */
-  abandon(): void {
-    if (this.over) return;
-    this.over = true;
-    this.#place.forget(this);
-    this.leave(() => {
-      this.#response?.left();
-      this.#place.onSettle();
+  abort(): void {
+    if (this.closed) return;
+    this.closed = true;
+    this.#network.unregister(this);
+    this.notifyServer(() => {
+      this.#response?.onClientClosed();
+      this.#network.onPromiseSettled();
     });
   }
 
   break(): void {
-    if (this.over) return;
-    this.abandon();
-    this.clock.poll(() => this.#done(null));
+    if (this.closed) return;
+    this.abort();
+    this.clientClock.poll(() => this.#done(null));
   }
 
-  #answer(response: HttpResponse | null): void {
-    this.back(() => {
-      if (response !== null) this.#place.note(this.replica.id, -this.client, response.body);
-      this.over = true;
-      this.#place.forget(this);
+  #respond(response: HttpResponse | null): void {
+    this.toClient(() => {
+      if (response !== null) this.#network.traceBytes(this.node.id, -this.client, response.body);
+      this.closed = true;
+      this.#network.unregister(this);
       this.#done(response);
     });
   }
 }
 
-class Request implements BackendRequest {
+class SimulatedRequest implements BackendRequest {
   readonly method: string;
   readonly path: string;
   readonly query: string;
@@ -103,7 +103,7 @@ class Request implements BackendRequest {
 }
 
 /** Buffers the body, and delivers the response as a whole when it ends. */
-class Response implements BackendResponse {
+class SimulatedResponse implements BackendResponse {
   aborted = false;
   started = false;
   onAborted: (() => void) | undefined;
@@ -148,7 +148,7 @@ class Response implements BackendResponse {
     this.#close(null);
   }
 
-  left(): void {
+  onClientClosed(): void {
     if (this.#ended) return;
     this.#ended = true;
     this.aborted = true;

@@ -1,29 +1,29 @@
 // Translates between workload operations and the HTTP API (docs/http.md).
 import { EraftError, isErrorCode, type Outcome } from '../../ts/base/errors.js';
-import { entriesOf } from './backup-file.js';
+import { readBackupEntries } from './backup-file.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';
-import type { Change, Condition, Input, Output, Seen } from './linearizability/history.js';
-import { isOfWorkload } from './workload.js';
+import type { Change, Condition, Input, Output, ObservedEntry } from './linearizability/history.js';
+import { isWorkloadEntry } from './workload.js';
 
 /** Returns the request for an operation, or null if the HTTP API cannot express it. */
-export function requestOf(input: Input): HttpRequest | null {
+export function toHttpRequest(input: Input): HttpRequest | null {
   switch (input.op) {
     case 'get':
-      if (isBackup(input)) return ask('GET', '/v1/snapshot', {});
-      return input.keys.length === 1 ? ask('GET', pathOf(input.keys[0] ?? ''), modeOf(input)) : null;
+      if (isBackup(input)) return buildRequest('GET', '/v1/snapshot', {});
+      return input.keys.length === 1 ? buildRequest('GET', pathOf(input.keys[0] ?? ''), readModeParameters(input)) : null;
     case 'scan': {
       const { first, end, limit } = input;
-      const [reverse, snapshot] = [input.reverse, input.snapshot].map((is) => (is === true ? 'true' : undefined));
-      return ask('GET', '/v1/scan', { gte: first, lt: end, limit, reverse, snapshot });
+      const [reverse, snapshot] = [input.reverse, input.snapshot].map((flag) => (flag === true ? 'true' : undefined));
+      return buildRequest('GET', '/v1/scan', { gte: first, lt: end, limit, reverse, snapshot });
     }
     case 'put':
-      return ask('PUT', pathOf(input.key), {}, input.value);
+      return buildRequest('PUT', pathOf(input.key), {}, input.value);
     case 'append':
-      return ask('POST', pathOf(input.key), { op: 'append' }, input.value);
+      return buildRequest('POST', pathOf(input.key), { op: 'append' }, input.value);
     case 'increment':
-      return ask('POST', pathOf(input.key), { op: 'increment' }, String(input.by));
+      return buildRequest('POST', pathOf(input.key), { op: 'increment' }, String(input.by));
     case 'delete':
-      return ask('DELETE', pathOf(input.key), {});
+      return buildRequest('DELETE', pathOf(input.key), {});
     case 'deleteRange':
       return null;
     case 'transact':
@@ -32,17 +32,17 @@ export function requestOf(input: Input): HttpRequest | null {
 }
 
 /** A get of more keys than this is sent as a backup request, since HTTP has no other way to read them together. */
-const KEYS_MANY = 8;
+const BACKUP_KEYS_THRESHOLD = 8;
 
 export function isBackup(input: Input): boolean {
-  return input.op === 'get' && input.keys.length > KEYS_MANY;
+  return input.op === 'get' && input.keys.length > BACKUP_KEYS_THRESHOLD;
 }
 
-type Parameters = Readonly<Record<string, string | number | undefined>>;
+type QueryParameters = Readonly<Record<string, string | number | undefined>>;
 
-function ask(method: string, path: string, parameters: Parameters, body = ''): HttpRequest {
-  const given = Object.entries(parameters).filter(([, value]) => value !== undefined);
-  const query = given.map(([name, value]) => `${name}=${encodeURIComponent(value ?? '')}`).join('&');
+function buildRequest(method: string, path: string, parameters: QueryParameters, body = ''): HttpRequest {
+  const defined = Object.entries(parameters).filter(([, value]) => value !== undefined);
+  const query = defined.map(([name, value]) => `${name}=${encodeURIComponent(value ?? '')}`).join('&');
   return { method, path, query, headers: {}, body };
 }
 
@@ -50,7 +50,7 @@ function pathOf(key: string): string {
   return `/v1/kv/${encodeURIComponent(key)}`;
 }
 
-function modeOf({ stale, minRevision }: { stale?: boolean | undefined; minRevision?: number | undefined }): Parameters {
+function readModeParameters({ stale, minRevision }: { stale?: boolean | undefined; minRevision?: number | undefined }): QueryParameters {
   return { consistency: stale === true ? 'stale' : undefined, minRevision };
 }
 
@@ -58,45 +58,45 @@ function conditionalPut(when: readonly Condition[], changes: readonly Change[]):
   const [condition, change] = [when[0], changes[0]];
   if (condition === undefined || change === undefined || when.length + changes.length !== 2) return null;
   if (!('put' in change) || change.put !== condition.key) return null;
-  const put = ask('PUT', pathOf(change.put), {}, change.value);
+  const put = buildRequest('PUT', pathOf(change.put), {}, change.value);
   if ('exists' in condition) return { ...put, headers: { [condition.exists ? 'if-match' : 'if-none-match']: '*' } };
-  const tagged = 'revision' in condition && condition.revision > 0;
-  return tagged ? { ...put, headers: { 'if-match': `"${condition.revision}"` } } : null;
+  const hasEtag = 'revision' in condition && condition.revision > 0;
+  return hasEtag ? { ...put, headers: { 'if-match': `"${condition.revision}"` } } : null;
 }
 
 function transaction(when: readonly Condition[], ops: readonly Change[]): HttpRequest {
-  return ask('POST', '/v1/transact', {}, JSON.stringify({ when, ops }));
+  return buildRequest('POST', '/v1/transact', {}, JSON.stringify({ when, ops }));
 }
 
-interface Told {
+interface ResponseBody {
   readonly code?: string;
   readonly message?: string;
   readonly outcome?: Outcome | null;
-  readonly failed?: readonly { readonly index: number; readonly current: Seen | null }[];
+  readonly failed?: readonly { readonly index: number; readonly current: ObservedEntry | null }[];
 }
 
 /** Returns the operation's output. Throws an `EraftError` if the response reports an error. */
-export function outputOf(input: Input, { status, headers, body }: HttpResponse): Output {
+export function parseHttpResponse(input: Input, { status, headers, body }: HttpResponse): Output {
   if (input.op === 'get' && status === 404) return { entries: [null] };
   if (input.op === 'get' && status === 200 && isBackup(input)) {
-    const found = entriesOf(body);
-    return { entries: input.keys.map((key) => found.get(key) ?? null) };
+    const backupEntries = readBackupEntries(body);
+    return { entries: input.keys.map((key) => backupEntries.get(key) ?? null) };
   }
   if (input.op === 'get' && status === 200)
     return { entries: [{ value: body.toString(), revision: Number(headers.ETag?.slice(1, -1)) }] };
   if (input.op === 'scan' && status === 200) {
     const lines = body.toString().split('\n').slice(0, -1);
-    return { entries: lines.map((line) => JSON.parse(line) as Seen).filter(isOfWorkload) };
+    return { entries: lines.map((line) => JSON.parse(line) as ObservedEntry).filter(isWorkloadEntry) };
   }
-  const told = JSON.parse(body.toString()) as Told & Output;
-  if (told.code === 'CONDITION_FAILED')
-    return { failed: told.failed?.map(({ index, current }) => ({ index, current })) };
-  if (status >= 300) throw errorOf(told);
-  const { revision, length, value } = told;
+  const parsed = JSON.parse(body.toString()) as ResponseBody & Output;
+  if (parsed.code === 'CONDITION_FAILED')
+    return { failed: parsed.failed?.map(({ index, current }) => ({ index, current })) };
+  if (status >= 300) throw toError(parsed);
+  const { revision, length, value } = parsed;
   return { revision, length, value };
 }
 
-function errorOf({ code, message = '', outcome }: Told): EraftError {
+function toError({ code, message = '', outcome }: ResponseBody): EraftError {
   if (isErrorCode(code)) return new EraftError(code, message, outcome == null ? {} : { outcome });
   return new EraftError(
     outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN',

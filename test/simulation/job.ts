@@ -1,5 +1,5 @@
 // A worker process that runs the seeds which its parent (jobs.ts) sends to it.
-import { drawOptions, override } from './options.js';
+import { drawOptions, applySettings } from './options.js';
 import { runSeed } from './run-seed.js';
 
 export interface Job {
@@ -8,5 +8,5 @@ export interface Job {
 }
 
 process.on('message', ({ seed, settings }: Job) => {
-  void runSeed(override(drawOptions(seed), settings)).then((result) => process.send?.(result));
+  void runSeed(applySettings(drawOptions(seed), settings)).then((result) => process.send?.(result));
 });

@@ -1,10 +1,10 @@
 // Runs many seeds in parallel worker processes. If a worker dies, its current seed is reported as failed.
 import { type ChildProcess, fork } from 'node:child_process';
 import { fileURLToPath } from 'node:url';
-import { describeOptions, drawOptions, override } from './options.js';
-import { type Result, replayOf } from './run-seed.js';
+import { describeOptions, drawOptions, applySettings } from './options.js';
+import { type RunResult, replayCommand } from './run-seed.js';
 
-const JOB = fileURLToPath(new URL('./job.js', import.meta.url));
+const WORKER_PATH = fileURLToPath(new URL('./job.js', import.meta.url));
 /** Catches only code that loops without returning to the simulator. time-stepper.ts limits the number of events in a run. */
 const WATCHDOG_MS = 15 * 60_000;
 /**
@@ -18,18 +18,18 @@ export interface JobsOptions {
   readonly settings: readonly string[];
   /** Returns the next seed, or null if there are no more. */
   readonly next: () => number | null;
-  readonly onResult: (result: Result) => void;
+  readonly onResult: (result: RunResult) => void;
 }
 
 export async function runJobs(options: JobsOptions): Promise<void> {
-  await Promise.all(Array.from({ length: options.jobs }, () => runOne(options)));
+  await Promise.all(Array.from({ length: options.jobs }, () => runWorker(options)));
 }
 
-async function runOne({ settings, next, onResult }: JobsOptions): Promise<void> {
+async function runWorker({ settings, next, onResult }: JobsOptions): Promise<void> {
   let child: ChildProcess | null = null;
   for (let seed = next(); seed !== null; seed = next()) {
-    child ??= fork(JOB, { execArgv: NODE_OPTIONS });
-    const result = await ask(child, seed, settings);
+    child ??= fork(WORKER_PATH, { execArgv: NODE_OPTIONS });
+    const result = await runInWorker(child, seed, settings);
     if (result.hash === '') {
       child.kill('SIGKILL');
       child = null;
@@ -39,28 +39,28 @@ async function runOne({ settings, next, onResult }: JobsOptions): Promise<void> 
   child?.disconnect();
 }
 
-function ask(child: ChildProcess, seed: number, settings: readonly string[]): Promise<Result> {
+function runInWorker(child: ChildProcess, seed: number, settings: readonly string[]): Promise<RunResult> {
   return new Promise((resolve) => {
-    const settle = (result: Result): void => {
+    const settle = (result: RunResult): void => {
       clearTimeout(timer);
       child.removeAllListeners();
       resolve(result);
     };
     const timer = setTimeout(
-      () => settle(dead(seed, settings, `Watchdog: the run did not finish within ${WATCHDOG_MS} ms`)),
+      () => settle(workerFailure(seed, settings, `Watchdog: the run did not finish within ${WATCHDOG_MS} ms`)),
       WATCHDOG_MS,
     );
-    child.on('message', (result) => settle(result as Result));
+    child.on('message', (result) => settle(result as RunResult));
     child.on('exit', (code, signal) =>
-      settle(dead(seed, settings, `Process: the worker exited with ${signal ?? code}`)),
+      settle(workerFailure(seed, settings, `Process: the worker exited with ${signal ?? code}`)),
     );
     child.send({ seed, settings });
   });
 }
 
-function dead(seed: number, settings: readonly string[], finding: string): Result {
-  const options = override(drawOptions(seed), settings);
-  const numbers = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
-  const told = { options: describeOptions(options), replay: replayOf(options) };
-  return { seed, finding, details: '', ...told, ...numbers, spans: {}, hash: '' };
+function workerFailure(seed: number, settings: readonly string[], violation: string): RunResult {
+  const options = applySettings(drawOptions(seed), settings);
+  const counters = { events: 0, simulatedMs: 0, realMs: 0, cpuMs: 0, operations: 0, elections: 0, faults: 0 };
+  const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
+  return { seed, violation, details: '', ...reproduction, ...counters, crossShardCounts: {}, hash: '' };
 }

@@ -3,21 +3,21 @@
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
 import { decodeTxnPayloadHeader, decodeLockRequests } from '../../ts/proto/loans.js';
-import { covers, hex, type Scope } from './scope.js';
+import { containsKey, hex, type ShardRange } from './scope.js';
 
-const NAME_BYTES = 16;
-const PARCEL_HEAD_BYTES = 28;
-const ITEM_HEAD_BYTES = 24;
-const NEVER_HELD_UP: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
+const LOCK_ID_BYTES = 16;
+const SET_HEADER_BYTES = 28;
+const ITEM_HEADER_BYTES = 24;
+const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
 
 /** The group's state at a batch's position in the log. */
-export interface Place {
+export interface ApplyContext {
   readonly group: number;
-  readonly scope: Scope;
+  readonly range: ShardRange;
   readonly term: number;
 }
 
-export function isWide({ flags }: DecodedCommand): boolean {
+export function isCrossShard({ flags }: DecodedCommand): boolean {
   return (flags & COMMAND_FLAG.crossShard) !== 0;
 }
 
@@ -25,67 +25,67 @@ export function isWide({ flags }: DecodedCommand): boolean {
  * Tracks the keys that a group has locked as a participant or imported as a coordinator. Lock ids and keys are hex
  * strings. Assumes that no read set or write set is divided into several parts.
  */
-export class Ledger {
+export class TxnLockModel {
   readonly #group: number;
-  readonly #lent: Map<string, readonly string[]>;
-  readonly #borrowed = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
+  readonly #locked: Map<string, readonly string[]>;
+  readonly #imported = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
 
   /** @param parent - The parent's model at the split. The child inherits its locks. */
-  constructor(group: number, parent?: Ledger) {
+  constructor(group: number, parent?: TxnLockModel) {
     this.#group = group;
-    this.#lent = new Map(parent === undefined ? [] : parent.#lent);
+    this.#locked = new Map(parent === undefined ? [] : parent.#locked);
   }
 
   /** Returns whether all keys of the command are in the group's range and unlocked, or are imported. */
-  has(command: DecodedCommand, isOfWide: boolean, { scope, term }: Place): boolean {
+  canAccessKeys(command: DecodedCommand, inCrossShardBatch: boolean, { range, term }: ApplyContext): boolean {
     if (command.key.length === 0) return true;
     const [{ kind }, key] = [command, hex(command.key)];
-    if (!covers(scope, key))
-      return isOfWide && [...this.#borrowed.values()].some((loan) => loan.term === term && loan.keys.includes(key));
+    if (!containsKey(range, key))
+      return inCrossShardBatch && [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key));
     if (kind === COMMAND.deleteRange) {
       const end = hex(command.value);
-      return (scope.end === '' || end <= scope.end) && !this.#lentKeys.some((lent) => lent >= key && lent < end);
+      return (range.end === '' || end <= range.end) && !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end);
     }
-    return NEVER_HELD_UP.includes(kind) || !this.#lentKeys.includes(key);
+    return NEVER_BLOCKED_KINDS.includes(kind) || !this.#lockedKeys.includes(key);
   }
 
   /** Applies one command of an accepted batch. Returns false if the command has no effect. */
-  take({ kind, key, value, number }: DecodedCommand, revision: number, { scope, term }: Place): boolean {
-    const name = (): string => hex(value.subarray(0, NAME_BYTES));
+  apply({ kind, key, value, number }: DecodedCommand, revision: number, { range, term }: ApplyContext): boolean {
+    const lockId = (): string => hex(value.subarray(0, LOCK_ID_BYTES));
     if (kind === COMMAND.prepare) {
       const keys = decodeLockRequests(value)
-        .map((wish) => hex(fromLatin1(wish)))
-        .filter((wish) => covers(scope, wish));
-      if (keys.some((wish) => this.#lentKeys.includes(wish))) return false;
-      this.#lent.set(nameOf(this.#group, number, revision), keys);
+        .map((requestedKey) => hex(fromLatin1(requestedKey)))
+        .filter((requestedKey) => containsKey(range, requestedKey));
+      if (keys.some((requestedKey) => this.#lockedKeys.includes(requestedKey))) return false;
+      this.#locked.set(encodeLockId(this.#group, number, revision), keys);
     } else if (kind === COMMAND.import)
-      this.#borrowed.set(name(), { keys: number === term ? keysIn(value) : [], term });
-    else if (kind === COMMAND.decide) this.#borrowed.delete(name());
+      this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
+    else if (kind === COMMAND.decide) this.#imported.delete(lockId());
     else if (kind === COMMAND.resolve && number < revision && decodeTxnPayloadHeader(value).count === 0)
-      this.#lent.delete(name());
-    return kind !== COMMAND.expire || !this.#lentKeys.includes(hex(key));
+      this.#locked.delete(lockId());
+    return kind !== COMMAND.expire || !this.#lockedKeys.includes(hex(key));
   }
 
-  get #lentKeys(): readonly string[] {
-    return [...this.#lent.values()].flat();
+  get #lockedKeys(): readonly string[] {
+    return [...this.#locked.values()].flat();
   }
 }
 
-function nameOf(owner: number, home: number, revision: number): string {
-  const name = Buffer.alloc(NAME_BYTES);
-  name.writeUInt32LE(owner, 0);
-  name.writeUInt32LE(home, 4);
-  name.writeBigUInt64LE(BigInt(revision), 8);
-  return hex(name);
+function encodeLockId(participant: number, coordinator: number, revision: number): string {
+  const lockId = Buffer.alloc(LOCK_ID_BYTES);
+  lockId.writeUInt32LE(participant, 0);
+  lockId.writeUInt32LE(coordinator, 4);
+  lockId.writeBigUInt64LE(BigInt(revision), 8);
+  return hex(lockId);
 }
 
-function keysIn(parcel: Uint8Array): string[] {
-  const view = new DataView(parcel.buffer, parcel.byteOffset, parcel.length);
+function keysOfReadSet(readSet: Uint8Array): string[] {
+  const view = new DataView(readSet.buffer, readSet.byteOffset, readSet.length);
   const keys: string[] = [];
-  for (let at = PARCEL_HEAD_BYTES; at < parcel.length; ) {
-    const end = at + ITEM_HEAD_BYTES + view.getUint16(at + 2, true);
-    keys.push(hex(parcel.subarray(at + ITEM_HEAD_BYTES, end)));
-    at = end + view.getUint32(at + 4, true);
+  for (let offset = SET_HEADER_BYTES; offset < readSet.length; ) {
+    const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
+    keys.push(hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)));
+    offset = end + view.getUint32(offset + 4, true);
   }
   return keys;
 }

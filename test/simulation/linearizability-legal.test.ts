@@ -2,7 +2,7 @@
 // An "unknown write" is one whose outcome the client never learned.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { by, refused, withoutRevisions } from './history-makers.js';
+import { by, notApplied, withoutRevisions } from './history-makers.js';
 import {
   type CheckOptions,
   checkHistory,
@@ -13,8 +13,8 @@ import {
 } from './linearizability/index.js';
 
 const ok = (revision: number): { revision: number } => ({ revision });
-const A = by(1, 0, 1).put('k', 'a', ok(1));
-const BOTH = [
+const PUT_A = by(1, 0, 1).put('k', 'a', ok(1));
+const PUT_X_AND_Y = [
   { put: 'x', value: '2' },
   { put: 'y', value: '2' },
 ];
@@ -22,14 +22,14 @@ const BOTH = [
 const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; readonly options?: CheckOptions }>> = {
   'an empty history': { history: [] },
   'an unknown write that was not applied': {
-    history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'a@1'), by(3, 90, 91).get('k', 'a@1')],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'a@1'), by(3, 90, 91).get('k', 'a@1')],
   },
   'an unknown write that was applied': {
-    history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 90, 91).get('k', 'x@2')],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 90, 91).get('k', 'x@2')],
   },
   'an unknown write that was applied late, between other writes': {
     history: [
-      A,
+      PUT_A,
       by(2, 2).put('k', 'x'),
       by(1, 3, 4).put('k', 'b', ok(2)),
       by(3, 5, 6).get('k', 'x@5'),
@@ -37,7 +37,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'an unknown write that was overwritten before any read': {
-    history: [A, by(2, 2).put('k', 'x'), by(1, 3, 4).put('k', 'b', ok(9)), by(3, 5, 6).get('k', 'b@9')],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(1, 3, 4).put('k', 'b', ok(9)), by(3, 5, 6).get('k', 'b@9')],
   },
   'identical unknown writes, of which some were applied': {
     history: [
@@ -47,20 +47,20 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'an unknown transaction that was applied': {
-    history: [by(3, 2).transact([], BOTH), by(2, 3, 4).get('x', null), by(2, 5, 6).getMany({ x: '2@4', y: '2@4' })],
+    history: [by(3, 2).transact([], PUT_X_AND_Y), by(2, 3, 4).get('x', null), by(2, 5, 6).getMany({ x: '2@4', y: '2@4' })],
   },
   'an unknown transaction whose condition failed': {
     history: [
-      A,
+      PUT_A,
       by(3, 2).transact([{ key: 'k', exists: false }], [{ put: 'k', value: 'b' }]),
       by(2, 5, 6).get('k', 'a@1'),
     ],
   },
   'an unknown deleteRange': {
-    history: [A, by(3, 2).deleteRange({ first: 'a' }), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', null)],
+    history: [PUT_A, by(3, 2).deleteRange({ first: 'a' }), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', null)],
   },
   'an unknown write that only a condition reveals': {
-    history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).compareAndSwap({ key: 'k', value: 'x' }, 'c', ok(5))],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(3, 3, 4).compareAndSwap({ key: 'k', value: 'x' }, 'c', ok(5))],
   },
   'an unknown write that only a deleteRange count reveals': {
     history: [by(2, 2).put('k', 'x'), by(3, 3, 4).deleteRange({}, { revision: 5, count: 1 })],
@@ -108,7 +108,7 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
   },
   'two unknown writes with the same effect, of which a specific one is needed later': {
     history: [
-      A,
+      PUT_A,
       by(2, 2).put('k', '2'),
       by(3, 3).compareAndSwap({ key: 'k', exists: true }, '2'),
       by(4, 4, 5).get('k', '2'),
@@ -116,13 +116,13 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
       by(4, 8, 9).get('k', '2'),
     ],
   },
-  'a rejected write that no read observes': { history: [A, refused(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')] },
-  'a failed read': { history: [A, { ...by(3, 4).get('k', 'zzz'), outcome: 'unknown' }] },
+  'a rejected write that no read observes': { history: [PUT_A, notApplied(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'a@1')] },
+  'a failed read': { history: [PUT_A, { ...by(3, 4).get('k', 'zzz'), outcome: 'unknown' }] },
   'concurrent writes that take effect in either order': {
     history: [by(1, 0, 9).put('k', 'a', ok(2)), by(2, 0, 9).put('k', 'b', ok(1)), by(3, 10, 11).get('k', 'a@2')],
   },
   'reads that are ordered before and after a concurrent write': {
-    history: [A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', 'b@2')],
+    history: [PUT_A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'a@1'), by(2, 5, 6).get('k', 'b@2')],
   },
   'a call at the time of another return, which counts as concurrent': { history: [by(1, 0, 5).put('k', 'a', ok(1)), by(2, 5, 6).get('k', null)] },
   'gaps in the revisions': {
@@ -137,13 +137,13 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'a scan page that ends before its range does': {
-    history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: 'a@1' }, true)],
+    history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: 'a@1' }, true)],
   },
   'a scan that returns only keys': {
-    history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: '', l: '' })],
+    history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({}, { k: '', l: '' })],
   },
   'a scan that stops at its limit': {
-    history: [A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({ limit: 1, reverse: true }, { l: 'b@2' })],
+    history: [PUT_A, by(1, 2, 3).put('l', 'b', ok(2)), by(2, 4, 5).scan({ limit: 1, reverse: true }, { l: 'b@2' })],
   },
   'keys in UTF-8 byte order': {
     history: [
@@ -153,25 +153,25 @@ const LEGAL: Readonly<Record<string, { readonly history: readonly Operation[]; r
     ],
   },
   'a rejected increment of a non-numeric value': {
-    history: [A, by(1, 2, 3).increment('k', 1, { refused: true }), by(2, 4, 5).get('k', 'a@1')],
+    history: [PUT_A, by(1, 2, 3).increment('k', 1, { refused: true }), by(2, 4, 5).get('k', 'a@1')],
   },
   'a stale read of an old state': {
     history: [
-      A,
+      PUT_A,
       by(1, 2, 3).put('k', 'b', ok(2)),
       by(2, 4, 5).get('k', null, { stale: true }),
       by(2, 6, 7).get('k', 'a', { stale: true }),
     ],
   },
   'a stale read that is older than the previous one': {
-    history: [A, by(2, 2, 3).get('k', 'a@1', { stale: true }), by(2, 4, 5).get('k', null, { stale: true })],
+    history: [PUT_A, by(2, 2, 3).get('k', 'a@1', { stale: true }), by(2, 4, 5).get('k', null, { stale: true })],
   },
   'a stale read of an unknown write': {
-    history: [A, by(2, 2).put('k', 'x'), by(3, 4, 5).get('k', 'x@9', { stale: true, minRevision: 4 })],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(3, 4, 5).get('k', 'x@9', { stale: true, minRevision: 4 })],
   },
   'a stale read that is as new as its session requires': {
     history: [
-      A,
+      PUT_A,
       by(2, 2, 3).get('k', 'a@1', { stale: true }),
       by(1, 4, 5).put('k', 'b', ok(2)),
       by(2, 6, 7).get('k', 'a@1', { stale: true }),
@@ -184,8 +184,8 @@ for (const [name, { history, options = {} }] of Object.entries(LEGAL)) {
   test(`accepted: ${name}`, () => {
     const verdict = checkHistory(history, options);
     assert.ok(verdict.ok, explain(verdict));
-    const blind = checkHistory(withoutRevisions(history), options);
-    assert.ok(blind.ok, `without revisions: ${explain(blind)}`);
+    const verdictWithoutRevisions = checkHistory(withoutRevisions(history), options);
+    assert.ok(verdictWithoutRevisions.ok, `without revisions: ${explain(verdictWithoutRevisions)}`);
   });
 }
 
@@ -193,11 +193,11 @@ test('a recorded history parses back unchanged, and a torn last line is ignored'
   const lines: string[] = [];
   const recorder = new HistoryRecorder((line) => lines.push(line));
   const put = recorder.call(1, { op: 'put', key: 'k', value: 'a' }, 10);
-  const doubtful = recorder.call(2, { op: 'append', key: 'k', value: '\n"b"' }, 11);
+  const unknownWrite = recorder.call(2, { op: 'append', key: 'k', value: '\n"b"' }, 11);
   recorder.returned(put, { revision: 3, previous: null }, 12.5);
-  const no = recorder.call(1, { op: 'increment', key: 'k', by: -1 }, 13);
-  recorder.failed(no, 'not-applied', 14);
-  recorder.failed(doubtful, 'unknown', 15);
+  const rejectedWrite = recorder.call(1, { op: 'increment', key: 'k', by: -1 }, 13);
+  recorder.failed(rejectedWrite, 'not-applied', 14);
+  recorder.failed(unknownWrite, 'unknown', 15);
   recorder.call(3, { op: 'get', keys: ['k', 'l'], stale: true }, 16);
   assert.equal(lines.length, 7);
   assert.deepEqual(
@@ -215,20 +215,20 @@ test('a recorded history parses back unchanged, and a torn last line is ignored'
 });
 
 /** Builds a legal history of clients that use one key continuously. Some of the writes have unknown outcomes. */
-function busyHistory(clients: number, count: number, doubtEvery: number): Operation[] {
+function busyHistory(clients: number, count: number, unknownEvery: number): Operation[] {
   const history: Operation[] = [];
   let [value, revision] = ['', 0];
   for (let i = 0; i < count; i++) {
     const [client, call, end] = [i % clients, 10 * i, 10 * (i + clients) - 5];
-    const make = by(client, call, end);
-    if (i % 2 === 0) history.push(make.get('k', value === '' ? null : `${value}@${revision}`));
-    else if (i % doubtEvery === 1) {
-      const isApplied = i % (2 * doubtEvery) === 1;
+    const builder = by(client, call, end);
+    if (i % 2 === 0) history.push(builder.get('k', value === '' ? null : `${value}@${revision}`));
+    else if (i % unknownEvery === 1) {
+      const isApplied = i % (2 * unknownEvery) === 1;
       if (isApplied) [value, revision] = [`v${i}`, revision + 1];
-      history.push(make.put('k', `v${i}`));
+      history.push(builder.put('k', `v${i}`));
     } else {
       [value, revision] = [`v${i}`, revision + 1];
-      history.push(make.put('k', value, ok(revision)));
+      history.push(builder.put('k', value, ok(revision)));
     }
   }
   return history;
@@ -239,37 +239,37 @@ test('the number of steps for one hot key is linear in the length of the history
   const verdict = checkHistory(history);
   assert.ok(verdict.ok, explain(verdict));
   assert.ok(verdict.steps < 12 * history.length, `${verdict.steps} steps`);
-  const blind = checkHistory(withoutRevisions(history));
-  assert.ok(blind.ok, explain(blind));
-  assert.ok(blind.steps < 60 * history.length, `${blind.steps} steps`);
+  const verdictWithoutRevisions = checkHistory(withoutRevisions(history));
+  assert.ok(verdictWithoutRevisions.ok, explain(verdictWithoutRevisions));
+  assert.ok(verdictWithoutRevisions.steps < 60 * history.length, `${verdictWithoutRevisions.steps} steps`);
 });
 
 test('a single wrong result in a long history is found', () => {
   const history = busyHistory(8, 5_000, 20);
-  const at = 4_002;
-  const read = history[at];
+  const index = 4_002;
+  const read = history[index];
   assert.ok(read !== undefined);
-  history[at] = { ...read, outcome: { entries: [{ value: 'v3001' }] } };
+  history[index] = { ...read, outcome: { entries: [{ value: 'v3001' }] } };
   const verdict = checkHistory(history);
   assert.ok(!verdict.ok && verdict.kind === 'illegal', explain(verdict));
-  assert.equal(verdict.operation?.call, 10 * at);
-  const blind = checkHistory(withoutRevisions(history));
-  assert.ok(!blind.ok && blind.kind === 'illegal', explain(blind));
-  assert.ok(blind.prefix.length > 2_900);
+  assert.equal(verdict.operation?.call, 10 * index);
+  const verdictWithoutRevisions = checkHistory(withoutRevisions(history));
+  assert.ok(!verdictWithoutRevisions.ok && verdictWithoutRevisions.kind === 'illegal', explain(verdictWithoutRevisions));
+  assert.ok(verdictWithoutRevisions.prefix.length > 2_900);
 });
 
 test('a search that exceeds its step limit fails as unfinished', () => {
   const verdict = checkHistory(busyHistory(8, 1_000, 20), { stepsMax: 500 });
   assert.ok(!verdict.ok);
   assert.equal(verdict.kind, 'unfinished');
-  assert.match(verdict.finding, /\b50\d\b.*\bk\b/);
+  assert.match(verdict.violation, /\b50\d\b.*\bk\b/);
 });
 
 test('many unknown writes do not cause an exponential search', () => {
-  const doubts = Array.from({ length: 60 }, (_, i) => by(i, i).put('k', `x${i}`));
-  const counts = Array.from({ length: 60 }, (_, i) => by(i, i).increment('n', 1));
+  const unknownPuts = Array.from({ length: 60 }, (_, i) => by(i, i).put('k', `x${i}`));
+  const unknownIncrements = Array.from({ length: 60 }, (_, i) => by(i, i).increment('n', 1));
   const reads = [by(99, 100, 101).get('k', 'x7'), by(99, 102, 103).get('k', 'x3'), by(99, 104, 105).get('n', '30')];
-  const verdict = checkHistory([...doubts, ...counts, ...reads, by(99, 106, 107).get('n', '31')]);
+  const verdict = checkHistory([...unknownPuts, ...unknownIncrements, ...reads, by(99, 106, 107).get('n', '31')]);
   assert.ok(verdict.ok, explain(verdict));
   assert.ok(verdict.steps < 20_000, `${verdict.steps} steps`);
 });

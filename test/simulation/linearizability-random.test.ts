@@ -13,23 +13,23 @@ import {
   type Input,
   type Operation,
   type Output,
-  type Seen,
+  type ObservedEntry,
 } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { keysOf } from './linearizability/tasks.js';
 
 type Random = () => number;
 
-interface Shape {
+interface HistoryProfile {
   readonly keys: readonly string[];
   readonly kinds: readonly Input['op'][];
   /** Whether all written values are unique. If not, only two values are used. */
-  readonly unique: boolean;
+  readonly uniqueValues: boolean;
   /** Whether conditions may compare revisions. */
-  readonly byRevision?: boolean;
+  readonly revisionConditions?: boolean;
   readonly operations: number;
   /** The fraction of writes with unknown outcome. Default: 0.2. */
-  readonly doubt?: number;
+  readonly unknownFraction?: number;
   /** Whether revisions are counted per key. */
   readonly isSharded?: boolean;
 }
@@ -40,13 +40,13 @@ function pick<T>(random: Random, list: readonly T[]): T {
   return item;
 }
 
-function randomInput(random: Random, shape: Shape, number: number): Input {
-  const op = pick(random, shape.kinds);
-  const key = pick(random, shape.keys);
-  const text = shape.unique ? `${number}` : pick(random, ['1', '2']);
-  const value = shape.kinds.includes('append') ? `${text};` : text;
+function randomInput(random: Random, profile: HistoryProfile, number: number): Input {
+  const op = pick(random, profile.kinds);
+  const key = pick(random, profile.keys);
+  const text = profile.uniqueValues ? `${number}` : pick(random, ['1', '2']);
+  const value = profile.kinds.includes('append') ? `${text};` : text;
   const range = { first: '', end: '', ...(random() < 0.5 ? { limit: 1 } : {}), reverse: random() < 0.5 };
-  if (op === 'get') return { op, keys: random() < 0.5 ? [key] : [...shape.keys] };
+  if (op === 'get') return { op, keys: random() < 0.5 ? [key] : [...profile.keys] };
   if (op === 'scan') return { op, ...range };
   if (op === 'deleteRange') return { op, ...range };
   if (op === 'delete') return { op, key };
@@ -55,9 +55,9 @@ function randomInput(random: Random, shape: Shape, number: number): Input {
   const condition = pick(random, [
     { key, exists: random() < 0.5 },
     { key, value: pick(random, ['1', '2', '3;']) },
-    shape.byRevision === true ? { key, revision: Math.floor(random() * 4) } : { key, exists: true },
+    profile.revisionConditions === true ? { key, revision: Math.floor(random() * 4) } : { key, exists: true },
   ]);
-  const other = pick(random, shape.keys);
+  const other = pick(random, profile.keys);
   const change = pick(random, [{ put: other, value }, { delete: other }, { append: other, value }]);
   return {
     op,
@@ -70,43 +70,43 @@ function randomInput(random: Random, shape: Shape, number: number): Input {
  * Generates a legal history by executing each of several overlapping calls at a random time between its call and
  * return.
  */
-function rightHistory(random: Random, shape: Shape): Operation[] {
-  const drafts = Array.from({ length: shape.operations }, (_, i) => {
+function legalHistory(random: Random, profile: HistoryProfile): Operation[] {
+  const planned = Array.from({ length: profile.operations }, (_, i) => {
     const call = random() * 10;
     const end = call + random() * 4;
-    const input = randomInput(random, shape, i + 1);
+    const input = randomInput(random, profile, i + 1);
     const isRead = input.op === 'get' || input.op === 'scan';
-    const doubt = random() - (isRead ? 0.1 : (shape.doubt ?? 0.2));
-    const outcome = doubt < 0 ? 'unknown' : doubt < 0.05 ? 'not-applied' : 'ok';
-    const happens = outcome === 'ok' || (outcome === 'unknown' && random() < 0.6);
-    const at = outcome === 'ok' ? call + random() * (end - call) : call + random() * (12 - call);
-    return { input, client: i, call, end, outcome, happens, at };
+    const roll = random() - (isRead ? 0.1 : (profile.unknownFraction ?? 0.2));
+    const outcome = roll < 0 ? 'unknown' : roll < 0.05 ? 'not-applied' : 'ok';
+    const isApplied = outcome === 'ok' || (outcome === 'unknown' && random() < 0.6);
+    const effectTime = outcome === 'ok' ? call + random() * (end - call) : call + random() * (12 - call);
+    return { input, client: i, call, end, outcome, isApplied, effectTime };
   });
   let store: Store = new Map();
   const counts = new Map<string, number>();
   const outputs = new Map<object, Output>();
-  for (const draft of drafts.filter((each) => each.happens).sort((a, b) => a.at - b.at)) {
-    const counters = shape.isSharded === true ? keysOf(draft.input) : [''];
+  for (const plan of planned.filter((plan) => plan.isApplied).sort((a, b) => a.effectTime - b.effectTime)) {
+    const counters = profile.isSharded === true ? keysOf(plan.input) : [''];
     const revision = Math.max(0, ...counters.map((key) => counts.get(key) ?? 0)) + (random() < 0.2 ? 2 : 1);
     for (const key of counters) counts.set(key, revision);
-    const { output, store: after } = execute(store, draft.input, revision);
+    const { output, store: after } = execute(store, plan.input, revision);
     store = after;
-    outputs.set(draft, output);
+    outputs.set(plan, output);
   }
-  return drafts.map((draft): Operation => {
-    const { client, call, end, input } = draft;
-    const output = draft.outcome === 'ok' ? outputs.get(draft) : undefined;
-    const outcome = output ?? (draft.outcome === 'not-applied' ? 'not-applied' : 'unknown');
+  return planned.map((plan): Operation => {
+    const { client, call, end, input } = plan;
+    const output = plan.outcome === 'ok' ? outputs.get(plan) : undefined;
+    const outcome = output ?? (plan.outcome === 'not-applied' ? 'not-applied' : 'unknown');
     return { client, call, return: outcome === 'unknown' ? Number.POSITIVE_INFINITY : end, input, outcome };
   });
 }
 
 /** Changes the result or the time of one operation. The history may still be legal afterwards. */
-function changed(random: Random, history: readonly Operation[]): Operation[] {
-  const answered = history.filter((op) => typeof op.outcome !== 'string');
-  if (answered.length === 0) return [...history];
-  const victim = pick(random, answered);
-  const seen = history.flatMap((op): (Seen | null)[] =>
+function mutateHistory(random: Random, history: readonly Operation[]): Operation[] {
+  const completed = history.filter((op) => typeof op.outcome !== 'string');
+  if (completed.length === 0) return [...history];
+  const victim = pick(random, completed);
+  const seen = history.flatMap((op): (ObservedEntry | null)[] =>
     typeof op.outcome === 'string' ? [] : [...(op.outcome.entries ?? [])],
   );
   return history.map((op): Operation => {
@@ -115,23 +115,23 @@ function changed(random: Random, history: readonly Operation[]): Operation[] {
       const call = random() * 10;
       return { ...op, call, return: call + random() };
     }
-    return { ...op, outcome: changedOutput(random, op, op.outcome, seen) };
+    return { ...op, outcome: mutateOutput(random, op, op.outcome, seen) };
   });
 }
 
-function changedOutput(random: Random, op: Operation, output: Output, seen: readonly (Seen | null)[]): Output {
+function mutateOutput(random: Random, op: Operation, output: Output, seen: readonly (ObservedEntry | null)[]): Output {
   const entry = random() < 0.3 || seen.length === 0 ? null : pick(random, seen);
-  const keyed = (old: Seen | null): Seen | null => {
+  const replaceEntry = (old: ObservedEntry | null): ObservedEntry | null => {
     if (entry === null) return null;
     const { value, revision } = entry;
     return { ...(old?.key === undefined ? {} : { key: old.key }), value, revision };
   };
   if (output.entries !== undefined && output.entries.length > 0) {
-    const at = Math.floor(random() * output.entries.length);
-    const entries = output.entries.map((old, place) => (place === at ? keyed(old) : old));
+    const index = Math.floor(random() * output.entries.length);
+    const entries = output.entries.map((old, position) => (position === index ? replaceEntry(old) : old));
     return { ...output, entries: op.input.op === 'scan' && random() < 0.5 ? entries.slice(1) : entries };
   }
-  if (output.previous !== undefined && random() < 0.7) return { ...output, previous: keyed(output.previous) };
+  if (output.previous !== undefined && random() < 0.7) return { ...output, previous: replaceEntry(output.previous) };
   if (output.failed !== undefined) return { revision: 1 + Math.floor(random() * 8) };
   if (output.length !== undefined && random() < 0.5) return { ...output, length: output.length + 2 };
   if (output.value !== undefined && random() < 0.5) return { ...output, value: output.value + 1 };
@@ -141,60 +141,60 @@ function changedOutput(random: Random, op: Operation, output: Output, seen: read
   return output;
 }
 
-const ALL: readonly Input['op'][] = ['get', 'scan', 'put', 'append', 'increment', 'delete', 'deleteRange', 'transact'];
-const SHAPES: Readonly<Record<string, Shape>> = {
-  'unique puts on one key': { keys: ['k'], kinds: ['get', 'put', 'put'], unique: true, operations: 7 },
-  'puts with repeated values': { keys: ['k'], kinds: ['get', 'put', 'put', 'delete'], unique: false, operations: 7 },
-  'appends to one key': { keys: ['k'], kinds: ['get', 'append', 'append', 'put'], unique: true, operations: 7 },
-  increments: { keys: ['k'], kinds: ['get', 'increment', 'increment', 'put'], unique: true, operations: 7 },
+const ALL_KINDS: readonly Input['op'][] = ['get', 'scan', 'put', 'append', 'increment', 'delete', 'deleteRange', 'transact'];
+const PROFILES: Readonly<Record<string, HistoryProfile>> = {
+  'unique puts on one key': { keys: ['k'], kinds: ['get', 'put', 'put'], uniqueValues: true, operations: 7 },
+  'puts with repeated values': { keys: ['k'], kinds: ['get', 'put', 'put', 'delete'], uniqueValues: false, operations: 7 },
+  'appends to one key': { keys: ['k'], kinds: ['get', 'append', 'append', 'put'], uniqueValues: true, operations: 7 },
+  increments: { keys: ['k'], kinds: ['get', 'increment', 'increment', 'put'], uniqueValues: true, operations: 7 },
   'transactions on one key': {
     keys: ['k'],
     kinds: ['get', 'transact', 'transact', 'put'],
-    unique: true,
-    byRevision: true,
+    uniqueValues: true,
+    revisionConditions: true,
     operations: 7,
   },
-  'all operations on two keys': { keys: ['k', 'l'], kinds: ALL, unique: true, operations: 6 },
+  'all operations on two keys': { keys: ['k', 'l'], kinds: ALL_KINDS, uniqueValues: true, operations: 6 },
   'many unknown writes on two keys': {
     keys: ['k', 'l'],
     kinds: ['get', 'get', 'put', 'put', 'delete', 'append'],
-    unique: true,
-    doubt: 0.6,
+    uniqueValues: true,
+    unknownFraction: 0.6,
     operations: 7,
   },
   'many unknown writes with repeated values': {
     keys: ['k', 'l'],
     kinds: ['get', 'get', 'put', 'deleteRange', 'transact'],
-    unique: false,
-    doubt: 0.5,
+    uniqueValues: false,
+    unknownFraction: 0.5,
     operations: 7,
   },
-  'all operations with repeated values': { keys: ['k', 'l'], kinds: ALL, unique: false, operations: 6 },
+  'all operations with repeated values': { keys: ['k', 'l'], kinds: ALL_KINDS, uniqueValues: false, operations: 6 },
 };
 const ROUNDS = 400;
 
 const [seed = 0] = seeds(1_729);
-for (const [name, shape] of Object.entries(SHAPES)) {
+for (const [name, profile] of Object.entries(PROFILES)) {
   test(`agrees with an exhaustive search: ${name}; seed ${seed}`, () => {
     const random = seededRandom(seed);
     const counts = { legal: 0, illegal: 0 };
     for (let round = 0; round < ROUNDS; round++) {
-      const right = rightHistory(random, shape);
-      const told = random() < 0.4 ? right : changed(random, right);
+      const legal = legalHistory(random, profile);
+      const candidate = random() < 0.4 ? legal : mutateHistory(random, legal);
       // Keep the revisions if conditions refer to them. Otherwise the exhaustive search would have to guess them all.
-      const isBlind = shape.byRevision !== true && random() < 0.5;
-      const history = isBlind ? withoutRevisions(told) : told;
+      const omitRevisions = profile.revisionConditions !== true && random() < 0.5;
+      const history = omitRevisions ? withoutRevisions(candidate) : candidate;
       const verdict = checkHistory(history);
       const expected = isLinearizable(history);
       counts[expected ? 'legal' : 'illegal']++;
-      const story = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
-      if (told === right)
-        assert.ok(expected, `the exhaustive search rejects a legal history: ${story()}`);
+      const describeCase = (): string => `round ${round}: ${explain(verdict)}\n${history.map(describe).join('\n')}`;
+      if (candidate === legal)
+        assert.ok(expected, `the exhaustive search rejects a legal history: ${describeCase()}`);
       // Across partitions the checker uses revisions only partially. It never rejects a legal history, but may miss an
       // illegal one.
-      const isWhole = shape.keys.length === 1 || isBlind;
-      if (verdict.ok !== expected && (isWhole || expected))
-        assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${story()}`);
+      const expectsExactVerdict = profile.keys.length === 1 || omitRevisions;
+      if (verdict.ok !== expected && (expectsExactVerdict || expected))
+        assert.fail(`${expected ? 'legal' : 'illegal'}, but: ${describeCase()}`);
     }
     assert.ok(counts.legal > ROUNDS / 20 && counts.illegal > ROUNDS / 20, JSON.stringify(counts));
   });
@@ -203,15 +203,15 @@ for (const [name, shape] of Object.entries(SHAPES)) {
 test(`the sharded checker accepts legal histories and agrees with an exhaustive search; seed ${seed}`, () => {
   const random = seededRandom(seed);
   const kinds = ['get', 'get', 'put', 'append', 'increment', 'delete', 'transact', 'transact'] as const;
-  const story = (history: readonly Operation[]): string => history.map(describe).join('\n');
+  const describeCase = (history: readonly Operation[]): string => history.map(describe).join('\n');
   for (let round = 0; round < 2 * ROUNDS; round++) {
-    const shape = { keys: ['k', 'l', 'm'], kinds, unique: random() < 0.7, doubt: random() / 2, isSharded: true };
-    const right = rightHistory(random, { ...shape, byRevision: true, operations: 16 });
-    assert.ok(checkShardedHistory(right).ok, story(right));
-    const told = changed(random, rightHistory(random, { ...shape, operations: 7 }));
-    const blind = withoutRevisions(told);
-    const expected = isLinearizable(blind);
-    assert.equal(checkShardedHistory(blind).ok, expected, story(blind));
-    assert.ok(expected || !checkShardedHistory(told).ok, story(told));
+    const profile = { keys: ['k', 'l', 'm'], kinds, uniqueValues: random() < 0.7, unknownFraction: random() / 2, isSharded: true };
+    const legal = legalHistory(random, { ...profile, revisionConditions: true, operations: 16 });
+    assert.ok(checkShardedHistory(legal).ok, describeCase(legal));
+    const candidate = mutateHistory(random, legalHistory(random, { ...profile, operations: 7 }));
+    const stripped = withoutRevisions(candidate);
+    const expected = isLinearizable(stripped);
+    assert.equal(checkShardedHistory(stripped).ok, expected, describeCase(stripped));
+    assert.ok(expected || !checkShardedHistory(candidate).ok, describeCase(candidate));
   }
 });

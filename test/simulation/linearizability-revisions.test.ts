@@ -2,15 +2,15 @@
 
 import { goldenFile } from '../support/golden.js';
 import { by } from './history-makers.js';
-import { type Illegal, ok, rejected } from './illegal.js';
-import { IN_P, P, Q, XY, XY_AGAIN } from './small-histories.js';
+import { type IllegalHistory, ok, testRejected } from './illegal.js';
+import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './small-histories.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const A = by(1, 0, 1).put('k', 'a', ok(1));
-const B = by(1, 2, 3).put('k', 'b', ok(2));
+const PUT_A = by(1, 0, 1).put('k', 'a', ok(1));
+const PUT_B = by(1, 2, 3).put('k', 'b', ok(2));
 
-const REVISIONS: readonly Illegal[] = [
+const REVISIONS: readonly IllegalHistory[] = [
   {
     name: 'a later write has a smaller revision',
     history: [by(1, 0, 1).put('k', 'a', ok(5)), by(1, 2, 3).put('l', 'b', ok(4))],
@@ -21,7 +21,7 @@ const REVISIONS: readonly Illegal[] = [
   },
   {
     name: 'an entry has the revision of another write',
-    history: [A, B, by(2, 4, 5).get('k', 'b@1')],
+    history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'b@1')],
   },
   {
     name: 'one revision has two values',
@@ -51,24 +51,24 @@ const REVISIONS: readonly Illegal[] = [
   },
   {
     name: 'a read is older than its minRevision',
-    history: [A, B, by(1, 4, 9).put('k', 'c', ok(3)), by(2, 5, 6).get('k', 'b@2', { minRevision: 3 })],
+    history: [PUT_A, PUT_B, by(1, 4, 9).put('k', 'c', ok(3)), by(2, 5, 6).get('k', 'b@2', { minRevision: 3 })],
   },
 ];
 
-const STALE: readonly Illegal[] = [
+const STALE: readonly IllegalHistory[] = [
   {
     name: 'a read is older than its minRevision',
-    history: [A, B, by(2, 4, 5).get('k', 'a@1', { stale: true, minRevision: 2 })],
+    history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'a@1', { stale: true, minRevision: 2 })],
   },
   {
     name: 'a value without a revision is older than minRevision',
-    history: [A, B, by(2, 4, 5).get('k', 'a', { stale: true, minRevision: 2 })],
+    history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'a', { stale: true, minRevision: 2 })],
   },
   {
     name: 'a value that was written twice is older than minRevision',
     history: [
-      A,
-      B,
+      PUT_A,
+      PUT_B,
       by(1, 4, 5).put('k', 'a', ok(3)),
       by(1, 6, 7).put('k', 'b', ok(4)),
       by(2, 8, 9).get('k', 'a', { stale: true, minRevision: 4 }),
@@ -76,11 +76,11 @@ const STALE: readonly Illegal[] = [
   },
   {
     name: 'a key is absent although it existed at minRevision',
-    history: [A, by(2, 4, 5).get('k', null, { stale: true, minRevision: 1 })],
+    history: [PUT_A, by(2, 4, 5).get('k', null, { stale: true, minRevision: 1 })],
   },
   {
     name: 'a read returns a value that was never written',
-    history: [A, by(2, 4, 5).get('k', 'x', { stale: true })],
+    history: [PUT_A, by(2, 4, 5).get('k', 'x', { stale: true })],
   },
   {
     name: 'a read returns a value that is written later',
@@ -88,28 +88,28 @@ const STALE: readonly Illegal[] = [
   },
   {
     name: 'a getMany mixes two points in time',
-    history: [XY, XY_AGAIN, by(2, 12, 13).getMany({ x: '2@2', y: '1@1' }, { stale: true })],
+    history: [PUT_XY_1, PUT_XY_2, by(2, 12, 13).getMany({ x: '2@2', y: '1@1' }, { stale: true })],
   },
   {
     name: 'a scan misses a key between two others',
     history: [
-      P,
-      Q,
+      PUT_PA,
+      PUT_PB,
       by(1, 4, 5).put('pc', '3', ok(3)),
-      by(2, 6, 7).scan({ ...IN_P, stale: true }, { pa: '1@1', pc: '3@3' }),
+      by(2, 6, 7).scan({ ...PREFIX_P, stale: true }, { pa: '1@1', pc: '3@3' }),
     ],
   },
   {
     name: 'a read is older than a write of the same client',
-    history: [A, B, by(1, 4, 5).get('k', 'a@1', { stale: true })],
+    history: [PUT_A, PUT_B, by(1, 4, 5).get('k', 'a@1', { stale: true })],
     options: { sessions: true },
   },
   {
     name: 'a read is older than a previous read of the same client',
-    history: [A, B, by(2, 4, 5).get('k', 'b@2', { stale: true }), by(2, 6, 7).get('k', 'a@1', { stale: true })],
+    history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'b@2', { stale: true }), by(2, 6, 7).get('k', 'a@1', { stale: true })],
     options: { sessions: true },
   },
 ];
 
-rejected('by revision', REVISIONS, { blind: false, assertGolden });
-rejected('stale', STALE, { blind: false, assertGolden });
+testRejected('by revision', REVISIONS, { alsoWithoutRevisions: false, assertGolden });
+testRejected('stale', STALE, { alsoWithoutRevisions: false, assertGolden });

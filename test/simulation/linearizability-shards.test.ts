@@ -3,22 +3,22 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { by } from './history-makers.js';
 import { ok } from './illegal.js';
-import { byKey } from './linearizability/by-key.js';
+import { historiesByKey } from './linearizability/by-key.js';
 import { checkHistory, explain, type History } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
-import { XY, XY_AGAIN } from './small-histories.js';
+import { PUT_XY_1, PUT_XY_2 } from './small-histories.js';
 
-const both = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
+const putBoth = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
 const TORN = { x: '2@2', y: '1@1' };
 
-const WRONG_TOGETHER: Readonly<Record<string, History>> = {
-  'a getMany observes half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).getMany(TORN)],
-  'a snapshot scan observes half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).scan({ snapshot: true }, TORN)],
-  'two gets observe half of a transaction': [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
-  'a getMany observes half of a transaction with unknown outcome': [XY, by(1, 2).transact([], both('2')), by(2, 3, 4).getMany(TORN)],
-  'one transaction has two revisions': [by(1, 0).transact([], both('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
+const ILLEGAL_ACROSS_KEYS: Readonly<Record<string, History>> = {
+  'a getMany observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).getMany(TORN)],
+  'a snapshot scan observes half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).scan({ snapshot: true }, TORN)],
+  'two gets observe half of a transaction': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
+  'a getMany observes half of a transaction with unknown outcome': [PUT_XY_1, by(1, 2).transact([], putBoth('2')), by(2, 3, 4).getMany(TORN)],
+  'one transaction has two revisions': [by(1, 0).transact([], putBoth('1')), by(2, 3, 4).getMany({ x: '1@1', y: '1@2' })],
   'write skew': [
-    XY,
+    PUT_XY_1,
     by(1, 2, 5).transact([{ key: 'x', revision: 1 }], [{ put: 'y', value: '2' }], ok(2)),
     by(2, 3, 6).transact([{ key: 'y', revision: 1 }], [{ put: 'x', value: '2' }], ok(2)),
   ],
@@ -35,9 +35,9 @@ const WRONG_TOGETHER: Readonly<Record<string, History>> = {
   ],
 };
 
-for (const [name, history] of Object.entries(WRONG_TOGETHER)) {
+for (const [name, history] of Object.entries(ILLEGAL_ACROSS_KEYS)) {
   test(`rejected although each key's history is legal: ${name}`, () => {
-    for (const part of byKey(history).values()) assert.ok(checkHistory(part).ok);
+    for (const keyHistory of historiesByKey(history).values()) assert.ok(checkHistory(keyHistory).ok);
     const verdict = checkShardedHistory(history);
     assert.equal(verdict.ok || verdict.kind, 'illegal');
   });
@@ -54,9 +54,9 @@ const LEGAL: Readonly<Record<string, History>> = {
     by(2, 2).increment('y', 1),
     by(1, 4, 5).getMany({ x: 'a@2', y: '1@2' }),
   ],
-  'a scan without a snapshot observes several points in time': [XY, XY_AGAIN, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
+  'a scan without a snapshot observes several points in time': [PUT_XY_1, PUT_XY_2, by(2, 3, 4).scan({}, { x: '1@1', y: '2@2' })],
   'a read observes a partly completed deleteRange': [
-    XY,
+    PUT_XY_1,
     by(1, 2, 9).deleteRange({}, ok(2)),
     by(2, 3, 4).getMany({ x: null, y: '1@1' }),
   ],
@@ -72,6 +72,6 @@ for (const [name, history] of Object.entries(LEGAL)) {
 
 test('a stale read must include the completed writes to its key up to minRevision', () => {
   const isLegal = (call: number, minRevision: number): boolean =>
-    checkShardedHistory([XY, XY_AGAIN, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
+    checkShardedHistory([PUT_XY_1, PUT_XY_2, by(2, call, 11).get('y', '1@1', { stale: true, minRevision })]).ok;
   assert.deepEqual([isLegal(10, 1), isLegal(8, 2), isLegal(10, 2), isLegal(10, 7)], [true, true, false, false]);
 });

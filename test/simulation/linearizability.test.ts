@@ -2,23 +2,23 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { by, refused, withoutRevisions } from './history-makers.js';
-import { failed, type Illegal, ok, rejected, wrote } from './illegal.js';
+import { by, notApplied, withoutRevisions } from './history-makers.js';
+import { failed, type IllegalHistory, ok, testRejected, okWithPrevious } from './illegal.js';
 import { checkHistory } from './linearizability/index.js';
-import { IN_P, P, Q, XY, XY_AGAIN } from './small-histories.js';
+import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './small-histories.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-const A = by(1, 0, 1).put('k', 'a', ok(1));
-const B = by(1, 2, 3).put('k', 'b', ok(2));
+const PUT_A = by(1, 0, 1).put('k', 'a', ok(1));
+const PUT_B = by(1, 2, 3).put('k', 'b', ok(2));
 
-const SINGLE: readonly Illegal[] = [
+const SINGLE_KEY: readonly IllegalHistory[] = [
   {
     name: 'a stale read',
-    history: [A, B, by(2, 4, 5).get('k', 'a@1')],
+    history: [PUT_A, PUT_B, by(2, 4, 5).get('k', 'a@1')],
   },
-  { name: 'a lost write', history: [A, by(2, 4, 5).get('k', null)] },
-  { name: 'a value that was never written', history: [A, by(2, 4, 5).get('k', 'x@7')] },
+  { name: 'a lost write', history: [PUT_A, by(2, 4, 5).get('k', null)] },
+  { name: 'a value that was never written', history: [PUT_A, by(2, 4, 5).get('k', 'x@7')] },
   {
     name: 'an append applied twice',
     history: [by(1, 0, 1).append('k', 'a;', { revision: 1, length: 2 }), by(2, 2, 3).get('k', 'a;a;@1')],
@@ -49,11 +49,11 @@ const SINGLE: readonly Illegal[] = [
   },
   {
     name: 'a write that was not applied is observed',
-    history: [A, refused(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'x@2')],
+    history: [PUT_A, notApplied(by(2, 2).put('k', 'x'), 3), by(3, 4, 5).get('k', 'x@2')],
   },
   {
     name: 'a read is older than a previous read',
-    history: [A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'b@2'), by(3, 5, 6).get('k', 'a@1')],
+    history: [PUT_A, by(1, 2, 9).put('k', 'b', ok(2)), by(2, 3, 4).get('k', 'b@2'), by(3, 5, 6).get('k', 'a@1')],
   },
   {
     name: 'two readers observe two writes in opposite orders',
@@ -68,53 +68,53 @@ const SINGLE: readonly Illegal[] = [
   },
   {
     name: 'a deleted key reappears',
-    history: [A, by(1, 2, 3).delete('k', ok(2)), by(2, 4, 5).get('k', 'a@1')],
+    history: [PUT_A, by(1, 2, 3).delete('k', ok(2)), by(2, 4, 5).get('k', 'a@1')],
   },
   {
     name: 'a read observes a write that has not been called yet',
     history: [by(2, 0, 1).get('k', 'a@1'), by(1, 2, 3).put('k', 'a', ok(1))],
   },
-  { name: 'has() returns false for an existing key', history: [A, by(2, 2, 3).get('k', null)] },
+  { name: 'has() returns false for an existing key', history: [PUT_A, by(2, 2, 3).get('k', null)] },
   { name: 'has() returns true for a missing key', history: [by(2, 2, 3).get('k', '')] },
   {
     name: 'a put returns an already overwritten entry as the previous one',
-    history: [A, B, by(2, 4, 5).put('k', 'c', wrote(3, 'a@1'))],
+    history: [PUT_A, PUT_B, by(2, 4, 5).put('k', 'c', okWithPrevious(3, 'a@1'))],
   },
   {
     name: 'a put returns no previous entry for an existing key',
-    history: [A, by(2, 4, 5).put('k', 'c', wrote(3, null))],
+    history: [PUT_A, by(2, 4, 5).put('k', 'c', okWithPrevious(3, null))],
   },
   {
     name: 'two deletes return the same previous entry',
-    history: [A, by(2, 2, 3).delete('k', wrote(2, 'a@1')), by(2, 4, 5).delete('k', wrote(3, 'a@1'))],
+    history: [PUT_A, by(2, 2, 3).delete('k', okWithPrevious(2, 'a@1')), by(2, 4, 5).delete('k', okWithPrevious(3, 'a@1'))],
   },
 ];
 
-const DECIDED: readonly Illegal[] = [
+const CONDITIONAL: readonly IllegalHistory[] = [
   {
     name: 'a compare-and-swap succeeds twice',
     history: [
-      A,
+      PUT_A,
       by(1, 2, 5).compareAndSwap({ key: 'k', value: 'a' }, 'b', ok(2)),
       by(2, 2, 5).compareAndSwap({ key: 'k', value: 'a' }, 'c', ok(3)),
     ],
   },
   {
     name: 'a compare-and-swap succeeds with an outdated revision',
-    history: [A, B, by(2, 4, 5).compareAndSwap({ key: 'k', revision: 1 }, 'c', ok(3))],
-    byRevisionAlone: true,
+    history: [PUT_A, PUT_B, by(2, 4, 5).compareAndSwap({ key: 'k', revision: 1 }, 'c', ok(3))],
+    needsRevisions: true,
   },
   {
     name: 'a compare-and-swap fails although its condition holds',
-    history: [A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'a' }, 'b', failed('a@1'))],
+    history: [PUT_A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'a' }, 'b', failed('a@1'))],
   },
   {
     name: 'a compare-and-swap fails against an overwritten value',
-    history: [A, B, by(2, 4, 5).compareAndSwap({ key: 'k', value: 'b' }, 'c', failed('a@1'))],
+    history: [PUT_A, PUT_B, by(2, 4, 5).compareAndSwap({ key: 'k', value: 'b' }, 'c', failed('a@1'))],
   },
   {
     name: 'a failed compare-and-swap takes effect',
-    history: [A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'x' }, 'b', failed('a@1')), by(2, 4, 5).get('k', 'b')],
+    history: [PUT_A, by(2, 2, 3).compareAndSwap({ key: 'k', value: 'x' }, 'b', failed('a@1')), by(2, 4, 5).get('k', 'b')],
   },
   {
     name: 'an increment is lost',
@@ -133,12 +133,12 @@ const DECIDED: readonly Illegal[] = [
   },
   {
     name: 'a transaction succeeds although its condition is false',
-    history: [A, by(2, 2, 3).transact([{ key: 'k', exists: false }], [{ put: 'l', value: 'b' }], ok(2))],
+    history: [PUT_A, by(2, 2, 3).transact([{ key: 'k', exists: false }], [{ put: 'l', value: 'b' }], ok(2))],
   },
   {
     name: 'a transaction reports only one of two failed conditions',
     history: [
-      A,
+      PUT_A,
       by(2, 2, 3).transact(
         [
           { key: 'k', value: 'x' },
@@ -151,15 +151,15 @@ const DECIDED: readonly Illegal[] = [
   },
 ];
 
-const SEVERAL: readonly Illegal[] = [
+const MULTI_KEY: readonly IllegalHistory[] = [
   {
     name: 'getMany returns half of a transaction',
-    history: [XY, XY_AGAIN, by(2, 3, 4).getMany({ x: '2@2', y: '1@1' })],
+    history: [PUT_XY_1, PUT_XY_2, by(2, 3, 4).getMany({ x: '2@2', y: '1@1' })],
   },
   {
     name: 'getMany returns a write but misses an earlier write to another key',
     history: [
-      XY,
+      PUT_XY_1,
       by(1, 2, 3).put('y', '2', ok(2)),
       by(1, 4, 9).put('x', '3', ok(3)),
       by(2, 5, 6).getMany({ x: '3@3', y: '1@1' }),
@@ -167,70 +167,70 @@ const SEVERAL: readonly Illegal[] = [
   },
   {
     name: 'two consecutive reads observe a transaction as applied and then as not applied',
-    history: [XY, XY_AGAIN, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
+    history: [PUT_XY_1, PUT_XY_2, by(2, 3, 4).get('x', '2@2'), by(2, 5, 6).get('y', '1@1')],
   },
   {
     name: 'a range is only partly deleted',
-    history: [P, Q, by(1, 4, 5).deleteRange(IN_P, { revision: 3, count: 2 }), by(2, 6, 7).get('pb', '2@2')],
+    history: [PUT_PA, PUT_PB, by(1, 4, 5).deleteRange(PREFIX_P, { revision: 3, count: 2 }), by(2, 6, 7).get('pb', '2@2')],
   },
   {
     name: 'a deleteRange counts a key that does not exist',
-    history: [P, Q, by(1, 4, 5).deleteRange(IN_P, { revision: 3, count: 3 })],
+    history: [PUT_PA, PUT_PB, by(1, 4, 5).deleteRange(PREFIX_P, { revision: 3, count: 3 })],
   },
   {
     name: 'a deleteRange with a limit deletes from the wrong end',
     history: [
-      P,
-      Q,
-      by(1, 4, 5).deleteRange({ ...IN_P, limit: 1 }, { revision: 3, count: 1 }),
+      PUT_PA,
+      PUT_PB,
+      by(1, 4, 5).deleteRange({ ...PREFIX_P, limit: 1 }, { revision: 3, count: 1 }),
       by(2, 6, 7).get('pa', '1@1'),
     ],
   },
-  { name: 'a scan misses a key', history: [P, Q, by(2, 4, 5).scan(IN_P, { pa: '1@1' })] },
+  { name: 'a scan misses a key', history: [PUT_PA, PUT_PB, by(2, 4, 5).scan(PREFIX_P, { pa: '1@1' })] },
   {
     name: 'a scan returns a key that was never written',
-    history: [P, by(2, 4, 5).scan(IN_P, { pa: '1@1', pz: '9@9' })],
+    history: [PUT_PA, by(2, 4, 5).scan(PREFIX_P, { pa: '1@1', pz: '9@9' })],
   },
   {
     name: 'a scan of an empty range returns an entry',
-    history: [by(2, 4, 5).scan(IN_P, { pz: '9' })],
+    history: [by(2, 4, 5).scan(PREFIX_P, { pz: '9' })],
   },
   {
     name: 'a scan returns a key outside its range',
-    history: [P, by(2, 4, 5).scan({ first: 'q' }, { pa: '1@1' })],
+    history: [PUT_PA, by(2, 4, 5).scan({ first: 'q' }, { pa: '1@1' })],
   },
   {
     name: 'a scan is in the wrong order',
-    history: [P, Q, by(2, 4, 5).scan(IN_P, { pb: '2@2', pa: '1@1' })],
+    history: [PUT_PA, PUT_PB, by(2, 4, 5).scan(PREFIX_P, { pb: '2@2', pa: '1@1' })],
   },
   {
     name: 'a reverse scan starts at the first key',
-    history: [P, Q, by(2, 4, 5).scan({ ...IN_P, reverse: true, limit: 1 }, { pa: '1@1' })],
+    history: [PUT_PA, PUT_PB, by(2, 4, 5).scan({ ...PREFIX_P, reverse: true, limit: 1 }, { pa: '1@1' })],
   },
   {
     name: 'the last page of a scan claims that more entries follow',
-    history: [P, by(2, 4, 5).scan(IN_P, { pa: '1@1' }, true)],
+    history: [PUT_PA, by(2, 4, 5).scan(PREFIX_P, { pa: '1@1' }, true)],
   },
   {
     name: 'a scan mixes two points in time',
     history: [
-      P,
-      Q,
+      PUT_PA,
+      PUT_PB,
       by(1, 4, 5).put('pa', '3', ok(3)),
       by(1, 6, 9).put('pb', '4', ok(4)),
-      by(2, 7, 8).scan(IN_P, { pa: '1@1', pb: '4@4' }),
+      by(2, 7, 8).scan(PREFIX_P, { pa: '1@1', pb: '4@4' }),
     ],
   },
 ];
 
-const DOUBTFUL: readonly Illegal[] = [
+const UNKNOWN_OUTCOME: readonly IllegalHistory[] = [
   {
     name: 'a write is observed and then disappears',
-    history: [A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 5, 6).get('k', 'a@1')],
+    history: [PUT_A, by(2, 2).put('k', 'x'), by(3, 3, 4).get('k', 'x@2'), by(3, 5, 6).get('k', 'a@1')],
   },
   {
     name: 'a write is observed before its call',
-    history: [A, by(3, 2, 3).get('k', 'x'), by(2, 4).put('k', 'x')],
+    history: [PUT_A, by(3, 2, 3).get('k', 'x'), by(2, 4).put('k', 'x')],
   },
   {
     name: 'an append is applied twice',
@@ -243,7 +243,7 @@ const DOUBTFUL: readonly Illegal[] = [
   {
     name: 'half of a transaction is applied',
     history: [
-      XY,
+      PUT_XY_1,
       by(3, 2).transact(
         [],
         [
@@ -256,12 +256,12 @@ const DOUBTFUL: readonly Illegal[] = [
   },
   {
     name: 'a deletion is undone',
-    history: [A, by(2, 2).delete('k'), by(3, 3, 4).get('k', null), by(3, 5, 6).get('k', 'a@1')],
+    history: [PUT_A, by(2, 2).delete('k'), by(3, 3, 4).get('k', null), by(3, 5, 6).get('k', 'a@1')],
   },
   {
     name: 'one compare-and-swap enables more successes than it can explain',
     history: [
-      A,
+      PUT_A,
       by(2, 2).compareAndSwap({ key: 'k', value: 'b' }, 'a'),
       by(3, 3, 4).compareAndSwap({ key: 'k', value: 'a' }, 'b', ok(2)),
       by(3, 5, 6).compareAndSwap({ key: 'k', value: 'a' }, 'b', ok(4)),
@@ -270,16 +270,16 @@ const DOUBTFUL: readonly Illegal[] = [
   },
 ];
 
-const KINDS = { 'single key': SINGLE, decided: DECIDED, 'multiple keys': SEVERAL, 'unknown outcome': DOUBTFUL };
-for (const [kind, cases] of Object.entries(KINDS)) rejected(kind, cases, { blind: true, assertGolden });
+const KINDS = { 'single key': SINGLE_KEY, conditional: CONDITIONAL, 'multiple keys': MULTI_KEY, 'unknown outcome': UNKNOWN_OUTCOME };
+for (const [kind, cases] of Object.entries(KINDS)) testRejected(kind, cases, { alsoWithoutRevisions: true, assertGolden });
 
 test('a violation includes the related operations and the longest legal prefix', () => {
   const others = Array.from({ length: 40 }, (_, i) => by(9, 10 + 2 * i, 11 + 2 * i).put('other', `o${i}`, ok(100 + i)));
-  const verdict = checkHistory(withoutRevisions([A, B, ...others, by(2, 200, 201).get('k', 'a')]));
+  const verdict = checkHistory(withoutRevisions([PUT_A, PUT_B, ...others, by(2, 200, 201).get('k', 'a')]));
   assert.ok(!verdict.ok);
-  assertGolden('violation with its longest legal prefix', verdict.finding);
+  assertGolden('violation with its longest legal prefix', verdict.violation);
   assert.deepEqual(
-    verdict.around.map((op) => op.call),
+    verdict.related.map((op) => op.call),
     [0, 2, 200],
   );
   assert.deepEqual(

@@ -3,8 +3,8 @@ import { closeSync, openSync, writeSync } from 'node:fs';
 import { availableParallelism } from 'node:os';
 import { Command, InvalidArgumentError } from 'commander';
 import { runJobs } from './jobs.js';
-import { describeOptions, drawOptions, override } from './options.js';
-import { type Result, replayOf, runSeed } from './run-seed.js';
+import { describeOptions, drawOptions, applySettings } from './options.js';
+import { type RunResult, replayCommand, runSeed } from './run-seed.js';
 import { shrink } from './shrink.js';
 import { Summary } from './summary.js';
 
@@ -22,20 +22,20 @@ interface MainOptions {
 
 const MINUTE = 60_000;
 
-function integer(text: string): number {
+function parseNonNegativeInteger(text: string): number {
   const value = Number(text);
   if (!Number.isSafeInteger(value) || value < 0) throw new InvalidArgumentError('must be a non-negative integer');
   return value;
 }
 
-function command(): Command {
+function createCommand(): Command {
   return new Command('simulate')
     .description('Runs seeded cluster simulations in virtual time, and checks invariants, liveness and linearizability.')
-    .option('--seed <n>', 'run only this seed', integer)
-    .option('--from <n>', 'the first seed to run', integer, 1)
-    .option('--count <n>', 'the number of seeds to run', integer, 200)
-    .option('--minutes <n>', 'run seeds for this long, instead of a fixed count', integer)
-    .option('--jobs <n>', 'the number of worker processes', integer, availableParallelism())
+    .option('--seed <n>', 'run only this seed', parseNonNegativeInteger)
+    .option('--from <n>', 'the first seed to run', parseNonNegativeInteger, 1)
+    .option('--count <n>', 'the number of seeds to run', parseNonNegativeInteger, 200)
+    .option('--minutes <n>', 'run seeds for this long, instead of a fixed count', parseNonNegativeInteger)
+    .option('--jobs <n>', 'the number of worker processes', parseNonNegativeInteger, availableParallelism())
     .option(
       '--set <name=value>',
       'override an option that the seed determines (repeatable)',
@@ -49,7 +49,7 @@ function command(): Command {
 
 /** Runs the simulator. Returns the exit code, which is 0 if all seeds passed. */
 export async function main(argv: readonly string[]): Promise<number> {
-  const program = command(); // exits the process on --help and on unknown options
+  const program = createCommand(); // exits the process on --help and on unknown options
   program.parse(argv, { from: 'user' });
   const options = program.opts<MainOptions>();
   return options.seed === undefined ? runMany(options) : runOne(options, options.seed);
@@ -59,51 +59,51 @@ function print(text: string): void {
   process.stdout.write(`${text}\n`);
 }
 
-async function runOne(o: MainOptions, seed: number): Promise<number> {
-  const options = override(drawOptions(seed), o.set);
+async function runOne(args: MainOptions, seed: number): Promise<number> {
+  const options = applySettings(drawOptions(seed), args.set);
   print(describeOptions(options));
   const files: number[] = [];
-  const sink = (path: string | undefined, end: string): ((line: string) => void) | null => {
+  const openLineWriter = (path: string | undefined, terminator: string): ((line: string) => void) | null => {
     if (path === undefined) return null;
     const file = openSync(path, 'w');
     files.push(file);
-    return (line) => writeSync(file, `${line}${end}`);
+    return (line) => writeSync(file, `${line}${terminator}`);
   };
-  const result = await runSeed(options, { write: sink(o.log, '\n'), onHistory: sink(o.history, '') });
+  const result = await runSeed(options, { write: openLineWriter(args.log, '\n'), onHistory: openLineWriter(args.history, '') });
   for (const file of files) closeSync(file);
   const summary = new Summary();
   summary.add(result);
   print(summary.line);
   print(`trace ${result.hash}`);
-  if (result.finding === null) return 0;
+  if (result.violation === null) return 0;
   printFailure(result);
-  if (o.shrink === true) {
-    const smaller = await shrink(options, (found, { finding }) => print(`  ${replayOf(found)}\n    ${finding}`));
-    print(`smallest: ${replayOf(smaller)}`);
+  if (args.shrink === true) {
+    const smaller = await shrink(options, (candidate, { violation }) => print(`  ${replayCommand(candidate)}\n    ${violation}`));
+    print(`smallest: ${replayCommand(smaller)}`);
   }
   return 1;
 }
 
-function printFailure({ seed, finding, details, options, replay }: Result): void {
-  print(`\nseed ${seed} failed: ${finding}\n${options}\n${details}\nreplay: ${replay}`);
+function printFailure({ seed, violation, details, options, replay }: RunResult): void {
+  print(`\nseed ${seed} failed: ${violation}\n${options}\n${details}\nreplay: ${replay}`);
 }
 
-async function runMany(o: MainOptions): Promise<number> {
-  const until = o.minutes === undefined ? Number.POSITIVE_INFINITY : Date.now() + o.minutes * MINUTE;
-  const end = o.minutes === undefined ? o.from + o.count : Number.POSITIVE_INFINITY;
+async function runMany(args: MainOptions): Promise<number> {
+  const deadline = args.minutes === undefined ? Number.POSITIVE_INFINITY : Date.now() + args.minutes * MINUTE;
+  const endSeed = args.minutes === undefined ? args.from + args.count : Number.POSITIVE_INFINITY;
   print(
-    `seeds from ${o.from}${end === Number.POSITIVE_INFINITY ? ` for ${o.minutes} minutes` : ` to ${end - 1}`}, ${o.jobs} processes`,
+    `seeds from ${args.from}${endSeed === Number.POSITIVE_INFINITY ? ` for ${args.minutes} minutes` : ` to ${endSeed - 1}`}, ${args.jobs} processes`,
   );
-  let seed = o.from;
+  let seed = args.from;
   let failures = 0;
   const summary = new Summary();
   await runJobs({
-    jobs: o.jobs,
-    settings: o.set,
-    next: () => (seed < end && Date.now() < until ? seed++ : null),
+    jobs: args.jobs,
+    settings: args.set,
+    next: () => (seed < endSeed && Date.now() < deadline ? seed++ : null),
     onResult: (result) => {
       summary.add(result);
-      if (result.finding === null) return;
+      if (result.violation === null) return;
       failures++;
       printFailure(result);
     },

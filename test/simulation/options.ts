@@ -2,7 +2,7 @@
 // isolate a failure.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
 import { Prng } from '../../ts/simulation/chance.js';
-import { ASKED_FAULTS, FAULTS, type FaultName } from './faults/names.js';
+import { OPT_IN_FAULTS, FAULTS, type FaultName } from './faults/names.js';
 
 export interface RunOptions {
   readonly seed: number;
@@ -94,78 +94,78 @@ export interface RunOptions {
 }
 
 export function drawOptions(seed: number): RunOptions {
-  const c = new Prng(seed, 'options');
-  const heartbeatIntervalMs = c.pick([20, 50, 100]);
-  const changeEveryMs = drawChanges(new Prng(seed, 'members'));
-  const placeEveryMs = drawPlaces(new Prng(seed, 'shards'));
+  const prng = new Prng(seed, 'options');
+  const heartbeatIntervalMs = prng.pick([20, 50, 100]);
+  const changeEveryMs = drawMembershipInterval(new Prng(seed, 'members'));
+  const placeEveryMs = drawPlacementInterval(new Prng(seed, 'shards'));
   return {
     seed,
-    replicas: c.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
-    faults: drawFaults(c),
+    replicas: prng.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]),
+    faults: drawFaults(prng),
     // Runs with shards are shorter, because they have several times as many events per second.
-    safetyMs: Math.round(c.between(14_000, 30_000) * (placeEveryMs > 0 ? 0.6 : 1)),
-    faultEveryMs: Math.round(c.between(250, 1_200)),
-    healAll: c.chance(0.7),
+    safetyMs: Math.round(prng.between(14_000, 30_000) * (placeEveryMs > 0 ? 0.6 : 1)),
+    faultEveryMs: Math.round(prng.between(250, 1_200)),
+    healAll: prng.chance(0.7),
     changeEveryMs,
     placeEveryMs,
     splitSize: 0,
     splitLoad: 0,
     services: new Prng(seed, 'services').chance(0.3),
-    anew: c.chance(0.15) && changeEveryMs === 0,
-    ...drawClients(c),
+    anew: prng.chance(0.15) && changeEveryMs === 0,
+    ...drawClients(prng),
     heartbeatIntervalMs,
-    electionTimeoutMs: heartbeatIntervalMs * c.pick([5, 8, 10]),
-    ...drawNetwork(c),
-    ...drawStorage(c),
-    ...drawLimits(c),
+    electionTimeoutMs: heartbeatIntervalMs * prng.pick([5, 8, 10]),
+    ...drawNetwork(prng),
+    ...drawStorage(prng),
+    ...drawLimits(prng),
   };
 }
 
 /** Enables membership changes in half of all runs. */
-function drawChanges(c: Prng): number {
-  return c.chance(0.5) ? 0 : Math.round(c.between(200, 2_000));
+function drawMembershipInterval(prng: Prng): number {
+  return prng.chance(0.5) ? 0 : Math.round(prng.between(200, 2_000));
 }
 
 /** Enables splits and moves in a third of all runs. */
-function drawPlaces(c: Prng): number {
-  return c.chance(0.67) ? 0 : Math.round(c.between(200, 2_000));
+function drawPlacementInterval(prng: Prng): number {
+  return prng.chance(0.67) ? 0 : Math.round(prng.between(200, 2_000));
 }
 
 /** Enables all faults in 10% of runs and none in 5%. Otherwise enables each with a probability drawn for the run. */
-function drawFaults(c: Prng): FaultName[] {
-  const style = c.next();
-  if (style < 0.05) return [];
-  if (style < 0.15) return [...FAULTS];
-  return c.subset(FAULTS, c.between(0.2, 0.7));
+function drawFaults(prng: Prng): FaultName[] {
+  const roll = prng.next();
+  if (roll < 0.05) return [];
+  if (roll < 0.15) return [...FAULTS];
+  return prng.subset(FAULTS, prng.between(0.2, 0.7));
 }
 
-function drawClients(c: Prng) {
-  const clients = c.pick([2, 3, 4, 5]);
-  const lanes = c.pick([1, 2, 3]);
-  const httpClients = c.pick([0, 1, 2]);
-  const callsPerSecond = c.between(70, 160); // Shared by all clients, so that all runs cost about the same.
+function drawClients(prng: Prng) {
+  const clients = prng.pick([2, 3, 4, 5]);
+  const lanes = prng.pick([1, 2, 3]);
+  const httpClients = prng.pick([0, 1, 2]);
+  const callsPerSecond = prng.between(70, 160); // Shared by all clients, so that all runs cost about the same.
   return {
     clients,
     httpClients,
     lanes,
-    keys: c.pick([3, 4, 6, 10]),
+    keys: prng.pick([3, 4, 6, 10]),
     thinkMs: Math.round((1_000 * (clients + httpClients) * lanes) / callsPerSecond),
-    timeoutMs: c.pick([1_000, 2_000, 5_000, 10_000]),
-    valueBytes: c.pick([8, 8, 100, 1_000]),
-    reads: c.pick([0.2, 0.5, 0.7]),
+    timeoutMs: prng.pick([1_000, 2_000, 5_000, 10_000]),
+    valueBytes: prng.pick([8, 8, 100, 1_000]),
+    reads: prng.pick([0.2, 0.5, 0.7]),
   };
 }
 
-function drawNetwork(c: Prng) {
+function drawNetwork(prng: Prng) {
   return {
-    latencyMs: c.pick([0.1, 0.5, 2, 5]),
-    jitterMs: c.pick([0, 1, 3, 10]),
-    loss: c.chance(0.5) ? 0 : c.between(0, 0.1),
-    duplication: c.chance(0.5) ? 0 : c.between(0, 0.1),
-    reordering: c.chance(0.5) ? 0 : c.between(0, 0.2),
-    clientLatencyMs: c.pick([0.1, 1, 5]),
-    drift: c.pick([0, 0, 0.001, 0.05, 0.3]),
-    diskMs: c.pick([0.1, 0.5, 2, 5]),
+    latencyMs: prng.pick([0.1, 0.5, 2, 5]),
+    jitterMs: prng.pick([0, 1, 3, 10]),
+    loss: prng.chance(0.5) ? 0 : prng.between(0, 0.1),
+    duplication: prng.chance(0.5) ? 0 : prng.between(0, 0.1),
+    reordering: prng.chance(0.5) ? 0 : prng.between(0, 0.2),
+    clientLatencyMs: prng.pick([0.1, 1, 5]),
+    drift: prng.pick([0, 0, 0.001, 0.05, 0.3]),
+    diskMs: prng.pick([0.1, 0.5, 2, 5]),
   };
 }
 
@@ -173,69 +173,69 @@ function drawNetwork(c: Prng) {
  * Draws the storage options. A record may take at most half a segment. The smallest segment is large enough, because
  * one turn collects at most 15 calls of 3 KB.
  */
-function drawStorage(c: Prng) {
-  const small = c.chance(0.7);
-  const or = <T>(least: readonly T[], usual: T): T => (small && c.chance(0.5) ? c.pick(least) : usual);
+function drawStorage(prng: Prng) {
+  const useSmallLimits = prng.chance(0.7);
+  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T => (useSmallLimits && prng.chance(0.5) ? prng.pick(smallValues) : defaultValue);
   return {
-    segmentBytes: c.pick([128 * KiB, 128 * KiB, 256 * KiB, 1 * MiB]),
-    tailBytes: or([1, 4 * KiB, 32 * KiB], 1 * MiB),
-    frameBytesMax: or([1, 1 * KiB, 8 * KiB], 1 * MiB),
-    queueBytesMax: or([128 * KiB], 16 * MiB),
+    segmentBytes: prng.pick([128 * KiB, 128 * KiB, 256 * KiB, 1 * MiB]),
+    tailBytes: smallOr([1, 4 * KiB, 32 * KiB], 1 * MiB),
+    frameBytesMax: smallOr([1, 1 * KiB, 8 * KiB], 1 * MiB),
+    queueBytesMax: smallOr([128 * KiB], 16 * MiB),
     // Kept small: overwritten values stay in the memtable until a flush, and scans must skip them all.
-    flushLogBytes: or([4 * KiB, 32 * KiB], 256 * KiB),
-    inlineBytesMax: or([0, 512], 64 * KiB),
-    resultsBytesMax: or([1, 1 * KiB], 16 * MiB),
-    viewsMax: or([1, 2], 64),
-    viewIdleMs: or([200], 30_000),
+    flushLogBytes: smallOr([4 * KiB, 32 * KiB], 256 * KiB),
+    inlineBytesMax: smallOr([0, 512], 64 * KiB),
+    resultsBytesMax: smallOr([1, 1 * KiB], 16 * MiB),
+    viewsMax: smallOr([1, 2], 64),
+    viewIdleMs: smallOr([200], 30_000),
   };
 }
 
-function drawLimits(c: Prng) {
-  const small = c.chance(0.7);
-  const or = <T>(least: readonly T[], usual: T): T => (small && c.chance(0.4) ? c.pick(least) : usual);
+function drawLimits(prng: Prng) {
+  const useSmallLimits = prng.chance(0.7);
+  const smallOr = <T>(smallValues: readonly T[], defaultValue: T): T => (useSmallLimits && prng.chance(0.4) ? prng.pick(smallValues) : defaultValue);
   return {
-    sessionsMax: or([3, 6], LIMITS.sessionsMax),
-    maxLogBytes: c.chance(0.3) ? 1 : or([64 * KiB, 512 * KiB, -1], 512 * MiB),
-    maxLogEntries: or([1, 100, 1_000], -1),
-    trailingLogBytes: c.chance(0.5) ? 1 : or([32 * KiB, 256 * KiB], 64 * MiB),
-    snapshotBytesPerSecondMax: or([64 * KiB, 512 * KiB], 64 * MiB),
-    snapshotStreamsMax: or([1], 2),
-    inflightMessagesMax: or([1, 2, 8], 256),
-    inflightBytesMax: or([1, 2 * KiB], 32 * MiB),
-    appendBytesMax: or([1, 500, 4 * KiB], 1 * MiB),
-    uncommittedBytesMax: or([1, 2 * KiB, 16 * KiB], 64 * MiB),
-    applyLagBytesMax: or([1, 2 * KiB], 4 * MiB),
-    applyIdleMs: or([1, 500], 50),
+    sessionsMax: smallOr([3, 6], LIMITS.sessionsMax),
+    maxLogBytes: prng.chance(0.3) ? 1 : smallOr([64 * KiB, 512 * KiB, -1], 512 * MiB),
+    maxLogEntries: smallOr([1, 100, 1_000], -1),
+    trailingLogBytes: prng.chance(0.5) ? 1 : smallOr([32 * KiB, 256 * KiB], 64 * MiB),
+    snapshotBytesPerSecondMax: smallOr([64 * KiB, 512 * KiB], 64 * MiB),
+    snapshotStreamsMax: smallOr([1], 2),
+    inflightMessagesMax: smallOr([1, 2, 8], 256),
+    inflightBytesMax: smallOr([1, 2 * KiB], 32 * MiB),
+    appendBytesMax: smallOr([1, 500, 4 * KiB], 1 * MiB),
+    uncommittedBytesMax: smallOr([1, 2 * KiB, 16 * KiB], 64 * MiB),
+    applyLagBytesMax: smallOr([1, 2 * KiB], 4 * MiB),
+    applyIdleMs: smallOr([1, 500], 50),
     replaceAfterMs: 600_000,
-    proposalFramesMax: or([1, 4], 65_536),
-    readFramesMax: or([1, 4], 65_536),
-    waitingFramesMax: or([1, 4], 16_384),
-    forwardFramesMax: or([1, 4], 65_536),
-    inflightBatchesMax: or([1, 2], 256),
-    clientQueueCommandsMax: or([2, 8], 131_072),
-    pauseBytes: or([1, 1 * KiB], 4 * MiB),
+    proposalFramesMax: smallOr([1, 4], 65_536),
+    readFramesMax: smallOr([1, 4], 65_536),
+    waitingFramesMax: smallOr([1, 4], 16_384),
+    forwardFramesMax: smallOr([1, 4], 65_536),
+    inflightBatchesMax: smallOr([1, 2], 256),
+    clientQueueCommandsMax: smallOr([2, 8], 131_072),
+    pauseBytes: smallOr([1, 1 * KiB], 4 * MiB),
   };
 }
 
-const KNOWN: readonly string[] = [...FAULTS, ...ASKED_FAULTS];
+const ALL_FAULTS: readonly string[] = [...FAULTS, ...OPT_IN_FAULTS];
 
 /**
  * Returns `options` with each `name=value` setting applied. Lists are comma-separated.
  *
  * @throws Error if an option is unknown or its value has the wrong type.
  */
-export function override(options: RunOptions, settings: readonly string[]): RunOptions {
+export function applySettings(options: RunOptions, settings: readonly string[]): RunOptions {
   const result: Record<string, unknown> = { ...options };
   for (const setting of settings) {
     const [name = '', value = ''] = setting.split('=', 2);
-    const before = result[name];
-    if (Array.isArray(before)) result[name] = value === '' ? [] : value.split(',');
-    else if (typeof before === 'boolean') result[name] = value === 'true';
-    else if (typeof before === 'number' && value !== '' && !Number.isNaN(Number(value))) result[name] = Number(value);
+    const current = result[name];
+    if (Array.isArray(current)) result[name] = value === '' ? [] : value.split(',');
+    else if (typeof current === 'boolean') result[name] = value === 'true';
+    else if (typeof current === 'number' && value !== '' && !Number.isNaN(Number(value))) result[name] = Number(value);
     else throw new Error(`invalid setting '${setting}': expected name=value with a value of the option's type; the options are ${Object.keys(options).join(', ')}`);
   }
-  const unknown = (result.faults as string[]).filter((name) => !KNOWN.includes(name));
-  if (unknown.length > 0) throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${KNOWN.join(', ')}`);
+  const unknown = (result.faults as string[]).filter((name) => !ALL_FAULTS.includes(name));
+  if (unknown.length > 0) throw new Error(`unknown faults: ${unknown.join(', ')}; the valid faults are ${ALL_FAULTS.join(', ')}`);
   return result as unknown as RunOptions;
 }
 
@@ -246,7 +246,7 @@ export function describeOptions(options: RunOptions): string {
 }
 
 /** Returns the `name=value` settings in which `options` differ from those that their seed draws. */
-export function settingsOf(options: RunOptions): string[] {
+export function overridesOf(options: RunOptions): string[] {
   const drawn = drawOptions(options.seed);
   return Object.entries(options)
     .filter(([name, value]) => String(value) !== String(drawn[name as keyof RunOptions]))

@@ -1,47 +1,47 @@
 import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
-import { Finding } from './watch.js';
+import { Violation } from './watch.js';
 
-const LOOK_MS = 20;
+const POLL_MS = 20;
 /** Ends a run that makes no progress in virtual time. It is far above the number of events in any correct run. */
 const EVENTS_MAX = 20_000_000;
 
 /** Advances virtual time, and runs promise continuations between its events. */
-export class Pace {
+export class TimeStepper {
   readonly #time: VirtualTime;
   readonly #check: () => void;
-  readonly #patienceMs: number;
+  readonly #livenessTimeoutMs: number;
   readonly #tasks: (() => Promise<void>)[] = [];
-  #settles = false;
+  #mayHaveSettled = false;
 
   /** @param check - Called after every event. An exception ends the run. */
-  constructor(time: VirtualTime, check: () => void, patienceMs: number) {
+  constructor(time: VirtualTime, check: () => void, livenessTimeoutMs: number) {
     this.#time = time;
     this.#check = check;
-    this.#patienceMs = patienceMs;
+    this.#livenessTimeoutMs = livenessTimeoutMs;
   }
 
   /** Signals that a promise may have settled, so that its continuations run before the next event. */
-  readonly settle = (): void => {
-    this.#settles = true;
+  readonly onPromiseSettled = (): void => {
+    this.#mayHaveSettled = true;
   };
 
   /** Queues an asynchronous task, which completes before virtual time advances. */
-  task(run: () => Promise<void>): void {
+  enqueueTask(run: () => Promise<void>): void {
     this.#tasks.push(run);
   }
 
-  async pass(ms: number): Promise<void> {
+  async runFor(ms: number): Promise<void> {
     const end = this.#time.now() + ms;
     while (this.#time.nextDueAt <= end) await this.#stepTo(end);
   }
 
   /** Advances time until `condition` holds. Rejects with a Violation after the liveness timeout. */
-  async until(what: string, is: () => boolean): Promise<void> {
-    const end = this.#time.now() + this.#patienceMs;
-    while (!is()) {
+  async runUntil(description: string, condition: () => boolean): Promise<void> {
+    const end = this.#time.now() + this.#livenessTimeoutMs;
+    while (!condition()) {
       if (this.#time.now() > end)
-        throw new Finding('Liveness', `timed out after ${this.#patienceMs} ms without faults, waiting for ${what}`);
-      await this.#stepTo(this.#time.now() + LOOK_MS);
+        throw new Violation('Liveness', `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`);
+      await this.#stepTo(this.#time.now() + POLL_MS);
     }
   }
 
@@ -50,22 +50,22 @@ export class Pace {
     const time = this.#time;
     while (time.nextDueAt <= end) {
       time.step();
-      if (time.eventsRun > EVENTS_MAX) throw new Finding('Liveness', `the run did not end within ${EVENTS_MAX} events`);
+      if (time.eventsRun > EVENTS_MAX) throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
       this.#check();
-      if (this.#settles || this.#tasks.length > 0) break;
+      if (this.#mayHaveSettled || this.#tasks.length > 0) break;
     }
     if (time.nextDueAt > end) time.runTo(end);
-    while (this.#settles || this.#tasks.length > 0) {
-      this.#settles = false;
-      const task = this.#tasks.shift();
-      if (task !== undefined) await task();
-      await settled();
+    while (this.#mayHaveSettled || this.#tasks.length > 0) {
+      this.#mayHaveSettled = false;
+      const nextTask = this.#tasks.shift();
+      if (nextTask !== undefined) await nextTask();
+      await drainMicrotasks();
     }
     this.#check();
   }
 }
 
 /** Resolves after all pending promise continuations have run. */
-export function settled(): Promise<void> {
+export function drainMicrotasks(): Promise<void> {
   return new Promise((resolve) => setImmediate(resolve));
 }

@@ -4,117 +4,117 @@ import type { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
-import { Excuses } from './excuses.js';
-import type { Newcomers } from './members/newcomers.js';
-import type { Replica } from './replica.js';
+import { ExpectedFailures } from './excuses.js';
+import type { JoiningNodes } from './members/newcomers.js';
+import type { SimulatedNode } from './replica.js';
 
 /** The typical delay before a failed process restarts. */
 export const RESTART_MS = 200;
 
-export interface ProcessesOptions {
+export interface ProcessSupervisorDeps {
   readonly cluster: Cluster;
-  readonly clients: () => ClientNetwork;
-  readonly newcomers: () => Newcomers;
-  readonly chance: Prng;
+  readonly clientNetwork: () => ClientNetwork;
+  readonly joiningNodes: () => JoiningNodes;
+  readonly prng: Prng;
   readonly trace: Trace;
   /** Queues an asynchronous task, which completes before virtual time advances. */
-  readonly task: (run: () => Promise<void>) => void;
-  readonly fail: (invariant: string, what: string) => void;
+  readonly enqueueTask: (run: () => Promise<void>) => void;
+  readonly fail: (invariant: string, message: string) => void;
 }
 
-export class Processes {
-  readonly excuses = new Excuses();
+export class ProcessSupervisor {
+  readonly expectedFailures = new ExpectedFailures();
   /** The nodes that stay down during the liveness phase. */
-  abandoned: readonly Replica[] = [];
-  readonly #o: ProcessesOptions;
+  keptDown: readonly SimulatedNode[] = [];
+  readonly #deps: ProcessSupervisorDeps;
 
-  constructor(options: ProcessesOptions) {
-    this.#o = options;
+  constructor(deps: ProcessSupervisorDeps) {
+    this.#deps = deps;
   }
 
-  #later(ms: number, run: () => void): void {
-    const { time } = this.#o.cluster;
+  #schedule(ms: number, run: () => void): void {
+    const { time } = this.#deps.cluster;
     time.at(time.now() + ms, run);
   }
 
-  start(replica: Replica): void {
-    const { trace, task, newcomers } = this.#o;
-    if (!this.#mayStart(replica)) return;
-    if (replica.isNewcomer && replica.emptied) {
+  start(node: SimulatedNode): void {
+    const { trace, enqueueTask, joiningNodes } = this.#deps;
+    if (!this.#mayStart(node)) return;
+    if (node.isJoiningNode && node.wiped) {
       // With an empty disk it would join as a new node. Free its machine for a regular join instead.
-      task(() => this.retire(replica));
+      enqueueTask(() => this.decommission(node));
       return;
     }
-    trace.recordEvent(`the node on machine ${replica.place} starts`);
-    task(async () => {
-      if (!this.#mayStart(replica)) return;
-      replica.opening = this.#open(replica);
-      await newcomers().openOrWaiting(replica.opening);
+    trace.recordEvent(`the node on machine ${node.machineId} starts`);
+    enqueueTask(async () => {
+      if (!this.#mayStart(node)) return;
+      node.startup = this.#open(node);
+      await joiningNodes().untilStartedOrJoining(node.startup);
     });
   }
 
-  #mayStart(replica: Replica): boolean {
-    const isUp = replica.node !== null || replica.opening !== null;
-    return !isUp && !this.abandoned.includes(replica) && this.#o.cluster.replicas.includes(replica);
+  #mayStart(node: SimulatedNode): boolean {
+    const isUp = node.kvNode !== null || node.startup !== null;
+    return !isUp && !this.keptDown.includes(node) && this.#deps.cluster.nodes.includes(node);
   }
 
-  async #open(replica: Replica): Promise<void> {
-    const { trace, clients, fail } = this.#o;
+  async #open(node: SimulatedNode): Promise<void> {
+    const { trace, clientNetwork, fail } = this.#deps;
     try {
-      await replica.start();
+      await node.start();
     } catch (error) {
-      await this.#onUnopened(replica, error);
+      await this.#onStartFailed(node, error);
       return;
     } finally {
-      replica.opening = null;
+      node.startup = null;
     }
-    clients().started(replica);
-    trace.recordEvent(`node ${replica.id} is up`);
-    if (replica.overlooksRot) fail('RotUnnoticed', `node ${replica.id} started without detecting bit rot: ${replica.rotten}`);
+    clientNetwork().onNodeStarted(node);
+    trace.recordEvent(`node ${node.id} is up`);
+    if (node.hasMissedBitRot) fail('RotUnnoticed', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
   }
 
-  async #onUnopened(replica: Replica, error: unknown): Promise<void> {
-    const { trace, fail } = this.#o;
+  async #onStartFailed(node: SimulatedNode, error: unknown): Promise<void> {
+    const { trace, fail } = this.#deps;
     const code = EraftError.is(error) ? error.code : '';
-    trace.recordEvent(`the node on machine ${replica.place} fails to start: ${code}`);
-    if (replica.rotten !== '' && code === 'ERAFT_DATA_DAMAGED') return;
+    trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
+    if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
     // The join was cancelled, or the node was removed before it learned that it had joined.
-    if (replica.isNewcomer && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
-      await this.retire(replica);
+    if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
+      await this.decommission(node);
       return;
     }
-    if (!this.excuses.excuse(replica, error)) {
-      const told = error instanceof Error ? (error.stack ?? error.message) : String(error);
-      fail('OpenFailed', `node ${replica.id}: ${told}`);
+    if (!this.expectedFailures.isExpectedOpenError(node, error)) {
+      const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      fail('OpenFailed', `node ${node.id}: ${details}`);
     }
-    this.#later(RESTART_MS, () => this.start(replica));
+    this.#schedule(RESTART_MS, () => this.start(node));
   }
 
   /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
-  fell(replica: Replica, how: 'power' | 'process', ms: number): void {
-    if (replica.node === null) return;
-    this.#o.task(async () => {
-      if (how === 'process' && !this.excuses.needsCrash(replica)) await replica.stop();
+  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
+    if (node.kvNode === null) return;
+    this.#deps.enqueueTask(async () => {
+      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) await node.stop();
       else {
-        this.excuses.crashed(replica);
-        replica.failStore(0, 0);
-        await replica.crash();
+        this.expectedFailures.onCrashed(node);
+        node.failStore(0, 0);
+        await node.crash();
       }
     });
-    this.#later(ms, () => this.start(replica));
+    this.#schedule(restartAfterMs, () => this.start(node));
   }
 
   /** Stops the node permanently. */
-  async retire(replica: Replica): Promise<void> {
-    await replica.crash();
-    this.#o.cluster.retire(replica);
+  async decommission(node: SimulatedNode): Promise<void> {
+    await node.crash();
+    this.#deps.cluster.decommission(node);
   }
 
   /** Restarts a node that has failed. Reports a violation unless an injected fault explains the failure. */
-  failed(replica: Replica): void {
-    const { chance, fail } = this.#o;
-    const wrong = this.excuses.judge(replica);
-    if (wrong !== '') fail('FailedByItself', `node ${replica.id}: ${wrong}`);
-    this.fell(replica, chance.chance(0.7) ? 'power' : 'process', chance.exponential(RESTART_MS));
+  onNodeFailed(node: SimulatedNode): void {
+    const { prng, fail } = this.#deps;
+    const unexpected = this.expectedFailures.checkFailure(node);
+    if (unexpected !== '') fail('FailedByItself', `node ${node.id}: ${unexpected}`);
+    this.killAndRestart(node, prng.chance(0.7) ? 'power' : 'process', prng.exponential(RESTART_MS));
   }
 }

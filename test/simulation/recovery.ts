@@ -7,168 +7,168 @@ import type { Prng } from '../../ts/simulation/chance.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { NetworkFaults } from '../../ts/simulation/weather.js';
 import type { TransactionLockInfo } from '../../ts/storage/index.js';
-import type { Atlas } from './atlas.js';
-import type { Callers } from './callers.js';
+import type { FaultBudget } from './atlas.js';
+import type { WorkloadRunner } from './callers.js';
 import type { ClientNetwork } from './client-network.js';
 import type { Cluster } from './cluster.js';
-import type { Caretaker } from './members/caretaker.js';
-import type { Operator } from './members/operator.js';
-import type { Placer } from './members/placer.js';
+import type { NodeReplacer } from './members/caretaker.js';
+import type { MembershipChanger } from './members/operator.js';
+import type { PlacementChanger } from './members/placer.js';
 import type { RunOptions } from './options.js';
-import type { Pace } from './pace.js';
-import { type Processes, RESTART_MS } from './processes.js';
-import type { Replica } from './replica.js';
-import type { Services } from './services.js';
-import type { Watch } from './watch.js';
-import type { GroupWorld } from './world.js';
+import type { TimeStepper } from './pace.js';
+import { type ProcessSupervisor, RESTART_MS } from './processes.js';
+import type { SimulatedNode } from './replica.js';
+import type { CoordinationWorkload } from './services.js';
+import type { InvariantChecker } from './watch.js';
+import type { GroupChecker } from './world.js';
 
 const SERVE_MS = 3_000;
 
-export interface RecoveryOptions {
+export interface LivenessPhaseDeps {
   readonly options: RunOptions;
-  readonly chance: Prng;
+  readonly prng: Prng;
   readonly cluster: Cluster;
-  readonly processes: Processes;
-  readonly weather: NetworkFaults;
-  readonly clients: ClientNetwork;
-  readonly callers: Callers;
-  readonly operator: Operator;
-  readonly caretaker: Caretaker;
-  readonly placer: Placer;
-  readonly pace: Pace;
-  readonly services: Services;
+  readonly supervisor: ProcessSupervisor;
+  readonly networkFaults: NetworkFaults;
+  readonly clientNetwork: ClientNetwork;
+  readonly workloadRunner: WorkloadRunner;
+  readonly membershipChanger: MembershipChanger;
+  readonly nodeReplacer: NodeReplacer;
+  readonly placementChanger: PlacementChanger;
+  readonly stepper: TimeStepper;
+  readonly coordination: CoordinationWorkload;
   readonly trace: Trace;
   /** Returns the fault budget of the current cluster. */
-  readonly atlas: () => Atlas;
-  readonly watch: () => Watch;
+  readonly faultBudget: () => FaultBudget;
+  readonly checker: () => InvariantChecker;
   /** The keys that the workload writes. */
   readonly keys: readonly string[];
-  readonly onDefect: (error: unknown) => void;
+  readonly onUnexpectedError: (error: unknown) => void;
 }
 
-export class Recovery {
-  readonly #o: RecoveryOptions;
+export class LivenessPhase {
+  readonly #deps: LivenessPhaseDeps;
 
-  constructor(options: RecoveryOptions) {
-    this.#o = options;
+  constructor(deps: LivenessPhaseDeps) {
+    this.#deps = deps;
   }
 
   /** Heals all transient faults. Unless `healAll` is set, a minority of the voters may stay down. */
-  mend(): void {
-    const { weather, clients, cluster, processes, operator, placer, trace } = this.#o;
-    operator.stop();
-    placer.stop();
-    weather.clear();
-    clients.heal();
+  healFaults(): void {
+    const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } = this.#deps;
+    membershipChanger.stop();
+    placementChanger.stop();
+    networkFaults.clear();
+    clientNetwork.healAll();
     cluster.hub.heal();
-    processes.abandoned = this.#drawAbandoned();
-    trace.recordEvent(`faults are healed; nodes kept down: ${processes.abandoned.map(({ id }) => id)}`);
-    for (const replica of cluster.replicas) this.#mendOne(replica);
+    supervisor.keptDown = this.#drawNodesKeptDown();
+    trace.recordEvent(`faults are healed; nodes kept down: ${supervisor.keptDown.map(({ id }) => id)}`);
+    for (const node of cluster.nodes) this.#healNode(node);
   }
 
   /** Picks the nodes that stay down, leaving a quorum of intact voters. Picks none unless the membership is stable. */
-  #drawAbandoned(): readonly Replica[] {
-    const { options, chance, atlas, operator } = this.#o;
-    const sound = chance.shuffled(atlas().sound);
-    const conf = atlas().agreed;
+  #drawNodesKeptDown(): readonly SimulatedNode[] {
+    const { options, prng, faultBudget, membershipChanger } = this.#deps;
+    const intactNodes = prng.shuffled(faultBudget().intactNodes);
+    const conf = faultBudget().stableConf;
     // With shards, any node may be needed for some shard's quorum.
-    if (options.healAll || options.placeEveryMs > 0 || conf === null || !operator.isIdle) return [];
+    if (options.healAll || options.placeEveryMs > 0 || conf === null || !membershipChanger.isIdle) return [];
     if (
-      !atlas()
+      !faultBudget()
         .membersOf(conf)
-        .every((replica) => replica.hasBeenMember)
+        .every((node) => node.hasBeenMember)
     )
       return [];
-    return sound.filter(({ id }) => conf.isVoter(id)).slice(Math.floor(conf.allVoters.length / 2) + 1);
+    return intactNodes.filter(({ id }) => conf.isVoter(id)).slice(Math.floor(conf.allVoters.length / 2) + 1);
   }
 
-  #mendOne(replica: Replica): void {
-    const { processes } = this.#o;
-    replica.stalled = false;
-    replica.slowness = 1;
-    replica.limit(-1);
-    replica.failStore(0, 0);
-    replica.resume();
-    if (processes.abandoned.includes(replica)) this.#o.pace.task(() => replica.crash());
-    else if (replica.node === null) processes.start(replica);
+  #healNode(node: SimulatedNode): void {
+    const { supervisor } = this.#deps;
+    node.isDiskStalled = false;
+    node.diskSlowdown = 1;
+    node.limitCapacity(-1);
+    node.failStore(0, 0);
+    node.resume();
+    if (supervisor.keptDown.includes(node)) this.#deps.stepper.enqueueTask(() => node.crash());
+    else if (node.kvNode === null) supervisor.start(node);
     // A power loss during a snapshot operation does not fail the node, so its disk would stay dead without a crash.
-    else if (processes.excuses.needsCrash(replica)) processes.fell(replica, 'power', RESTART_MS);
+    else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
   }
 
-  async recover(): Promise<void> {
-    const { options, callers, cluster, pace, operator, caretaker, placer, keys } = this.#o;
-    await pace.until('a leader', () => cluster.leader() !== 0);
-    await pace.until('all membership changes and joins to finish', () => operator.isIdle);
-    await pace.until('all split and move requests to finish', () => placer.isIdle);
+  async awaitRecovery(): Promise<void> {
+    const { options, workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
+    await stepper.runUntil('a leader', () => cluster.leader() !== 0);
+    await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
+    await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
     if (options.placeEveryMs > 0)
-      await pace.until('the replacement of all nodes with wiped disks', () => caretaker.isDone);
-    const before = callers.answered;
-    await pace.pass(SERVE_MS);
-    if (keys.some(this.#isServed)) await pace.until('any call to succeed', () => callers.answered > before);
-    callers.stopped = true;
-    await pace.until('all calls to finish', () => callers.underWay === 0);
-    await this.#o.services.finish(
-      pace,
-      this.#o.watch().groups.every(({ group }) => !this.#o.atlas().isDead(group)),
+      await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
+    const succeededBefore = workloadRunner.succeeded;
+    await stepper.runFor(SERVE_MS);
+    if (keys.some(this.#isServed)) await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
+    workloadRunner.stopped = true;
+    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
+    await this.#deps.coordination.finish(
+      stepper,
+      this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
     );
-    if (this.#canRepair) await pace.until('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
-    await pace.until('all members to apply the whole log of the meta group', () => this.#converged());
+    if (this.#canRepair) await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
     // The meta group is excluded, because some of its members may be lost.
-    const isShard = ({ group }: GroupWorld): boolean => group !== META_GROUP && !this.#o.atlas().isDead(group);
-    const shards = this.#o.watch().groups.filter(isShard);
-    await pace.until('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#isSettled(shard)));
-    await pace.until('all transaction locks to be resolved', () => this.#loans.every((loan) => this.#isStuck(loan)));
+    const isShard = ({ group }: GroupChecker): boolean => group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
+    const shards = this.#deps.checker().groups.filter(isShard);
+    await stepper.runUntil('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#hasShardConverged(shard)));
+    await stepper.runUntil('all transaction locks to be resolved', () => this.#txnLocks.every((lock) => this.#isUnresolvable(lock)));
     // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts), even if its shard is lost.
-    const isIdle = keys.every(this.#isServed) ? holdsNothing : awaitsNoLog;
-    await pace.until('all nodes to have no pending requests', () => this.#core.every(isIdle));
-    this.#o.watch().look(this.#core);
-    let read = false;
-    callers.readAll(this.#isServed).then(
+    const isIdle = keys.every(this.#isServed) ? hasNoPendingRequests : hasNoInflightRequests;
+    await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
+    this.#deps.checker().runDeepChecks(this.#healthyMembers);
+    let readsDone = false;
+    workloadRunner.readAll(this.#isServed).then(
       () => {
-        read = true;
+        readsDone = true;
       },
-      (error: unknown) => this.#o.onDefect(error),
+      (error: unknown) => this.#deps.onUnexpectedError(error),
     );
-    await pace.until('the final reads', () => read);
+    await stepper.runUntil('the final reads', () => readsDone);
   }
 
   /** Returns whether the key's shard is alive and the key is not locked for a lost coordinator. */
   readonly #isServed = (key: string): boolean =>
-    !this.#isLost(key) &&
-    !this.#loans.some(
-      ({ home, first, last }) => this.#o.atlas().isDead(home) && toLatin1(first) <= key && key <= toLatin1(last),
+    !this.#isKeyLost(key) &&
+    !this.#txnLocks.some(
+      ({ home, first, last }) => this.#deps.faultBudget().isShardLost(home) && toLatin1(first) <= key && key <= toLatin1(last),
     );
 
-  #isLost(key: string): boolean {
-    return this.#o.atlas().isDead(this.#o.watch().groupOf(key));
+  #isKeyLost(key: string): boolean {
+    return this.#deps.faultBudget().isShardLost(this.#deps.checker().groupOf(key));
   }
 
   /** The open transaction locks of all live groups, according to their leaders. */
-  get #loans(): readonly TransactionLockInfo[] {
-    return this.#o
-      .watch()
-      .groups.flatMap(({ group, holdings }) => (this.#o.atlas().isDead(group) ? [] : holdings))
+  get #txnLocks(): readonly TransactionLockInfo[] {
+    return this.#deps
+      .checker()
+      .groups.flatMap(({ group, replicas }) => (this.#deps.faultBudget().isShardLost(group) ? [] : replicas))
       .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.stateMachine.transactionLocks(group) ?? []) : []));
   }
 
   /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
-  #isStuck({ home, first, last }: TransactionLockInfo): boolean {
+  #isUnresolvable({ home, first, last }: TransactionLockInfo): boolean {
     const [from, to] = [toLatin1(first), toLatin1(last)];
-    const keys = [from, to, ...this.#o.keys.filter((key) => key > from && key < to)];
-    return this.#o.atlas().isDead(home) || keys.some((key) => this.#isLost(key));
+    const keys = [from, to, ...this.#deps.keys.filter((key) => key > from && key < to)];
+    return this.#deps.faultBudget().isShardLost(home) || keys.some((key) => this.#isKeyLost(key));
   }
 
   /** The members of the leader's configuration. Empty while there is no leader. */
-  get #members(): readonly Replica[] {
-    const { cluster, atlas } = this.#o;
+  get #members(): readonly SimulatedNode[] {
+    const { cluster, faultBudget } = this.#deps;
     const leader = cluster.leader();
-    const conf = leader === 0 ? null : cluster.process(leader).conf;
-    return conf === null ? [] : atlas().membersOf(conf);
+    const conf = leader === 0 ? null : cluster.node(leader).conf;
+    return conf === null ? [] : faultBudget().membersOf(conf);
   }
 
-  get #core(): readonly Replica[] {
-    const { atlas, processes } = this.#o;
-    return this.#members.filter((replica) => !atlas().isLost(replica) && !processes.abandoned.includes(replica));
+  get #healthyMembers(): readonly SimulatedNode[] {
+    const { faultBudget, supervisor } = this.#deps;
+    return this.#members.filter((node) => !faultBudget().isLost(node) && !supervisor.keptDown.includes(node));
   }
 
   /**
@@ -176,46 +176,46 @@ export class Recovery {
    * other.
    */
   get #canRepair(): boolean {
-    const { cluster, atlas, processes } = this.#o;
+    const { cluster, faultBudget, supervisor } = this.#deps;
     const members = this.#members;
-    const lost = members.filter((replica) => atlas().isLost(replica));
-    const conf = cluster.leader() === 0 ? null : cluster.process(cluster.leader()).conf;
-    const allRun = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
-    return processes.abandoned.length === 0 && allRun && lost.length === 1 && lost.every(({ repairing }) => repairing);
+    const lost = members.filter((node) => faultBudget().isLost(node));
+    const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
+    const allMembersExist = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
+    return supervisor.keptDown.length === 0 && allMembersExist && lost.length === 1 && lost.every(({ repairing }) => repairing);
   }
 
   /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
-  #isSettled({ holdings }: GroupWorld): boolean {
-    const leaders = holdings.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
+  #hasShardConverged({ replicas }: GroupChecker): boolean {
+    const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
     const [leader] = leaders.sort((a, b) => b.term - a.term);
     if (leader === undefined) return false;
     const { conf, lastIndex } = leader;
     const lost = new Set(
-      this.#o.cluster.replicas.filter((replica) => this.#o.atlas().isLost(replica)).map(({ id }) => id),
+      this.#deps.cluster.nodes.filter((node) => this.#deps.faultBudget().isLost(node)).map(({ id }) => id),
     );
-    const holds = (id: number): boolean =>
+    const isCaughtUp = (id: number): boolean =>
       lost.has(nodeOf(id)) ||
-      holdings.some((holding) => holding.id === id && holding.core?.applier.applied === lastIndex);
-    return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(holds);
+      replicas.some((replica) => replica.id === id && replica.driver?.applier.applied === lastIndex);
+    return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
   }
 
-  #converged(): boolean {
-    const { cluster } = this.#o;
+  #hasMetaGroupConverged(): boolean {
+    const { cluster } = this.#deps;
     const leader = cluster.leader();
     if (leader === 0) return false;
-    const last = cluster.process(leader).raft?.lastIndex ?? 0;
-    return this.#core.every(({ host, raft }) => raft?.commit === last && host?.group.applier.applied === last);
+    const last = cluster.node(leader).raft?.lastIndex ?? 0;
+    return this.#healthyMembers.every(({ multiRaft, raft }) => raft?.commit === last && multiRaft?.group.applier.applied === last);
   }
 }
 
 /** Returns whether the node holds no requests. Forwarded requests are ignored, as they are cleaned up only in bulk. */
-function holdsNothing(replica: Replica): boolean {
-  return awaitsNoLog(replica) && (replica.node?.service.gauges.framesWaitingForLeader ?? 0) === 0;
+function hasNoPendingRequests(node: SimulatedNode): boolean {
+  return hasNoInflightRequests(node) && (node.kvNode?.service.gauges.framesWaitingForLeader ?? 0) === 0;
 }
 
 /** Like `hasNoPendingRequests`, but also ignores requests that wait for a leader. */
-function awaitsNoLog({ node }: Replica): boolean {
-  if (node === null) return true;
-  const { proposalsInFlight, txnStepsInFlight, readsWaiting } = node.service.gauges;
+function hasNoInflightRequests({ kvNode }: SimulatedNode): boolean {
+  if (kvNode === null) return true;
+  const { proposalsInFlight, txnStepsInFlight, readsWaiting } = kvNode.service.gauges;
   return proposalsInFlight + txnStepsInFlight + readsWaiting === 0;
 }

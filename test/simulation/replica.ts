@@ -20,12 +20,12 @@ import {
   type StorageTuning,
 } from '../../ts/storage/index.js';
 import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
-import { Disk, parseRot } from './disk.js';
-import { Holdings, type HoldingsWatch } from './holdings.js';
-import { WatchedStorage } from './watched-storage.js';
+import { SimulatedDisk, parseBitRot } from './disk.js';
+import { ReplicaTracker, type ReplicaObserver } from './holdings.js';
+import { ObservedStorage } from './watched-storage.js';
 
 /** The environment that all nodes of a cluster share. */
-export interface Surroundings {
+export interface NodeEnvironment {
   readonly time: VirtualTime;
   readonly hub: MemoryHub;
   readonly random: () => number;
@@ -35,65 +35,65 @@ export interface Surroundings {
   readonly options: Partial<KvNodeOptions>;
   /** The size of the session table. Undefined selects the default. */
   readonly sessionsMax?: number | undefined;
-  readonly rateOf: (id: number) => number;
+  readonly clockRateOf: (id: number) => number;
   /** Draws the duration of one unit of disk work. */
   readonly diskMs: (id: number) => number;
   /** Receives the nodes' events. */
-  readonly watch: ReplicaWatch;
+  readonly observer: NodeObserver;
 }
 
-export interface ReplicaWatch extends HoldingsWatch {
+export interface NodeObserver extends ReplicaObserver {
   /** Called whenever the node's process runs a callback. */
-  touched?(replica: Replica): void;
+  onActivity?(node: SimulatedNode): void;
   /** Called with records that a node submits to its WAL. The buffer is valid only during the call. */
-  records?(slab: Uint8Array, start: number, end: number): void;
+  onRecords?(slab: Uint8Array, start: number, end: number): void;
   /** Called during a graceful stop, after the node has sent its last responses. */
-  stopping?(replica: Replica): void;
-  log?(replica: Replica, line: string, fields: Readonly<Record<string, unknown>>): void;
+  onStopping?(node: SimulatedNode): void;
+  onLog?(node: SimulatedNode, text: string, fields: Readonly<Record<string, unknown>>): void;
 }
 
-const LINES_KEPT = 200;
+const LOG_LINES_MAX = 200;
 
-export class Replica extends Disk {
+export class SimulatedNode extends SimulatedDisk {
   /** The machine that the node runs on, which determines its addresses. A later node may reuse the machine. */
-  readonly place: number;
-  node: KvNode | null = null;
+  readonly machineId: number;
+  kvNode: KvNode | null = null;
   storage: Storage | null = null;
   clock: ProcessClock | null = null;
   endpoint: MemoryNetwork | null = null;
   build = BUILD; // the eraft version of the next process
   /** The factor by which disk work is slowed down. */
-  slowness = 1;
-  failed: EraftError | null = null;
+  diskSlowdown = 1;
+  failure: EraftError | null = null;
   /** The meta group's configuration, as the node last knew it. */
   conf: Configuration | null = null;
   /** The start in progress, or null. A joining node's start spans virtual time, because it waits for the cluster. */
-  opening: Promise<void> | null = null;
+  startup: Promise<void> | null = null;
   /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
   hasBeenMember = false;
   readonly log: string[] = [];
-  override readonly holdings: Holdings;
+  override readonly tracker: ReplicaTracker;
   /** The limits in effect, for the QueuesBounded invariant. */
-  readonly bounds: NodeLimits & StorageTuning;
-  readonly #in: Surroundings;
+  readonly limits: NodeLimits & StorageTuning;
+  readonly #environment: NodeEnvironment;
   readonly #join: KvNodeOptions['join'];
   #id: number;
-  #stalled = false;
-  #drive: StorageDriver | null = null;
+  #isDiskStalled = false;
+  #storageDriver: StorageDriver | null = null;
 
   /**
    * @param serial - The number of nodes that the cluster has created, including this one.
    * @param join - Set for a joining node, which receives its id from the cluster. An initial node's id is `machineId`.
    */
-  constructor(place: number, life: number, surroundings: Surroundings, join?: KvNodeOptions['join']) {
-    super(`${surroundings.name}-${life}`);
-    this.place = place;
-    this.#id = join === undefined ? place : 0;
+  constructor(machineId: number, serial: number, nodeEnvironment: NodeEnvironment, join?: KvNodeOptions['join']) {
+    super(`${nodeEnvironment.name}-${serial}`);
+    this.machineId = machineId;
+    this.#id = join === undefined ? machineId : 0;
     this.#join = join;
-    this.#in = surroundings;
-    this.holdings = new Holdings(this, surroundings.watch);
-    const { limits, storage } = surroundings.options;
-    this.bounds = { ...DEFAULT_NODE_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
+    this.#environment = nodeEnvironment;
+    this.tracker = new ReplicaTracker(this, nodeEnvironment.observer);
+    const { limits, storage } = nodeEnvironment.options;
+    this.limits = { ...DEFAULT_NODE_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
   }
 
   /** The node id. Zero until a joining node has been added to the cluster. */
@@ -101,70 +101,70 @@ export class Replica extends Disk {
     return this.#id;
   }
 
-  get isNewcomer(): boolean {
+  get isJoiningNode(): boolean {
     return this.#join !== undefined;
   }
 
   /** While true, the disk makes no progress. */
-  get stalled(): boolean {
-    return this.#stalled;
+  get isDiskStalled(): boolean {
+    return this.#isDiskStalled;
   }
 
-  set stalled(stalled: boolean) {
-    if (stalled === this.#stalled) return;
-    this.#stalled = stalled;
-    this.#work();
+  set isDiskStalled(isDiskStalled: boolean) {
+    if (isDiskStalled === this.#isDiskStalled) return;
+    this.#isDiskStalled = isDiskStalled;
+    this.#wakeDisk();
   }
 
   /** The node's multi-Raft layer. Null while the node is down or has failed. */
-  get host(): MultiRaft<PendingRequest> | null {
-    return this.events?.multiRaft ?? null;
+  get multiRaft(): MultiRaft<PendingRequest> | null {
+    return this.peerEvents?.multiRaft ?? null;
   }
 
   /** The receiver of the node's peer network events. */
-  get events(): PeerEvents<PendingRequest> | null {
+  get peerEvents(): PeerEvents<PendingRequest> | null {
     return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
   }
 
   get raft(): RaftNode | null {
-    return this.host?.group.raft ?? null;
+    return this.multiRaft?.group.raft ?? null;
   }
 
   get running(): boolean {
-    return this.node !== null && this.failed === null;
+    return this.kvNode !== null && this.failure === null;
   }
 
   /** Starts the process. If KvNode.open() fails, rejects with its error and leaves the node down. */
   async start(): Promise<void> {
-    const { time, watch, rateOf } = this.#in;
-    const clock = new ProcessClock(time, rateOf(this.id));
-    clock.onRun = () => watch.touched?.(this);
+    const { time, observer, clockRateOf } = this.#environment;
+    const clock = new ProcessClock(time, clockRateOf(this.id));
+    clock.onRun = () => observer.onActivity?.(this);
     this.clock = clock;
-    this.failed = null;
+    this.failure = null;
     try {
-      this.node = await this.#openNode(clock);
+      this.kvNode = await this.#openNode(clock);
     } catch (error) {
       clock.end();
       this.storage = null;
       throw error;
     }
-    this.node.events.on('failed', (failure) => {
-      this.failed = failure;
+    this.kvNode.events.on('failed', (failure) => {
+      this.failure = failure;
     });
   }
 
   #openNode(clock: ProcessClock): Promise<KvNode> {
-    const { hub, random, ids, options } = this.#in;
+    const { hub, random, ids, options } = this.#environment;
     const peers = Object.fromEntries(ids.map((peer) => [peer, `replica-${peer}:2470`]));
-    const origin =
+    const identity =
       this.#join === undefined
         ? { id: this.id, peers }
-        : { join: this.#join, peerListen: `replica-${this.place}:2470` };
+        : { join: this.#join, peerListen: `replica-${this.machineId}:2470` };
     return KvNode.open({
-      dir: `/replica-${this.place}`, // appears in messages to peers, so it must be deterministic
-      ...origin,
-      clientAddress: clientAddressOf(this.place),
-      logger: this.#logger(),
+      dir: `/replica-${this.machineId}`, // appears in messages to peers, so it must be deterministic
+      ...identity,
+      clientAddress: clientAddressOf(this.machineId),
+      logger: this.#createLogger(),
       ...options,
       environment: {
         clock,
@@ -175,107 +175,107 @@ export class Replica extends Disk {
           this.endpoint = hub.endpoint(id, clock);
           return this.endpoint;
         },
-        openStorage: (o) => this.#open(o),
+        openStorage: (options) => this.#openStorage(options),
       },
     });
   }
 
-  async #open(o: StorageOptions): Promise<Storage> {
-    const { random, watch, sessionsMax } = this.#in;
-    if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memory, sessionsMax);
+  async #openStorage(options: StorageOptions): Promise<Storage> {
+    const { random, observer, sessionsMax } = this.#environment;
+    if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memoryName, sessionsMax);
     const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
-    const inner = await openStorage({ ...o, mode: 'stepped', memoryDisk: this.memory, entropy });
-    this.opened(inner);
-    const storage = new WatchedStorage(inner, this.holdings, {
-      records: (slab, start, end) => watch.records?.(slab, start, end),
-      busy: () => this.#work(),
+    const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
+    this.onOpened(inner);
+    const storage = new ObservedStorage(inner, this.tracker, {
+      onRecords: (slab, start, end) => observer.onRecords?.(slab, start, end),
+      onWorkQueued: () => this.#wakeDisk(),
     });
     this.storage = storage;
-    this.#drive = new StorageDriver(storage, this.#in.time, {
+    this.#storageDriver = new StorageDriver(storage, this.#environment.time, {
       isOpen: () => this.storage === storage,
-      isStalled: () => this.stalled,
-      stepDurationMs: () => this.#in.diskMs(this.id) * this.slowness,
-      onProgress: () => this.clock?.poll(o.onProgress),
+      isStalled: () => this.isDiskStalled,
+      stepDurationMs: () => this.#environment.diskMs(this.id) * this.diskSlowdown,
+      onProgress: () => this.clock?.poll(options.onProgress),
     });
     return storage;
   }
 
-  #work(): void {
-    this.#drive?.work();
+  #wakeDisk(): void {
+    this.#storageDriver?.work();
   }
 
   resume(): void {
     this.clock?.resume();
-    if (this.endpoint?.handler != null) this.#in.hub.join(this.endpoint);
+    if (this.endpoint?.handler != null) this.#environment.hub.join(this.endpoint);
   }
 
   /** Simulates a power failure: unsynced writes are lost or torn. */
   async crash(): Promise<void> {
-    const { node, storage, clock } = this;
-    this.node = null;
+    const { kvNode, storage, clock } = this;
+    this.kvNode = null;
     this.storage = null;
     clock?.end();
-    storage?.crash(Math.floor(this.#in.random() * 0x1_0000_0000));
-    await node?.close({ transferLeadership: false });
+    storage?.crash(Math.floor(this.#environment.random() * 0x1_0000_0000));
+    await kvNode?.close({ transferLeadership: false });
   }
 
   /** Stops the process as gracefully as its state allows. The machine keeps running, so unsynced writes survive. */
   async stop(): Promise<void> {
-    const { node, clock } = this;
-    this.node = null;
-    const closing = node?.close({ transferLeadership: false }); // sends the last responses before the process ends
-    this.#in.watch.stopping?.(this);
+    const { kvNode, clock } = this;
+    this.kvNode = null;
+    const closing = kvNode?.close({ transferLeadership: false }); // sends the last responses before the process ends
+    this.#environment.observer.onStopping?.(this);
     clock?.end();
     await closing;
     this.storage = null;
   }
 
-  override limit(bytes: number): void {
-    super.limit(bytes);
-    this.#work();
+  override limitCapacity(bytes: number): void {
+    super.limitCapacity(bytes);
+    this.#wakeDisk();
   }
 
   /** Returns whether each of `others` would detect a rollback to the saved copy, even after a crash. */
-  isMissedBy(others: readonly Replica[]): boolean {
-    return this.isMissedOn(this.id, others);
+  isRollbackDetectableBy(others: readonly SimulatedNode[]): boolean {
+    return this.wouldPeersDetectRollback(this.id, others);
   }
 
   /**
    * Whether the node started normally although entries that it needs are corrupt. Corruption in files that hold only
    * compacted entries does not count.
    */
-  get overlooksRot(): boolean {
-    const last = parseRot(this.rotten)?.lastIndex ?? 0;
-    return last > (this.storage?.log.compactedIndex(META_GROUP) ?? last);
+  get hasMissedBitRot(): boolean {
+    const lastCorruptIndex = parseBitRot(this.bitRot)?.lastIndex ?? 0;
+    return lastCorruptIndex > (this.storage?.log.compactedIndex(META_GROUP) ?? lastCorruptIndex);
   }
 
   /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */
-  noteRepair(): boolean {
-    const isDamaged = this.host?.isRepairingLog;
-    if (isDamaged === true) this.unaware = false;
-    if (!this.repairing || this.unaware || isDamaged !== false) return false;
-    this.repaired();
+  pollRepair(): boolean {
+    const isLogCorrupt = this.multiRaft?.isRepairingLog;
+    if (isLogCorrupt === true) this.hasUndetectedRollback = false;
+    if (!this.repairing || this.hasUndetectedRollback || isLogCorrupt !== false) return false;
+    this.onRepaired();
     return true;
   }
 
-  #logger(): Logger {
-    const line =
+  #createLogger(): Logger {
+    const logAt =
       (level: string) =>
       (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
-        const told = `${this.#in.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, withMessages)}`;
-        this.log.push(told);
-        if (this.log.length > LINES_KEPT) this.log.shift();
-        this.#in.watch.log?.(this, told, fields);
+        const text = `${this.#environment.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, errorsAsMessages)}`;
+        this.log.push(text);
+        if (this.log.length > LOG_LINES_MAX) this.log.shift();
+        this.#environment.observer.onLog?.(this, text, fields);
       };
-    return { debug: line('debug'), info: line('info'), warn: line('warn'), error: line('error') };
+    return { debug: logAt('debug'), info: logAt('info'), warn: logAt('warn'), error: logAt('error') };
   }
 }
 
 /** A JSON replacer that writes an Error as its message. By default an Error's message is omitted. */
-function withMessages(_: string, value: unknown): unknown {
+function errorsAsMessages(_: string, value: unknown): unknown {
   return value instanceof Error ? value.message : value;
 }
 
-export function clientAddressOf(place: number): string {
-  return `replica-${place}:2460`;
+export function clientAddressOf(machineId: number): string {
+  return `replica-${machineId}:2460`;
 }

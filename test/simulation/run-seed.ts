@@ -2,15 +2,15 @@
 import type { RunEvent } from './faults/stage.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
-import { describeOptions, type RunOptions, settingsOf } from './options.js';
-import { type Chapter, type Outcome, Simulation } from './simulation.js';
-import type { Spans } from './spans.js';
+import { describeOptions, type RunOptions, overridesOf } from './options.js';
+import { type ClusterHistory, type SimulationOutcome, Simulation } from './simulation.js';
+import type { CrossShardCounts } from './spans.js';
 
 /** The report of a run, which a worker can send to its parent process. */
-export interface Result {
+export interface RunResult {
   readonly seed: number;
   /** One line that starts with the name of the violated invariant. Null if the run passed. */
-  readonly finding: string | null;
+  readonly violation: string | null;
   /** Further information about the violation, such as a stack trace or the related operations. */
   readonly details: string;
   readonly options: string;
@@ -22,11 +22,11 @@ export interface Result {
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
-  readonly spans: Spans;
+  readonly crossShardCounts: CrossShardCounts;
   readonly hash: string;
 }
 
-export interface RunHow {
+export interface RunHooks {
   /** Receives the lines of a human-readable log. */
   readonly write?: ((line: string) => void) | null;
   /** Receives the lines of the client history. */
@@ -35,57 +35,57 @@ export interface RunHow {
 }
 
 /** Runs a simulation. Never rejects: any error is reported as a violation. */
-export async function runSeed(options: RunOptions, how: RunHow = {}): Promise<Result> {
+export async function runSeed(options: RunOptions, hooks: RunHooks = {}): Promise<RunResult> {
   const started = performance.now();
-  const before = process.cpuUsage();
-  const simulation = new Simulation(options, how.write ?? null, how.onHistory ?? undefined);
-  simulation.onEvent = how.onEvent;
-  const onRejection = (error: unknown): void => simulation.watch.fail('UnhandledRejection', textOf(error));
+  const cpuBefore = process.cpuUsage();
+  const simulation = new Simulation(options, hooks.write ?? null, hooks.onHistory ?? undefined);
+  simulation.onEvent = hooks.onEvent;
+  const onRejection = (error: unknown): void => simulation.checker.fail('UnhandledRejection', errorText(error));
   process.on('unhandledRejection', onRejection);
   try {
     const outcome = await simulation.run();
-    const { finding, details } = judge(outcome);
-    const { events, simulatedMs, operations, elections, faults, spans, hash } = outcome;
-    const told = { options: describeOptions(options), replay: replayOf(options) };
+    const { violation, details } = checkOutcome(outcome);
+    const { events, simulatedMs, operations, elections, faults, crossShardCounts, hash } = outcome;
+    const reproduction = { options: describeOptions(options), replay: replayCommand(options) };
     const realMs = performance.now() - started;
-    const { user, system } = process.cpuUsage(before);
+    const { user, system } = process.cpuUsage(cpuBefore);
     const cpuMs = (user + system) / 1_000;
-    const numbers = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, spans };
-    return { seed: options.seed, finding, details, ...told, ...numbers, hash };
+    const counters = { events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts };
+    return { seed: options.seed, violation, details, ...reproduction, ...counters, hash };
   } finally {
     process.off('unhandledRejection', onRejection);
   }
 }
 
 interface Verdict {
-  readonly finding: string | null;
+  readonly violation: string | null;
   readonly details: string;
 }
 
-function judge({ finding, chapters }: Outcome): Verdict {
-  if (finding !== null) return { finding: finding.message.split('\n', 1)[0] ?? '', details: textOf(finding) };
-  for (const chapter of chapters) {
-    const verdict = judgeHistory(chapter);
-    if (verdict.finding !== null) return verdict;
+function checkOutcome({ violation, histories }: SimulationOutcome): Verdict {
+  if (violation !== null) return { violation: violation.message.split('\n', 1)[0] ?? '', details: errorText(violation) };
+  for (const clusterHistory of histories) {
+    const verdict = checkLinearizability(clusterHistory);
+    if (verdict.violation !== null) return verdict;
   }
-  return { finding: null, details: '' };
+  return { violation: null, details: '' };
 }
 
-function judgeHistory({ history, settled, isSharded }: Chapter): Verdict {
+function checkLinearizability({ history, resolved, isSharded }: ClusterHistory): Verdict {
   const check = isSharded ? checkShardedHistory : checkHistory;
-  if (check(settled).ok) return { finding: null, details: '' };
+  if (check(resolved).ok) return { violation: null, details: '' };
   const verdict = check(history);
-  if (verdict.ok) return { finding: null, details: '' };
-  const around = verdict.around.map((operation) => `  ${describe(operation)}`).join('\n');
-  return { finding: `Linearizability: ${verdict.finding}`, details: around };
+  if (verdict.ok) return { violation: null, details: '' };
+  const related = verdict.related.map((operation) => `  ${describe(operation)}`).join('\n');
+  return { violation: `Linearizability: ${verdict.violation}`, details: related };
 }
 
 /** Returns the command that replays the run. */
-export function replayOf(options: RunOptions): string {
-  const settings = settingsOf(options).map((setting) => ` --set '${setting}'`);
+export function replayCommand(options: RunOptions): string {
+  const settings = overridesOf(options).map((setting) => ` --set '${setting}'`);
   return `npm run test:simulate -- --seed ${options.seed}${settings.join('')}`;
 }
 
-export function textOf(error: unknown): string {
+export function errorText(error: unknown): string {
   return error instanceof Error ? (error.stack ?? error.message) : String(error);
 }

@@ -1,31 +1,31 @@
 // An independent model of how splits determine a group's key range.
 
 /** The keys in `[start, end)`, as hex strings. An empty bound means that the range is unbounded on that side. */
-export interface Scope {
+export interface ShardRange {
   readonly start: string;
   readonly end: string;
   /** Whether the group has only system keys, and no client keys. */
   readonly system: boolean;
 }
 
-export const EVERYTHING: Scope = { start: '', end: '', system: false };
+export const ALL_KEYS: ShardRange = { start: '', end: '', system: false };
 
 /**
  * Returns the ranges of the parent and the child after a split at `key`, or null if the split has no effect. The empty
  * key moves all client keys out of the meta group.
  */
-export function parted(scope: Scope, key: string): { readonly kept: Scope; readonly off: Scope } | null {
-  const { start, end, system } = scope;
+export function splitRange(range: ShardRange, key: string): { readonly parent: ShardRange; readonly child: ShardRange } | null {
+  const { start, end, system } = range;
   if (key === '') {
-    const isWhole = start === '' && end === '' && !system;
-    return isWhole ? { kept: { ...EVERYTHING, system: true }, off: EVERYTHING } : null;
+    const coversAllKeys = start === '' && end === '' && !system;
+    return coversAllKeys ? { parent: { ...ALL_KEYS, system: true }, child: ALL_KEYS } : null;
   }
   if (key <= start || (end !== '' && key >= end)) return null;
-  return { kept: { ...scope, end: key }, off: { ...scope, start: key } };
+  return { parent: { ...range, end: key }, child: { ...range, start: key } };
 }
 
 /** Returns whether the range contains the client key `key`, which is a hex string. */
-export function covers({ start, end, system }: Scope, key: string): boolean {
+export function containsKey({ start, end, system }: ShardRange, key: string): boolean {
   return !system && key >= start && (end === '' || key < end);
 }
 
@@ -33,6 +33,6 @@ export function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('hex');
 }
 
-export function described({ start, end, system }: Scope): string {
+export function formatRange({ start, end, system }: ShardRange): string {
   return `${system ? 'system keys' : 'keys'} [${start}, ${end})`;
 }

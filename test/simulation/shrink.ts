@@ -1,29 +1,29 @@
 // Searches for simpler options with which a seed still violates the same invariant.
 import type { FaultName } from './faults/names.js';
 import type { RunOptions } from './options.js';
-import { type Result, runSeed } from './run-seed.js';
+import { type RunResult, runSeed } from './run-seed.js';
 
-function kindOf(result: Result): string {
-  return result.finding?.split(':', 1)[0] ?? '';
+function violatedInvariant(result: RunResult): string {
+  return result.violation?.split(':', 1)[0] ?? '';
 }
 
 /** Yields variants of the options, each simplified in one respect. */
-function* simpler(o: RunOptions): Generator<RunOptions> {
-  for (const fault of o.faults) yield { ...o, faults: o.faults.filter((other: FaultName) => other !== fault) };
-  if (o.safetyMs > 1_000) yield { ...o, safetyMs: Math.ceil(o.safetyMs / 2) };
-  if (o.safetyMs > 1_000) yield { ...o, safetyMs: Math.ceil(o.safetyMs * 0.8) };
-  if (o.clients > 1) yield { ...o, clients: o.clients - 1 };
-  if (o.lanes > 1) yield { ...o, lanes: o.lanes - 1 };
-  if (o.keys > 1) yield { ...o, keys: Math.ceil(o.keys / 2) };
-  if (o.replicas > 1) yield { ...o, replicas: o.replicas - 1 };
+function* simplerOptions(options: RunOptions): Generator<RunOptions> {
+  for (const fault of options.faults) yield { ...options, faults: options.faults.filter((other: FaultName) => other !== fault) };
+  if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs / 2) };
+  if (options.safetyMs > 1_000) yield { ...options, safetyMs: Math.ceil(options.safetyMs * 0.8) };
+  if (options.clients > 1) yield { ...options, clients: options.clients - 1 };
+  if (options.lanes > 1) yield { ...options, lanes: options.lanes - 1 };
+  if (options.keys > 1) yield { ...options, keys: Math.ceil(options.keys / 2) };
+  if (options.replicas > 1) yield { ...options, replicas: options.replicas - 1 };
   for (const name of ['loss', 'duplication', 'reordering', 'drift', 'jitterMs'] as const) {
-    if (o[name] > 0) yield { ...o, [name]: 0 };
+    if (options[name] > 0) yield { ...options, [name]: 0 };
   }
-  if (o.valueBytes > 8) yield { ...o, valueBytes: 8 };
-  if (o.changeEveryMs > 0) yield { ...o, changeEveryMs: 0 };
-  if (o.anew) yield { ...o, anew: false };
-  if (o.httpClients > 0) yield { ...o, httpClients: o.httpClients - 1 };
-  if (!o.healAll) yield { ...o, healAll: true };
+  if (options.valueBytes > 8) yield { ...options, valueBytes: 8 };
+  if (options.changeEveryMs > 0) yield { ...options, changeEveryMs: 0 };
+  if (options.anew) yield { ...options, anew: false };
+  if (options.httpClients > 0) yield { ...options, httpClients: options.httpClients - 1 };
+  if (!options.healAll) yield { ...options, healAll: true };
 }
 
 /**
@@ -33,18 +33,18 @@ function* simpler(o: RunOptions): Generator<RunOptions> {
  */
 export async function shrink(
   failing: RunOptions,
-  tell: (options: RunOptions, result: Result) => void,
+  onProgress: (options: RunOptions, result: RunResult) => void,
 ): Promise<RunOptions> {
-  const kind = kindOf(await runSeed(failing));
+  const invariant = violatedInvariant(await runSeed(failing));
   let best = failing;
-  for (let found = true; found; ) {
-    found = false;
-    for (const candidate of simpler(best)) {
+  for (let improved = true; improved; ) {
+    improved = false;
+    for (const candidate of simplerOptions(best)) {
       const result = await runSeed(candidate);
-      if (kindOf(result) !== kind) continue;
+      if (violatedInvariant(result) !== invariant) continue;
       best = candidate;
-      found = true;
-      tell(candidate, result);
+      improved = true;
+      onProgress(candidate, result);
       break;
     }
   }

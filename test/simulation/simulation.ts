@@ -24,344 +24,344 @@ import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
 import { Prng } from '../../ts/simulation/chance.js';
 import { Trace } from '../../ts/simulation/trace.js';
 import { NetworkFaults } from '../../ts/simulation/weather.js';
-import { Atlas } from './atlas.js';
-import { Callers } from './callers.js';
+import { FaultBudget } from './atlas.js';
+import { WorkloadRunner } from './callers.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
-import { failedOperation, type Trouble } from './excuses.js';
-import { Fates } from './fates.js';
-import { FAULT } from './faults/index.js';
-import type { RunEvent, Stage } from './faults/stage.js';
+import { failedOperation, type InjectedFault } from './excuses.js';
+import { OutcomeResolver } from './fates.js';
+import { FAULT_INJECTORS } from './faults/index.js';
+import type { RunEvent, SimulationContext } from './faults/stage.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
-import { Caretaker } from './members/caretaker.js';
-import { Operator, type OperatorOptions } from './members/operator.js';
-import { Placer } from './members/placer.js';
+import { NodeReplacer } from './members/caretaker.js';
+import { MembershipChanger, type MembershipChangerDeps } from './members/operator.js';
+import { PlacementChanger } from './members/placer.js';
 import type { RunOptions } from './options.js';
-import { overhear } from './overhear.js';
-import { Pace, settled } from './pace.js';
-import { Processes } from './processes.js';
-import { Recovery } from './recovery.js';
-import type { Replica } from './replica.js';
-import { replicaOptions } from './replica-options.js';
-import { Services } from './services.js';
-import { countCall, countLog, type Spans } from './spans.js';
-import { Finding, Watch } from './watch.js';
+import { installPeerNetworkHooks } from './overhear.js';
+import { TimeStepper, drainMicrotasks } from './pace.js';
+import { ProcessSupervisor } from './processes.js';
+import { LivenessPhase } from './recovery.js';
+import type { SimulatedNode } from './replica.js';
+import { nodeOptions } from './replica-options.js';
+import { CoordinationWorkload } from './services.js';
+import { countCall, countLog, type CrossShardCounts } from './spans.js';
+import { Violation, InvariantChecker } from './watch.js';
 import { Workload } from './workload.js';
 
-export interface Outcome {
+export interface SimulationOutcome {
   readonly seed: number;
   /** The first violation or error. Null if there was none. */
-  readonly finding: Error | null;
+  readonly violation: Error | null;
   readonly events: number;
   readonly simulatedMs: number;
   readonly operations: number;
   readonly elections: number;
   readonly faults: number;
-  readonly spans: Spans;
+  readonly crossShardCounts: CrossShardCounts;
   readonly hash: string;
   /** One history, or two if the cluster was recreated. */
-  readonly chapters: readonly Chapter[];
+  readonly histories: readonly ClusterHistory[];
 }
 
 /** The operations that clients ran against one cluster. */
-export interface Chapter {
+export interface ClusterHistory {
   readonly history: History;
   /** Whether the cluster may have several shards, in which case revisions increase only per key. */
   readonly isSharded: boolean;
   /** The same history, with unknown outcomes resolved from the log. */
-  readonly settled: History;
+  readonly resolved: History;
 }
 
-const START_MS = 300;
+const START_SPREAD_MS = 300;
 /** How long the shards of a recreated cluster are split and moved. */
-const PLACING_MS = 5_000;
+const RECREATED_PLACEMENT_MS = 5_000;
 
-export class Simulation implements Stage {
+export class Simulation implements SimulationContext {
   readonly options: RunOptions;
-  readonly chance: Prng;
+  readonly prng: Prng;
   readonly cluster: Cluster;
-  readonly weather: NetworkFaults;
-  readonly clients: ClientNetwork;
-  readonly callers: Callers;
+  readonly networkFaults: NetworkFaults;
+  readonly clientNetwork: ClientNetwork;
+  readonly workloadRunner: WorkloadRunner;
   readonly trace: Trace;
   onEvent: ((event: RunEvent) => void) | undefined;
   // The next four fields are replaced when the cluster is recreated.
-  atlas: Atlas;
+  faultBudget: FaultBudget;
   history: HistoryRecorder;
-  watch = new Watch();
-  #fates: Fates;
-  readonly #chapters: Chapter[] = [];
+  checker = new InvariantChecker();
+  #outcomeResolver: OutcomeResolver;
+  readonly #histories: ClusterHistory[] = [];
   readonly #workload: Workload;
-  readonly #pace: Pace;
-  readonly #processes: Processes;
-  readonly #operator: Operator;
-  readonly #caretaker: Caretaker;
-  readonly #placer: Placer;
-  readonly #recovery: Recovery;
-  readonly #services: Services;
-  readonly #leaders = new Set<number>();
-  readonly #spans: Spans = {};
-  #faults = 0;
-  #mended = false;
+  readonly #stepper: TimeStepper;
+  readonly #supervisor: ProcessSupervisor;
+  readonly #membershipChanger: MembershipChanger;
+  readonly #nodeReplacer: NodeReplacer;
+  readonly #placementChanger: PlacementChanger;
+  readonly #livenessPhase: LivenessPhase;
+  readonly #coordination: CoordinationWorkload;
+  readonly #leaderTerms = new Set<number>();
+  readonly #crossShardCounts: CrossShardCounts = {};
+  #faultCount = 0;
+  #isHealed = false;
 
   constructor(options: RunOptions, write: ((line: string) => void) | null = null, onHistory?: (line: string) => void) {
     this.options = options;
-    this.#fates = new Fates(options.sessionsMax);
+    this.#outcomeResolver = new OutcomeResolver(options.sessionsMax);
     this.history = new HistoryRecorder(onHistory);
-    this.chance = new Prng(options.seed, 'faults');
-    const clocks = new Prng(options.seed, 'clocks');
-    const disks = new Prng(options.seed, 'disks');
+    this.prng = new Prng(options.seed, 'faults');
+    const clockPrng = new Prng(options.seed, 'clocks');
+    const diskPrng = new Prng(options.seed, 'disks');
     const ids = Array.from({ length: options.replicas }, (_, i) => i + 1);
-    const rates = new Map(ids.map((id) => [id, 1 + options.drift * (2 * clocks.next() - 1)]));
+    const clockRates = new Map(ids.map((id) => [id, 1 + options.drift * (2 * clockPrng.next() - 1)]));
     this.cluster = new Cluster({
       ids,
       random: new Prng(options.seed, 'replicas').next,
-      options: replicaOptions(options),
+      options: nodeOptions(options),
       sessionsMax: options.sessionsMax,
-      rateOf: (id) => rates.get(id) ?? 1,
-      diskMs: () => options.diskMs * (0.2 + disks.next()),
-      watch: {
-        touched: (replica) => this.watch.touched(replica),
-        records: (slab, start, end) => this.#fates.note(slab, start, end),
-        came: (holding, origin) => this.watch.came(holding, origin),
-        born: (holding, birth) => this.watch.born(holding, birth),
-        history: (group, index, term) => this.watch.history(group, index, term),
-        onSubmit: (holding, submission) => this.watch.onSubmit(holding, submission),
-        started: (holding, recovered) => this.watch.started(holding, recovered),
-        stopping: (replica) => this.clients.stopping(replica),
-        log: (replica, line, fields) => {
-          this.trace.log(`node ${replica.id}: ${line}`);
+      clockRateOf: (id) => clockRates.get(id) ?? 1,
+      diskMs: () => options.diskMs * (0.2 + diskPrng.next()),
+      observer: {
+        onActivity: (node) => this.checker.onActivity(node),
+        onRecords: (slab, start, end) => this.#outcomeResolver.addRecords(slab, start, end),
+        onReplicaCreated: (replica, origin) => this.checker.onReplicaCreated(replica, origin),
+        onSplit: (replica, child) => this.checker.onSplit(replica, child),
+        entriesUpTo: (group, index, term) => this.checker.entriesUpTo(group, index, term),
+        onSubmit: (replica, submission) => this.checker.onSubmit(replica, submission),
+        onRecovered: (replica, recovered) => this.checker.onRecovered(replica, recovered),
+        onStopping: (node) => this.clientNetwork.onNodeStopping(node),
+        onLog: (node, line, fields) => {
+          this.trace.log(`node ${node.id}: ${line}`);
           if (typeof fields.event === 'string') this.report({ ...fields, event: fields.event });
         },
       },
     });
     const { time } = this.cluster;
     this.trace = new Trace(() => time.now(), write);
-    const patienceMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
-    this.#pace = new Pace(time, () => this.watch.check(), patienceMs);
-    this.#beginWatch();
-    this.weather = new NetworkFaults(options, new Prng(options.seed, 'weather'));
-    this.#processes = new Processes({
+    const livenessTimeoutMs = 20_000 + 30 * options.electionTimeoutMs + options.timeoutMs;
+    this.#stepper = new TimeStepper(time, () => this.checker.check(), livenessTimeoutMs);
+    this.#attachChecker();
+    this.networkFaults = new NetworkFaults(options, new Prng(options.seed, 'weather'));
+    this.#supervisor = new ProcessSupervisor({
       cluster: this.cluster,
-      clients: () => this.clients,
-      newcomers: () => this.#operator.newcomers,
-      chance: this.chance,
+      clientNetwork: () => this.clientNetwork,
+      joiningNodes: () => this.#membershipChanger.joiningNodes,
+      prng: this.prng,
       trace: this.trace,
-      task: (run) => this.task(run),
-      fail: (invariant, what) => this.watch.fail(invariant, what),
+      enqueueTask: (run) => this.enqueueTask(run),
+      fail: (invariant, message) => this.checker.fail(invariant, message),
     });
-    const operator = this.#operatorOptions(ids);
-    this.#operator = new Operator(operator);
-    this.#caretaker = new Caretaker({ ...operator, chance: new Prng(options.seed, 'caretaker') }, this.#operator);
+    const membershipDeps = this.#membershipDeps(ids);
+    this.#membershipChanger = new MembershipChanger(membershipDeps);
+    this.#nodeReplacer = new NodeReplacer({ ...membershipDeps, prng: new Prng(options.seed, 'caretaker') }, this.#membershipChanger);
     this.#workload = new Workload(options, new Prng(options.seed, 'workload'));
-    this.#placer = new Placer({
-      stage: this,
-      chance: new Prng(options.seed, 'placer'),
-      everyMs: options.placeEveryMs,
-      limits: { size: options.splitSize || null, load: options.splitLoad || null },
-      keys: this.#workload.keys,
-      note: (text) => this.trace.recordEvent(text),
+    this.#placementChanger = new PlacementChanger({
+      sim: this,
+      prng: new Prng(options.seed, 'placer'),
+      meanIntervalMs: options.placeEveryMs,
+      splitLimits: { size: options.splitSize || null, load: options.splitLoad || null },
+      splitKeys: this.#workload.keys,
+      trace: (text) => this.trace.recordEvent(text),
     });
-    this.atlas = this.#newAtlas();
-    overhear(this.cluster, { weather: this.weather, trace: this.trace, watch: () => this.watch });
-    const latency = new Prng(options.seed, 'client network');
-    const latencyMs = (): number => options.clientLatencyMs * (0.5 + latency.next());
+    this.faultBudget = this.#createFaultBudget();
+    installPeerNetworkHooks(this.cluster, { networkFaults: this.networkFaults, trace: this.trace, checker: () => this.checker });
+    const latencyPrng = new Prng(options.seed, 'client network');
+    const latencyMs = (): number => options.clientLatencyMs * (0.5 + latencyPrng.next());
     const { trace, cluster } = this;
-    this.clients = new ClientNetwork({
+    this.clientNetwork = new ClientNetwork({
       time,
       trace,
-      replicas: () => cluster.replicas,
-      watch: {
-        asked: (connection, frame) => this.watch.asked(connection, frame),
-        answered: (connection, frame) => this.watch.answered(connection, frame),
+      nodes: () => cluster.nodes,
+      checker: {
+        onRequest: (connection, frame) => this.checker.onRequest(connection, frame),
+        onResponse: (connection, frame) => this.checker.onResponse(connection, frame),
       },
       latencyMs,
       limits: { ...DEFAULT_SERVER_LIMITS, pauseBytes: options.pauseBytes },
       random: new Prng(options.seed, 'servers').next,
-      onSettle: this.#pace.settle,
+      onPromiseSettled: this.#stepper.onPromiseSettled,
     });
-    const log = () => [...this.#fates.applied(this.watch.groups)];
-    this.#services = new Services({ options, log, trace, onDefect: this.#onDefect });
-    this.callers = this.#makeCallers(ids);
-    this.#recovery = new Recovery({
-      ...{ options, cluster, trace, chance: this.chance, processes: this.#processes, weather: this.weather },
+    const appliedCommands = () => [...this.#outcomeResolver.appliedCommands(this.checker.groups)];
+    this.#coordination = new CoordinationWorkload({ options, appliedCommands, trace, onUnexpectedError: this.#onUnexpectedError });
+    this.workloadRunner = this.#createWorkloadRunner(ids);
+    this.#livenessPhase = new LivenessPhase({
+      ...{ options, cluster, trace, prng: this.prng, supervisor: this.#supervisor, networkFaults: this.networkFaults },
       ...{
-        clients: this.clients,
-        callers: this.callers,
-        operator: this.#operator,
-        caretaker: this.#caretaker,
-        placer: this.#placer,
-        pace: this.#pace,
-        services: this.#services,
+        clientNetwork: this.clientNetwork,
+        workloadRunner: this.workloadRunner,
+        membershipChanger: this.#membershipChanger,
+        nodeReplacer: this.#nodeReplacer,
+        placementChanger: this.#placementChanger,
+        stepper: this.#stepper,
+        coordination: this.#coordination,
       },
-      atlas: () => this.atlas,
-      watch: () => this.watch,
+      faultBudget: () => this.faultBudget,
+      checker: () => this.checker,
       keys: this.#workload.keys,
-      onDefect: this.#onDefect,
+      onUnexpectedError: this.#onUnexpectedError,
     });
   }
 
-  readonly #onDefect = (error: unknown): void => {
-    const told = error instanceof Error ? (error.stack ?? error.message) : String(error);
-    this.watch.finding ??= error instanceof Finding ? error : new Finding('Defect', told);
+  readonly #onUnexpectedError = (error: unknown): void => {
+    const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+    this.checker.violation ??= error instanceof Violation ? error : new Violation('Defect', details);
   };
 
-  #operatorOptions(places: readonly number[]): OperatorOptions {
+  #membershipDeps(initialMachines: readonly number[]): MembershipChangerDeps {
     return {
-      stage: this,
-      chance: new Prng(this.options.seed, 'operator'),
-      places,
-      everyMs: this.options.changeEveryMs,
-      start: (replica) => {
-        this.watch.add(replica);
-        this.#processes.start(replica);
+      sim: this,
+      prng: new Prng(this.options.seed, 'operator'),
+      initialMachines,
+      meanIntervalMs: this.options.changeEveryMs,
+      startNode: (node) => {
+        this.checker.addNodes(node);
+        this.#supervisor.start(node);
       },
-      retire: (replica) => this.#processes.retire(replica),
-      note: (text) => this.trace.recordEvent(text),
+      decommission: (node) => this.#supervisor.decommission(node),
+      trace: (text) => this.trace.recordEvent(text),
     };
   }
 
-  #newAtlas(): Atlas {
-    return new Atlas(
+  #createFaultBudget(): FaultBudget {
+    return new FaultBudget(
       this.cluster,
-      () => this.#operator.isChanging || this.#caretaker.isChanging,
-      () => this.watch.groups,
+      () => this.#membershipChanger.isChanging || this.#nodeReplacer.isChanging,
+      () => this.checker.groups,
     );
   }
 
-  get replicas(): readonly Replica[] {
-    return this.cluster.replicas;
+  get nodes(): readonly SimulatedNode[] {
+    return this.cluster.nodes;
   }
 
-  #makeCallers(ids: readonly number[]): Callers {
-    return new Callers({
+  #createWorkloadRunner(nodeIds: readonly number[]): WorkloadRunner {
+    return new WorkloadRunner({
       options: this.options,
       time: this.cluster.time,
-      chance: new Prng(this.options.seed, 'callers'),
-      network: this.clients,
+      prng: new Prng(this.options.seed, 'callers'),
+      network: this.clientNetwork,
       workload: this.#workload,
       history: () => this.history,
       trace: this.trace,
-      ids,
-      onAnswered: (input, isHttp) => countCall(this.#spans, input, isHttp, (key) => this.watch.groupOf(key)),
-      onConnected: (store, clock) => this.#services.start(store, clock),
-      onSettle: this.#pace.settle,
-      onDefect: this.#onDefect,
+      nodeIds,
+      onSuccess: (input, isHttp) => countCall(this.#crossShardCounts, input, isHttp, (key) => this.checker.groupOf(key)),
+      onConnected: (store, clock) => this.#coordination.start(store, clock),
+      onPromiseSettled: this.#stepper.onPromiseSettled,
+      onUnexpectedError: this.#onUnexpectedError,
     });
   }
 
-  #beginWatch(): void {
-    this.watch.add(...this.replicas);
-    this.watch.onChecked = (replica) => this.#look(replica);
+  #attachChecker(): void {
+    this.checker.addNodes(...this.nodes);
+    this.checker.onChecked = (node) => this.#updateNodeState(node);
   }
 
   get clientIds(): readonly number[] {
-    return this.callers.ids;
+    return this.workloadRunner.clientIds;
   }
 
   // ---- Running
 
-  async run(): Promise<Outcome> {
+  async run(): Promise<SimulationOutcome> {
     const { time } = this.cluster;
-    let finding: Error | null = null;
+    let violation: Error | null = null;
     try {
-      await this.#play();
+      await this.#runPhases();
     } catch (error) {
-      finding = error instanceof Error ? error : new Error(String(error));
-      this.trace.log(`${finding.message}\n${this.cluster.describe()}`);
+      violation = error instanceof Error ? error : new Error(String(error));
+      this.trace.log(`${violation.message}\n${this.cluster.describe()}`);
     }
     const { seed } = this.options;
     const [events, simulatedMs] = [time.eventsRun, time.now()];
     await this.#close();
-    this.#endChapter();
+    this.#finishHistory();
     return {
       seed,
-      finding: this.watch.finding ?? finding,
+      violation: this.checker.violation ?? violation,
       events,
       simulatedMs,
-      operations: this.callers.answered,
-      elections: this.#leaders.size,
-      faults: this.#faults,
-      spans: this.#spans,
+      operations: this.workloadRunner.succeeded,
+      elections: this.#leaderTerms.size,
+      faults: this.#faultCount,
+      crossShardCounts: this.#crossShardCounts,
       hash: this.trace.hash,
-      chapters: this.#chapters,
+      histories: this.#histories,
     };
   }
 
-  #endChapter(): void {
+  #finishHistory(): void {
     const history = this.history.operations();
     const isSharded = this.options.placeEveryMs > 0;
-    const log = isSharded ? [...this.#fates.applied(this.watch.groups)] : [];
-    countLog(this.#spans, log);
-    for (const { batch } of log) this.watch.applied(batch);
-    this.#chapters.push({ history, isSharded, settled: this.#fates.settle(history, this.watch.groups) });
+    const log = isSharded ? [...this.#outcomeResolver.appliedCommands(this.checker.groups)] : [];
+    countLog(this.#crossShardCounts, log);
+    for (const { batch } of log) this.checker.onBatchApplied(batch);
+    this.#histories.push({ history, isSharded, resolved: this.#outcomeResolver.resolve(history, this.checker.groups) });
   }
 
-  async #play(): Promise<void> {
+  async #runPhases(): Promise<void> {
     const { options } = this;
     this.#startAll();
-    this.callers.start();
-    this.#operator.start();
-    this.#placer.start();
-    if (options.placeEveryMs > 0) this.#caretaker.start();
-    if (options.faults.length > 0) this.#nextFault();
-    await this.#pace.pass(options.safetyMs);
-    this.#mended = true;
-    this.#recovery.mend();
-    await this.#recovery.recover();
+    this.workloadRunner.start();
+    this.#membershipChanger.start();
+    this.#placementChanger.start();
+    if (options.placeEveryMs > 0) this.#nodeReplacer.start();
+    if (options.faults.length > 0) this.#scheduleNextFault();
+    await this.#stepper.runFor(options.safetyMs);
+    this.#isHealed = true;
+    this.#livenessPhase.healFaults();
+    await this.#livenessPhase.awaitRecovery();
     if (!options.anew) return;
-    await this.#makeAnew();
-    await this.#recovery.recover();
+    await this.#recreateCluster();
+    await this.#livenessPhase.awaitRecovery();
   }
 
   #startAll(): void {
-    for (const replica of this.replicas)
-      this.later(this.chance.between(0, START_MS), () => this.#processes.start(replica));
+    for (const node of this.nodes)
+      this.schedule(this.prng.between(0, START_SPREAD_MS), () => this.#supervisor.start(node));
   }
 
   /** Deletes the cluster and creates a new one at the same addresses, while the clients keep running. */
-  async #makeAnew(): Promise<void> {
-    this.#endChapter();
-    this.watch.check();
+  async #recreateCluster(): Promise<void> {
+    this.#finishHistory();
+    this.checker.check();
     this.trace.recordEvent('the cluster is recreated');
     this.report({ event: 'cluster-recreated' });
-    await this.cluster.renew();
+    await this.cluster.recreate();
     this.history = new HistoryRecorder();
-    this.watch = new Watch();
-    this.#beginWatch();
-    this.#fates = new Fates(this.options.sessionsMax);
-    this.atlas = this.#newAtlas();
-    this.#processes.abandoned = [];
+    this.checker = new InvariantChecker();
+    this.#attachChecker();
+    this.#outcomeResolver = new OutcomeResolver(this.options.sessionsMax);
+    this.faultBudget = this.#createFaultBudget();
+    this.#supervisor.keptDown = [];
     this.#startAll();
-    this.callers.begin();
+    this.workloadRunner.startCallers();
     if (this.options.placeEveryMs === 0) return;
-    this.#placer.start();
-    await this.#pace.pass(PLACING_MS);
-    this.#placer.stop();
+    this.#placementChanger.start();
+    await this.#stepper.runFor(RECREATED_PLACEMENT_MS);
+    this.#placementChanger.stop();
   }
 
   async #close(): Promise<void> {
-    this.callers.stopped = true;
-    this.#services.stop();
-    this.#operator.newcomers.dismissAll();
-    const closing = this.callers.close();
+    this.workloadRunner.stopped = true;
+    this.#coordination.stop();
+    this.#membershipChanger.joiningNodes.cancelAll();
+    const closing = this.workloadRunner.close();
     for (let ms = 0; ms < 100; ms++) this.cluster.time.runTo(this.cluster.time.now() + 1);
-    await settled();
+    await drainMicrotasks();
     await this.cluster[Symbol.asyncDispose]();
     this.cluster.time.runTo(this.cluster.time.now() + 100);
     await closing;
   }
 
   /** Updates the simulator's bookkeeping after a node has processed an event, and handles the node's failure. */
-  #look(replica: Replica): void {
-    const { host, raft } = replica;
-    if (raft !== null) replica.conf = raft.conf;
-    if (!replica.hasBeenMember && host?.membership.state === 'member') replica.hasBeenMember = true;
-    if (raft?.role === 'leader') this.#leaders.add(raft.term);
-    if (replica.noteRepair()) this.atlas.regain(replica);
-    if (replica.failed === null || replica.node === null) return;
-    this.report({ event: 'replica-failed', operation: failedOperation(replica.failed) });
-    this.#processes.failed(replica);
+  #updateNodeState(node: SimulatedNode): void {
+    const { multiRaft, raft } = node;
+    if (raft !== null) node.conf = raft.conf;
+    if (!node.hasBeenMember && multiRaft?.membership.state === 'member') node.hasBeenMember = true;
+    if (raft?.role === 'leader') this.#leaderTerms.add(raft.term);
+    if (node.pollRepair()) this.faultBudget.markRepaired(node);
+    if (node.failure === null || node.kvNode === null) return;
+    this.report({ event: 'replica-failed', operation: failedOperation(node.failure) });
+    this.#supervisor.onNodeFailed(node);
   }
 
   // ---- SimulationContext
@@ -370,39 +370,39 @@ export class Simulation implements Stage {
     return this.cluster.time.now();
   }
 
-  later(ms: number, run: () => void): void {
+  schedule(ms: number, run: () => void): void {
     const { time } = this.cluster;
     time.at(time.now() + ms, run);
   }
 
-  task(run: () => Promise<void>): void {
-    this.#pace.task(run);
+  enqueueTask(run: () => Promise<void>): void {
+    this.#stepper.enqueueTask(run);
   }
 
-  fell(replica: Replica, how: 'power' | 'process', ms: number): void {
-    this.#processes.fell(replica, how, ms);
+  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', ms: number): void {
+    this.#supervisor.killAndRestart(node, mode, ms);
   }
 
-  expectFailure(replica: Replica, trouble: Trouble): void {
-    this.#processes.excuses.add(replica, trouble);
+  expectFailure(node: SimulatedNode, fault: InjectedFault): void {
+    this.#supervisor.expectedFailures.add(node, fault);
   }
 
   report(event: RunEvent): void {
     this.onEvent?.(event);
   }
 
-  #nextFault(): void {
-    this.later(this.chance.exponential(this.options.faultEveryMs), () => {
-      if (this.#mended) return;
-      const name = this.chance.pick(this.options.faults);
-      const done = FAULT[name](this);
-      if (done !== null) {
-        this.#faults++;
-        if (name === 'jump') this.#services.jumps++;
-        this.trace.recordEvent(`fault ${name}: ${done}`);
+  #scheduleNextFault(): void {
+    this.schedule(this.prng.exponential(this.options.faultEveryMs), () => {
+      if (this.#isHealed) return;
+      const name = this.prng.pick(this.options.faults);
+      const description = FAULT_INJECTORS[name](this);
+      if (description !== null) {
+        this.#faultCount++;
+        if (name === 'jump') this.#coordination.clockJumps++;
+        this.trace.recordEvent(`fault ${name}: ${description}`);
         this.report({ event: 'fault', name });
       }
-      this.#nextFault();
+      this.#scheduleNextFault();
     });
   }
 }

@@ -2,7 +2,7 @@
 import { by } from './history-makers.js';
 import { ok } from './illegal.js';
 
-export const XY = by(1, 0, 1).transact(
+export const PUT_XY_1 = by(1, 0, 1).transact(
   [],
   [
     { put: 'x', value: '1' },
@@ -10,7 +10,7 @@ export const XY = by(1, 0, 1).transact(
   ],
   ok(1),
 );
-export const XY_AGAIN = by(1, 2, 9).transact(
+export const PUT_XY_2 = by(1, 2, 9).transact(
   [],
   [
     { put: 'x', value: '2' },
@@ -18,6 +18,6 @@ export const XY_AGAIN = by(1, 2, 9).transact(
   ],
   ok(2),
 );
-export const P = by(1, 0, 1).put('pa', '1', ok(1));
-export const Q = by(1, 2, 3).put('pb', '2', ok(2));
-export const IN_P = { first: 'p', end: 'q' };
+export const PUT_PA = by(1, 0, 1).put('pa', '1', ok(1));
+export const PUT_PB = by(1, 2, 3).put('pb', '2', ok(2));
+export const PREFIX_P = { first: 'p', end: 'q' };

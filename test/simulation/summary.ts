@@ -1,8 +1,8 @@
-import type { Result } from './run-seed.js';
-import { count, SPANS, type Spans } from './spans.js';
+import type { RunResult } from './run-seed.js';
+import { addCount, CROSS_SHARD_KINDS, type CrossShardCounts } from './spans.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
-const SPANS_MIN = 10;
+const CROSS_SHARD_COUNT_MIN = 10;
 
 /** Aggregates the statistics of many runs, and detects runs that did too little to be meaningful. */
 export class Summary {
@@ -14,32 +14,32 @@ export class Summary {
   readonly #operations: number[] = [];
   readonly #elections: number[] = [];
   readonly #faults: number[] = [];
-  readonly #seedMs: number[] = [];
-  readonly #spans: Spans = {};
+  readonly #cpuMsPerSeed: number[] = [];
+  readonly #crossShardCounts: CrossShardCounts = {};
   #slowest = { seed: 0, cpuMs: 0 };
 
-  add({ seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults, spans }: Result): void {
-    for (const span of SPANS) count(this.#spans, span, spans[span] ?? 0);
+  add({ seed, events, simulatedMs, realMs, cpuMs, operations, elections, faults, crossShardCounts }: RunResult): void {
+    for (const kind of CROSS_SHARD_KINDS) addCount(this.#crossShardCounts, kind, crossShardCounts[kind] ?? 0);
     this.seeds++;
-    this.#seedMs.push(cpuMs);
+    this.#cpuMsPerSeed.push(cpuMs);
     if (cpuMs > this.#slowest.cpuMs) this.#slowest = { seed, cpuMs };
     this.#events += events;
     this.#simulatedMs += simulatedMs;
     this.#realMs += realMs;
     this.#cpuMs += cpuMs;
     // Runs with cross-shard transactions are shorter, so their cross-shard counts are checked instead.
-    if (!spans.loans) this.#operations.push(operations);
+    if (!crossShardCounts.loans) this.#operations.push(operations);
     this.#elections.push(elections);
     this.#faults.push(faults);
   }
 
   /** Describes what the runs did not exercise enough. Empty if their coverage is sufficient. */
-  get idle(): string {
-    const rare = SPANS.filter((span) => (this.#spans[span] ?? 0) < SPANS_MIN);
+  get coverageProblem(): string {
+    const rare = CROSS_SHARD_KINDS.filter((kind) => (this.#crossShardCounts[kind] ?? 0) < CROSS_SHARD_COUNT_MIN);
     if (rare.length > 0) return `too few cross-shard operations of these kinds: ${rare.join(', ')}`;
-    const least = [1_000, 3, 10];
+    const minimums = [1_000, 3, 10];
     const [operations = 0, elections = 0, faults = 0] = this.#medians;
-    const enough = [operations, elections, faults].every((median, i) => median >= (least[i] ?? 0));
+    const enough = [operations, elections, faults].every((median, i) => median >= (minimums[i] ?? 0));
     return enough ? '' : `too little activity: the median run has ${operations} operations, ${elections} elections and ${faults} faults`;
   }
 
@@ -48,16 +48,16 @@ export class Summary {
   }
 
   get line(): string {
-    const [perSecond, perCore] = [this.#realMs, this.#cpuMs].map((ms) => (value: number): string => {
+    const [perSecond, perCpuSecond] = [this.#realMs, this.#cpuMs].map((ms) => (value: number): string => {
       return Math.round((value * 1_000) / ms).toLocaleString('en');
     }) as [(value: number) => string, (value: number) => string];
     const [operations, elections, faults] = this.#medians;
     const simulated = `${perSecond(this.#simulatedMs / 1_000)} simulated seconds per second per process`;
-    const speed = `${perCore(this.#events)} events per CPU second`;
+    const speed = `${perCpuSecond(this.#events)} events per CPU second`;
     const { seed, cpuMs } = this.#slowest;
-    const cost = `CPU time per seed: median ${seconds(medianOf(this.#seedMs))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
-    const spans = SPANS.map((span) => `${this.#spans[span] ?? 0} ${span}`).join(', ');
-    return `${simulated}, ${speed}; ${cost}; median per seed: ${operations} operations (seeds without cross-shard transactions), ${elections} elections, ${faults} faults; cross-shard totals: ${spans}`;
+    const cost = `CPU time per seed: median ${seconds(medianOf(this.#cpuMsPerSeed))}, maximum ${seconds(cpuMs)} (seed ${seed})`;
+    const crossShard = CROSS_SHARD_KINDS.map((kind) => `${this.#crossShardCounts[kind] ?? 0} ${kind}`).join(', ');
+    return `${simulated}, ${speed}; ${cost}; median per seed: ${operations} operations (seeds without cross-shard transactions), ${elections} elections, ${faults} faults; cross-shard totals: ${crossShard}`;
   }
 }
 

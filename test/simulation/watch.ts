@@ -3,109 +3,109 @@ import { META_GROUP } from '../../ts/proto/frame.js';
 import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { SplitChild } from '../../ts/storage/index.js';
 import { isRaftFrame } from '../../ts/transport/memory-network.js';
-import type { Head, Recovered, Submission } from './disk-image.js';
-import type { Holding } from './holding.js';
-import type { HoldingsWatch, Origin } from './holdings.js';
-import { OF_THE_CLUSTER } from './invariants/index.js';
-import type { Replica } from './replica.js';
-import { EVERYTHING } from './scope.js';
-import { asking, GroupWorld, type Invariant } from './world.js';
+import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
+import type { TrackedReplica } from './holding.js';
+import type { ReplicaObserver, SplitOrigin } from './holdings.js';
+import { CLUSTER_INVARIANTS } from './invariants/index.js';
+import type { SimulatedNode } from './replica.js';
+import { ALL_KEYS } from './scope.js';
+import { withHook, GroupChecker, type Invariant } from './world.js';
 
 /** A violated invariant. The message starts with the invariant's name. */
-export class Finding extends Error {
+export class Violation extends Error {
   readonly invariant: string;
 
-  constructor(invariant: string, what: string) {
-    super(`${invariant}: ${what}`);
+  constructor(invariant: string, message: string) {
+    super(`${invariant}: ${message}`);
     this.invariant = invariant;
   }
 }
 
-const LOOK_EVERY = 64;
+const DEEP_CHECK_INTERVAL = 64;
 
-export class Watch implements HoldingsWatch {
+export class InvariantChecker implements ReplicaObserver {
   /** The first violation, or null if there was none. */
-  finding: Finding | null = null;
+  violation: Violation | null = null;
   /** Called for each active node after its invariants were checked. */
-  onChecked: ((replica: Replica) => void) | null = null;
-  readonly #first: GroupWorld;
-  readonly #worlds = new Map<number, GroupWorld>();
+  onChecked: ((node: SimulatedNode) => void) | null = null;
+  readonly #metaGroup: GroupChecker;
+  readonly #groups = new Map<number, GroupChecker>();
   readonly #invariants: readonly Invariant[];
-  readonly #afterEventHooks: ReturnType<typeof asking<'afterEvent'>>;
+  readonly #afterEventHooks: ReturnType<typeof withHook<'afterEvent'>>;
   /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
-  readonly #touched: Replica[] = [];
-  #steps = 0;
+  readonly #activeNodes: SimulatedNode[] = [];
+  #checkCount = 0;
 
   constructor() {
-    this.#invariants = OF_THE_CLUSTER.map((make) => make(this));
-    this.#afterEventHooks = asking(this.#invariants, 'afterEvent');
-    this.#first = this.#begin(META_GROUP, { origin: null, scope: EVERYTHING, committed: [] });
+    this.#invariants = CLUSTER_INVARIANTS.map((make) => make(this));
+    this.#afterEventHooks = withHook(this.#invariants, 'afterEvent');
+    this.#metaGroup = this.#addGroup(META_GROUP, { origin: null, range: ALL_KEYS, committed: [] });
   }
 
-  #begin(group: number, beginning: ConstructorParameters<typeof GroupWorld>[1]): GroupWorld {
-    const world = new GroupWorld(group, beginning, (invariant, what) => this.fail(invariant, what));
-    this.#worlds.set(group, world);
-    return world;
+  #addGroup(group: number, initialState: ConstructorParameters<typeof GroupChecker>[1]): GroupChecker {
+    const groupChecker = new GroupChecker(group, initialState, (invariant, message) => this.fail(invariant, message));
+    this.#groups.set(group, groupChecker);
+    return groupChecker;
   }
 
-  fail(invariant: string, what: string): void {
-    this.finding ??= new Finding(invariant, what);
+  fail(invariant: string, message: string): void {
+    this.violation ??= new Violation(invariant, message);
   }
 
   /** Registers current or future nodes of the cluster. */
-  add(...nodes: readonly Replica[]): void {
-    for (const { holdings } of nodes) this.#first.holdings.push(holdings.first);
+  addNodes(...nodes: readonly SimulatedNode[]): void {
+    for (const { tracker } of nodes) this.#metaGroup.replicas.push(tracker.meta);
   }
 
   /** The checkers of all groups, each with its committed log. */
-  get groups(): readonly GroupWorld[] {
-    return [...this.#worlds.values()];
+  get groups(): readonly GroupChecker[] {
+    return [...this.#groups.values()];
   }
 
   /** Returns the group that owns the key. If a split child has no replica yet, returns its parent. */
   groupOf(key: string): number {
-    const digits = Buffer.from(key).toString('hex');
-    let world: GroupWorld | undefined = this.#first;
+    const hexKey = Buffer.from(key).toString('hex');
+    let groupChecker: GroupChecker | undefined = this.#metaGroup;
     let group = 0;
-    for (; world !== undefined; world = this.#worlds.get(world.heirOf(digits))) group = world.group;
+    for (; groupChecker !== undefined; groupChecker = this.#groups.get(groupChecker.childWithKey(hexKey))) group = groupChecker.group;
     return group;
   }
 
-  touched(replica: Replica): void {
-    if (!this.#touched.includes(replica)) this.#touched.push(replica);
+  onActivity(node: SimulatedNode): void {
+    if (!this.#activeNodes.includes(node)) this.#activeNodes.push(node);
   }
 
   // ---- ReplicaObserver
 
-  came(holding: Holding, origin: Origin | null): void {
-    const world = this.#worlds.get(holding.group) ?? this.#bornOf(holding, origin);
-    world.came(holding);
+  onReplicaCreated(replica: TrackedReplica, origin: SplitOrigin | null): void {
+    const groupChecker = this.#groups.get(replica.group) ?? this.#addSplitChild(replica, origin);
+    groupChecker.onReplicaCreated(replica);
   }
 
-  born(holding: Holding, birth: SplitChild): void {
-    for (const invariant of this.#invariants) invariant.born?.(holding, birth);
-    this.#worlds.get(birth.parent)?.deepCheck(holding.node.holdings.find(birth.parent) ?? holding);
-    this.#worlds.get(birth.group)?.deepCheck(holding);
+  onSplit(replica: TrackedReplica, child: SplitChild): void {
+    for (const invariant of this.#invariants) invariant.onSplit?.(replica, child);
+    this.#groups.get(child.parent)?.deepCheck(replica.node.tracker.find(child.parent) ?? replica);
+    this.#groups.get(child.group)?.deepCheck(replica);
   }
 
   /** Creates the checker of a split child, whose committed log starts as the parent's log up to the split. */
-  #bornOf({ group, node }: Holding, origin: Origin | null): GroupWorld {
-    const parent = this.#worlds.get(origin?.parent ?? 0);
+  #addSplitChild({ group, node }: TrackedReplica, origin: SplitOrigin | null): GroupChecker {
+    const parent = this.#groups.get(origin?.parent ?? 0);
     const committed = parent?.committed.slice(0, origin?.index) ?? [];
-    const scope = parent?.partedWith(group) ?? EVERYTHING;
+    const range = parent?.rangeOfChild(group) ?? ALL_KEYS;
     if (origin === null || committed.length < origin.index || committed.at(-1)?.term !== origin.term)
       this.fail('SplitAlike', `node ${node.id} has a replica of group ${group}, which no committed split created`);
-    return this.#begin(group, { origin, scope, committed });
+    return this.#addGroup(group, { origin, range, committed });
   }
 
-  started(holding: Holding, recovered: Recovered | null): void {
-    this.#worlds.get(holding.group)?.started(holding, recovered);
+  onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {
+    this.#groups.get(replica.group)?.onRecovered(replica, recovered);
   }
 
   /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
-  history(group: number, index: number, term: number): readonly Head[] {
-    for (const { image, lost } of this.#worlds.get(group)?.holdings ?? []) {
-      for (const known of [image, lost]) if (known?.log[index - 1]?.term === term) return known.log.slice(0, index);
+  entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
+    for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
+      for (const candidate of [image, lostImage]) if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);
     }
     this.fail(
       'StateMachineSafety',
@@ -114,31 +114,31 @@ export class Watch implements HoldingsWatch {
     return [];
   }
 
-  onSubmit(holding: Holding, submission: Submission): void {
-    this.#worlds.get(holding.group)?.onSubmit(holding, submission);
-    for (const invariant of this.#invariants) invariant.onSubmit?.(holding, submission);
+  onSubmit(replica: TrackedReplica, submission: WalSubmission): void {
+    this.#groups.get(replica.group)?.onSubmit(replica, submission);
+    for (const invariant of this.#invariants) invariant.onSubmit?.(replica, submission);
   }
 
   // ---- Client and peer traffic
 
-  asked(connection: object, frame: Uint8Array): void {
-    for (const invariant of this.#invariants) invariant.asked?.(connection, frame);
+  onRequest(connection: object, frame: Uint8Array): void {
+    for (const invariant of this.#invariants) invariant.onRequest?.(connection, frame);
   }
 
-  answered(connection: object, frame: Uint8Array): void {
-    for (const invariant of this.#invariants) invariant.answered?.(connection, frame);
+  onResponse(connection: object, frame: Uint8Array): void {
+    for (const invariant of this.#invariants) invariant.onResponse?.(connection, frame);
   }
 
-  applied(batch: string): void {
-    for (const invariant of this.#invariants) invariant.applied?.(batch);
+  onBatchApplied(batch: string): void {
+    for (const invariant of this.#invariants) invariant.onBatchApplied?.(batch);
   }
 
   /** Called when a node sends a frame to a peer. */
-  sent(from: Replica, frame: Uint8Array): void {
+  onSend(from: SimulatedNode, frame: Uint8Array): void {
     if (!isRaftFrame(frame)) return;
-    for (const { group, message } of messagesOf(frame)) {
-      const holding = from.holdings.find(group);
-      if (holding !== undefined) this.#worlds.get(group)?.onSend(holding, message);
+    for (const { group, message } of decodeRaftMessages(frame)) {
+      const replica = from.tracker.find(group);
+      if (replica !== undefined) this.#groups.get(group)?.onSend(replica, message);
       else this.fail('GoneForGood', `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`);
     }
   }
@@ -147,47 +147,47 @@ export class Watch implements HoldingsWatch {
 
   /** Checks the nodes that ran since the last call. Called after every event. Throws the first Violation. */
   check(): void {
-    if (this.#touched.length > 0) {
-      for (const replica of this.#touched) {
-        this.#checkOne(replica);
-        this.onChecked?.(replica);
+    if (this.#activeNodes.length > 0) {
+      for (const node of this.#activeNodes) {
+        this.#checkNode(node);
+        this.onChecked?.(node);
       }
-      this.#touched.length = 0;
+      this.#activeNodes.length = 0;
     }
-    if (this.finding !== null) throw this.finding;
+    if (this.violation !== null) throw this.violation;
   }
 
   /** Runs the expensive checks on these nodes now. Throws the first Violation. */
-  look(replicas: readonly Replica[]): void {
-    for (const replica of replicas) this.#look(replica);
-    if (this.finding !== null) throw this.finding;
+  runDeepChecks(nodes: readonly SimulatedNode[]): void {
+    for (const node of nodes) this.#deepCheckNode(node);
+    if (this.violation !== null) throw this.violation;
   }
 
-  #checkOne(replica: Replica): void {
-    if (replica.host === null || replica.node === null) return;
-    for (const holding of replica.holdings.all) {
-      if (holding.raft === null) continue;
-      this.#worlds.get(holding.group)?.afterEvent(holding);
-      for (const invariant of this.#afterEventHooks) invariant.afterEvent(holding);
+  #checkNode(node: SimulatedNode): void {
+    if (node.multiRaft === null || node.kvNode === null) return;
+    for (const replica of node.tracker.all) {
+      if (replica.raft === null) continue;
+      this.#groups.get(replica.group)?.afterEvent(replica);
+      for (const invariant of this.#afterEventHooks) invariant.afterEvent(replica);
     }
-    if (++this.#steps % LOOK_EVERY === 0) this.#look(replica);
+    if (++this.#checkCount % DEEP_CHECK_INTERVAL === 0) this.#deepCheckNode(node);
   }
 
   /**
    * Polls the storage first, because it may have failed or completed writes that the disk image does not reflect yet.
    */
-  #look(replica: Replica): void {
-    if (replica.failed !== null || replica.storage === null || replica.storage.poll().failureCode !== 0) return;
-    for (const holding of replica.holdings.all) {
-      if (holding.isGone) continue;
-      this.#worlds.get(holding.group)?.deepCheck(holding);
-      for (const invariant of this.#invariants) invariant.deepCheck?.(holding);
+  #deepCheckNode(node: SimulatedNode): void {
+    if (node.failure !== null || node.storage === null || node.storage.poll().failureCode !== 0) return;
+    for (const replica of node.tracker.all) {
+      if (replica.isRemoved) continue;
+      this.#groups.get(replica.group)?.deepCheck(replica);
+      for (const invariant of this.#invariants) invariant.deepCheck?.(replica);
     }
   }
 }
 
-export function messagesOf(frame: Uint8Array): readonly IncomingMessage[] {
+export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
   const view = new DataView(frame.buffer, frame.byteOffset);
-  const headEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
-  return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headEnd), frame.length - headEnd);
+  const headerEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
+  return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), frame.length - headerEnd);
 }

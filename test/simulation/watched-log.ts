@@ -1,21 +1,21 @@
 import type { LogStore } from '../../ts/storage/index.js';
-import { batchesOf, headsOf } from './disk-image.js';
-import type { Holdings } from './holdings.js';
-import type { StorageWatch } from './storage-watch.js';
+import { readBatchIds, readEntryHeaders } from './disk-image.js';
+import type { ReplicaTracker } from './holdings.js';
+import type { StorageObserver } from './storage-watch.js';
 
 /** The offset of the group id in a record's header. */
-const GROUP_AT = 12;
+const GROUP_OFFSET = 12;
 
 /** Wraps the WAL to report each submission to the replica tracker, and to wake the simulated disk. */
-export class WatchedLog implements LogStore {
+export class ObservedLog implements LogStore {
   readonly #inner: LogStore;
-  readonly #holdings: Holdings;
-  readonly #watch: StorageWatch;
+  readonly #tracker: ReplicaTracker;
+  readonly #observer: StorageObserver;
 
-  constructor(inner: LogStore, holdings: Holdings, watch: StorageWatch) {
+  constructor(inner: LogStore, tracker: ReplicaTracker, observer: StorageObserver) {
     this.#inner = inner;
-    this.#holdings = holdings;
-    this.#watch = watch;
+    this.#tracker = tracker;
+    this.#observer = observer;
   }
 
   verifyBatch(bytes: Uint8Array, start: number, end: number): number {
@@ -31,30 +31,30 @@ export class WatchedLog implements LogStore {
   }
 
   submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
-    const ticket = this.#inner.submit(slab, start, end, states, count);
-    const [of = 0, term = 0, vote = 0, commit = 0] = states;
-    const group = count > 0 ? of : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_AT, true);
-    this.#watch.records(slab, start, end);
-    const hard = count === 0 ? null : { term, vote, commit };
-    this.#holdings.onSubmit(group, {
-      ticket,
-      hard,
-      heads: headsOf(slab, start, end),
-      batches: batchesOf(slab, start, end),
+    const walSequence = this.#inner.submit(slab, start, end, states, count);
+    const [stateGroup = 0, term = 0, vote = 0, commit = 0] = states;
+    const group = count > 0 ? stateGroup : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_OFFSET, true);
+    this.#observer.onRecords(slab, start, end);
+    const hardState = count === 0 ? null : { term, vote, commit };
+    this.#tracker.onSubmit(group, {
+      walSequence,
+      hardState,
+      headers: readEntryHeaders(slab, start, end),
+      batches: readBatchIds(slab, start, end),
     });
-    return ticket;
+    return walSequence;
   }
 
   startWrite(): void {
     this.#inner.startWrite();
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   saveConf(group: number, index: number, conf: Uint8Array): number {
-    const ticket = this.#inner.saveConf(group, index, conf);
-    this.#holdings.noted(group, conf);
-    this.#watch.busy();
-    return ticket;
+    const walSequence = this.#inner.saveConf(group, index, conf);
+    this.#tracker.onConfSaved(group, conf);
+    this.#observer.onWorkQueued();
+    return walSequence;
   }
 
   readTail(...args: Parameters<LogStore['readTail']>): number {
@@ -63,12 +63,12 @@ export class WatchedLog implements LogStore {
 
   fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void {
     this.#inner.fetch(group, from, to, maxBytes, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   compact(group: number, index: number): void {
     this.#inner.compact(group, index);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   compactedIndex(group: number): number {

@@ -1,14 +1,14 @@
 import type { GroupRange, TransactionLockInfo, StateMachine } from '../../ts/storage/index.js';
-import type { StorageWatch } from './storage-watch.js';
+import type { StorageObserver } from './storage-watch.js';
 
 /** Wraps the state machine to wake the simulated disk whenever a call queues background work. */
-export class WatchedMachine implements StateMachine {
+export class ObservedStateMachine implements StateMachine {
   readonly #inner: StateMachine;
-  readonly #watch: StorageWatch;
+  readonly #observer: StorageObserver;
 
-  constructor(inner: StateMachine, watch: StorageWatch) {
+  constructor(inner: StateMachine, observer: StorageObserver) {
     this.#inner = inner;
-    this.#watch = watch;
+    this.#observer = observer;
   }
 
   clusterId(group: number): string {
@@ -21,7 +21,7 @@ export class WatchedMachine implements StateMachine {
 
   execute(group: number, to: number): boolean {
     const done = this.#inner.execute(group, to);
-    if (!done) this.#watch.busy();
+    if (!done) this.#observer.onWorkQueued();
     return done;
   }
 
@@ -31,7 +31,7 @@ export class WatchedMachine implements StateMachine {
 
   apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
     const done = this.#inner.apply(group, to, wantResults, isUrgent);
-    if (!done) this.#watch.busy();
+    if (!done) this.#observer.onWorkQueued();
     return done;
   }
 
@@ -41,23 +41,23 @@ export class WatchedMachine implements StateMachine {
 
   read(...args: Parameters<StateMachine['read']>): number {
     const bytes = this.#inner.read(...args);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
     return bytes;
   }
 
   scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void {
     this.#inner.scan(group, tag, slab, start, end);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   readChanges(group: number, tag: number, request: Uint8Array): void {
     this.#inner.readChanges(group, tag, request);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   findExpired(group: number, tag: number): void {
     this.#inner.findExpired(group, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   transactionLocks(group: number): TransactionLockInfo[] {
@@ -66,23 +66,23 @@ export class WatchedMachine implements StateMachine {
 
   measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void {
     this.#inner.measureSize(group, tag, first, bytes);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   nextExpiry(group: number): number {
     return this.#inner.nextExpiry(group);
   }
 
-  pinCrossShardSnapshot(cut: number, group: number): void {
-    this.#inner.pinCrossShardSnapshot(cut, group);
+  pinCrossShardSnapshot(snapshotId: number, group: number): void {
+    this.#inner.pinCrossShardSnapshot(snapshotId, group);
   }
 
-  closeCrossShardSnapshot(cut: number): void {
-    this.#inner.closeCrossShardSnapshot(cut);
+  closeCrossShardSnapshot(snapshotId: number): void {
+    this.#inner.closeCrossShardSnapshot(snapshotId);
   }
 
-  closeReadSnapshot(view: number): void {
-    this.#inner.closeReadSnapshot(view);
+  closeReadSnapshot(readSnapshot: number): void {
+    this.#inner.closeReadSnapshot(readSnapshot);
   }
 
   getCached(group: number, key: Uint8Array, out: Uint8Array): number {
@@ -107,6 +107,6 @@ export class WatchedMachine implements StateMachine {
 
   flush(): void {
     this.#inner.flush();
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 }

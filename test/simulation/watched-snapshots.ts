@@ -1,57 +1,57 @@
 import type { SnapshotStore, StateMachine } from '../../ts/storage/index.js';
-import type { Awaited } from './awaited.js';
-import type { Holdings } from './holdings.js';
-import type { StorageWatch } from './storage-watch.js';
+import type { ResponseCallbacks } from './awaited.js';
+import type { ReplicaTracker } from './holdings.js';
+import type { StorageObserver } from './storage-watch.js';
 
 /** Wraps the snapshot store to report installations to the replica tracker, and to wake the simulated disk. */
-export class WatchedSnapshots implements SnapshotStore {
+export class ObservedSnapshots implements SnapshotStore {
   /**
    * Set by a simulated crash. Later attempts to release streams and snapshots are ignored, as those no longer exist.
    */
-  ended = false;
+  crashed = false;
   readonly #inner: SnapshotStore;
-  readonly #holdings: Holdings;
-  readonly #awaited: Awaited;
-  readonly #watch: StorageWatch;
+  readonly #tracker: ReplicaTracker;
+  readonly #callbacks: ResponseCallbacks;
+  readonly #observer: StorageObserver;
   readonly #installing = new Map<number, number>(); // group id to snapshot index
 
-  constructor(inner: SnapshotStore, holdings: Holdings, awaited: Awaited, watch: StorageWatch) {
+  constructor(inner: SnapshotStore, tracker: ReplicaTracker, callbacks: ResponseCallbacks, observer: StorageObserver) {
     this.#inner = inner;
-    this.#holdings = holdings;
-    this.#awaited = awaited;
-    this.#watch = watch;
+    this.#tracker = tracker;
+    this.#callbacks = callbacks;
+    this.#observer = observer;
   }
 
   /**
    * Detects finished installations. Apply pauses during one, so it is done when the applied index reaches the
    * snapshot's.
    */
-  look(machine: StateMachine): void {
+  pollInstalls(machine: StateMachine): void {
     if (this.#installing.size === 0) return;
     for (const [group, index] of this.#installing) {
       if (machine.appliedIndex(group) < index) continue;
       this.#installing.delete(group);
-      this.#holdings.installed(group);
+      this.#tracker.onInstallFinished(group);
     }
   }
 
   create(group: number, tag: number): void {
     this.#inner.create(group, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
-  openStream(group: number, cut: number, tag: number): void {
-    this.#inner.openStream(group, cut, tag);
-    this.#watch.busy();
+  openStream(group: number, snapshotId: number, tag: number): void {
+    this.#inner.openStream(group, snapshotId, tag);
+    this.#observer.onWorkQueued();
   }
 
   readStream(stream: number, tag: number): void {
     this.#inner.readStream(stream, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   closeStream(stream: number): void {
-    if (!this.ended) this.#inner.closeStream(stream);
+    if (!this.crashed) this.#inner.closeStream(stream);
   }
 
   latest(group: number): ReturnType<SnapshotStore['latest']> {
@@ -63,32 +63,32 @@ export class WatchedSnapshots implements SnapshotStore {
   }
 
   release(id: string): void {
-    if (!this.ended) this.#inner.release(id);
+    if (!this.crashed) this.#inner.release(id);
   }
 
   readChunk(id: string, chunk: number, tag: number): void {
     this.#inner.readChunk(id, chunk, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   beginReceive(...args: Parameters<SnapshotStore['beginReceive']>): void {
     this.#inner.beginReceive(...args);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   receiveChunk(...args: Parameters<SnapshotStore['receiveChunk']>): void {
     this.#inner.receiveChunk(...args);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   install(...args: Parameters<SnapshotStore['install']>): void {
     const [group, index, term, tag] = args;
     this.#installing.set(group, index);
-    this.#holdings.installing(group, index, term);
-    this.#awaited.set(tag, (status) => {
-      if (status !== 0 && this.#installing.delete(group)) this.#holdings.notInstalled(group);
+    this.#tracker.onInstallStarted(group, index, term);
+    this.#callbacks.set(tag, (status) => {
+      if (status !== 0 && this.#installing.delete(group)) this.#tracker.onInstallFailed(group);
     });
     this.#inner.install(...args);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 }

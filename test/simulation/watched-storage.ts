@@ -17,29 +17,29 @@ import type {
   StorageIdentity,
   StorageStats,
 } from '../../ts/storage/index.js';
-import { Awaited } from './awaited.js';
-import type { Holdings } from './holdings.js';
-import type { StorageWatch } from './storage-watch.js';
-import { WatchedLog } from './watched-log.js';
-import { WatchedMachine } from './watched-machine.js';
-import { WatchedSnapshots } from './watched-snapshots.js';
+import { ResponseCallbacks } from './awaited.js';
+import type { ReplicaTracker } from './holdings.js';
+import type { StorageObserver } from './storage-watch.js';
+import { ObservedLog } from './watched-log.js';
+import { ObservedStateMachine } from './watched-machine.js';
+import { ObservedSnapshots } from './watched-snapshots.js';
 
-export class WatchedStorage implements Storage {
+export class ObservedStorage implements Storage {
   readonly log: LogStore;
   readonly stateMachine: StateMachine;
-  readonly snapshots: WatchedSnapshots;
+  readonly snapshots: ObservedSnapshots;
   readonly #inner: Storage;
-  readonly #holdings: Holdings;
-  readonly #watch: StorageWatch;
-  readonly #awaited = new Awaited();
+  readonly #tracker: ReplicaTracker;
+  readonly #observer: StorageObserver;
+  readonly #callbacks = new ResponseCallbacks();
 
-  constructor(inner: Storage, holdings: Holdings, watch: StorageWatch) {
+  constructor(inner: Storage, tracker: ReplicaTracker, observer: StorageObserver) {
     this.#inner = inner;
-    this.#holdings = holdings;
-    this.#watch = watch;
-    this.log = new WatchedLog(inner.log, holdings, watch);
-    this.stateMachine = new WatchedMachine(inner.stateMachine, watch);
-    this.snapshots = new WatchedSnapshots(inner.snapshots, holdings, this.#awaited, watch);
+    this.#tracker = tracker;
+    this.#observer = observer;
+    this.log = new ObservedLog(inner.log, tracker, observer);
+    this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);
+    this.snapshots = new ObservedSnapshots(inner.snapshots, tracker, this.#callbacks, observer);
   }
 
   get identity(): StorageIdentity {
@@ -55,9 +55,9 @@ export class WatchedStorage implements Storage {
   }
 
   takeSplitChildren(): readonly SplitChild[] {
-    const births = this.#inner.takeSplitChildren();
-    for (const birth of births) this.#holdings.born(birth);
-    return births;
+    const children = this.#inner.takeSplitChildren();
+    for (const child of children) this.#tracker.onSplit(child);
+    return children;
   }
 
   hasUnreportedSplitChild(): boolean {
@@ -65,12 +65,12 @@ export class WatchedStorage implements Storage {
   }
 
   removeReplica(group: number, replica: number, tag: number): void {
-    this.#holdings.leaving(group);
-    this.#awaited.set(tag, (status) => {
-      if (status === 0) this.#holdings.left(group);
+    this.#tracker.onRemovalStarted(group);
+    this.#callbacks.set(tag, (status) => {
+      if (status === 0) this.#tracker.onRemovalDurable(group);
     });
     this.#inner.removeReplica(group, replica, tag);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 
   tombstones(): readonly ReplicaTombstone[] {
@@ -79,8 +79,8 @@ export class WatchedStorage implements Storage {
 
   poll(): StorageProgress {
     const progress = this.#inner.poll();
-    this.#holdings.durable(progress.durableSeq, progress.durableHardStateSeq);
-    this.snapshots.look(this.#inner.stateMachine);
+    this.#tracker.onDurable(progress.durableSeq, progress.durableHardStateSeq);
+    this.snapshots.pollInstalls(this.#inner.stateMachine);
     return progress;
   }
 
@@ -90,7 +90,7 @@ export class WatchedStorage implements Storage {
 
   takeResponses(out: Uint8Array, outStart: number): number {
     const bytes = this.#inner.takeResponses(out, outStart);
-    if (bytes > 0) this.#awaited.hear(new DataView(out.buffer, out.byteOffset + outStart, bytes));
+    if (bytes > 0) this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, bytes));
     return bytes;
   }
 
@@ -131,7 +131,7 @@ export class WatchedStorage implements Storage {
   }
 
   crash(seed: number): void {
-    this.snapshots.ended = true;
+    this.snapshots.crashed = true;
     this.#inner.crash(seed);
   }
 
@@ -141,6 +141,6 @@ export class WatchedStorage implements Storage {
 
   setCapacity(bytes: number): void {
     this.#inner.setCapacity(bytes);
-    this.#watch.busy();
+    this.#observer.onWorkQueued();
   }
 }

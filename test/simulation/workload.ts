@@ -2,19 +2,19 @@
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/chance.js';
-import type { Change, Condition, HistoryRecorder, Input, Output, Seen } from './linearizability/history.js';
-import { writtenBy } from './linearizability/tasks.js';
+import type { Change, Condition, HistoryRecorder, Input, Output, ObservedEntry } from './linearizability/history.js';
+import { keysWrittenBy } from './linearizability/tasks.js';
 
 export type Store = KeyValue<string, string>;
 
 /** One request: its description for the history, and the function that performs it. */
-export interface Task {
+export interface WorkloadRequest {
   readonly input: Input;
   readonly call: (store: Store) => Promise<Output>;
 }
 
 /** The state that a caller keeps between calls. */
-export interface Memory {
+export interface CallerState {
   /** The highest revision in any response so far. */
   revision: number;
 }
@@ -34,27 +34,27 @@ export interface WorkloadOptions {
 
 const SCAN_LIMIT = 4;
 /** The fraction of reads that read all keys. */
-const ALL = 0.02;
+const READ_ALL_FRACTION = 0.02;
 /** With shards, the fraction of calls that deliberately span several of them. */
-const WIDE = 0.25;
+const CROSS_SHARD_FRACTION = 0.25;
 
 /** Returns whether the entry belongs to this workload. Keys with a tilde belong to coordination-workload.ts. */
-export function isOfWorkload({ key }: Seen): boolean {
+export function isWorkloadEntry({ key }: ObservedEntry): boolean {
   return key?.includes('~') !== true;
 }
 
 export class Workload {
   readonly #options: WorkloadOptions;
-  readonly #chance: Prng;
-  #made = 0;
+  readonly #prng: Prng;
+  #counter = 0;
   /** The most recent successful transaction. */
-  #latest: { readonly keys: readonly string[]; readonly revision: number } | null = null;
+  #lastTransaction: { readonly keys: readonly string[]; readonly revision: number } | null = null;
   /** Revision conditions that held at the most recent cross-shard read. */
-  #read: readonly Condition[] = [];
+  #lastReadConditions: readonly Condition[] = [];
 
-  constructor(options: WorkloadOptions, chance: Prng) {
+  constructor(options: WorkloadOptions, prng: Prng) {
     this.#options = options;
-    this.#chance = chance;
+    this.#prng = prng;
   }
 
   /**
@@ -62,43 +62,43 @@ export class Workload {
    * (increment).
    */
   get keys(): string[] {
-    return ['r', 'l', 'n'].flatMap((letter) => Array.from({ length: this.#options.keys }, (_, i) => `${letter}${i}`));
+    return ['r', 'l', 'n'].flatMap((prefix) => Array.from({ length: this.#options.keys }, (_, i) => `${prefix}${i}`));
   }
 
-  next(memory: Memory, readsOnly = false): Task {
-    const c = this.#chance;
-    const isWide = this.#hasShards && c.chance(WIDE);
-    if (c.chance(this.#options.reads) || readsOnly) {
-      if (isWide) return this.#wideRead();
-      if (c.chance(ALL)) return this.readAll();
-      return c.pick([
-        () => this.#get(1, memory),
-        () => this.#get(1, memory),
-        () => this.#get(3, memory),
+  next(state: CallerState, readOnly = false): WorkloadRequest {
+    const prng = this.#prng;
+    const isCrossShard = this.#hasShards && prng.chance(CROSS_SHARD_FRACTION);
+    if (prng.chance(this.#options.reads) || readOnly) {
+      if (isCrossShard) return this.#crossShardRead();
+      if (prng.chance(READ_ALL_FRACTION)) return this.readAll();
+      return prng.pick([
+        () => this.#get(1, state),
+        () => this.#get(1, state),
+        () => this.#get(3, state),
         () => this.#scan(),
       ])();
     }
-    if (isWide) return this.#transact(c.chance(0.3) ? this.#read : [], 2);
+    if (isCrossShard) return this.#transact(prng.chance(0.3) ? this.#lastReadConditions : [], 2);
     const put = () => this.#put();
     const append = () => this.#append();
     const increment = () => this.#increment();
-    const swap = () => this.#swap();
-    const rare = c.pick([
+    const swap = () => this.#compareAndSwap();
+    const rare = prng.pick([
       () => this.#delete(),
       () => this.#deleteRange(),
-      () => this.#transact(c.chance(0.5) ? [this.#condition(this.#anyKey())] : [], 1),
+      () => this.#transact(prng.chance(0.5) ? [this.#condition(this.#anyKey())] : [], 1),
     ]);
-    return c.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
+    return prng.pick([put, put, put, append, append, append, append, increment, increment, swap, rare])();
   }
 
   /** Returns a request that reads all keys at once. */
-  readAll(): Task {
+  readAll(): WorkloadRequest {
     return get(this.keys, {});
   }
 
   /** Returns one read request for each key that `shouldRead` accepts. */
-  readEach(isAsked: (key: string) => boolean): Task[] {
-    return this.keys.filter(isAsked).map((key) => get([key], {}));
+  readEach(shouldRead: (key: string) => boolean): WorkloadRequest[] {
+    return this.keys.filter(shouldRead).map((key) => get([key], {}));
   }
 
   get #hasShards(): boolean {
@@ -108,94 +108,94 @@ export class Workload {
   /**
    * Returns a cross-shard read. It often reads the keys of the last transaction, whose locks may still be unresolved.
    */
-  #wideRead(): Task {
-    const c = this.#chance;
-    if (c.chance(0.1))
-      return scan({ first: this.#key('l'), end: 'r~', reverse: c.chance(0.3), snapshot: true, pageBytes: 1_024 });
-    if (this.#latest !== null && c.chance(0.4)) {
-      const { keys, revision } = this.#latest;
-      return c.chance(0.5) ? get(keys, {}) : get([c.pick(keys)], { stale: true, minRevision: revision });
+  #crossShardRead(): WorkloadRequest {
+    const prng = this.#prng;
+    if (prng.chance(0.1))
+      return scan({ first: this.#randomKey('l'), end: 'r~', reverse: prng.chance(0.3), snapshot: true, pageBytes: 1_024 });
+    if (this.#lastTransaction !== null && prng.chance(0.4)) {
+      const { keys, revision } = this.#lastTransaction;
+      return prng.chance(0.5) ? get(keys, {}) : get([prng.pick(keys)], { stale: true, minRevision: revision });
     }
-    const keys = c.shuffled(this.keys).slice(0, 2 + c.below(5));
+    const keys = prng.shuffled(this.keys).slice(0, 2 + prng.below(5));
     const { input, call } = get(keys, {});
     return {
       input,
       call: async (store) => {
         const output = await call(store);
-        this.#read = keys.slice(0, 2).map((key, i) => ({ key, revision: output.entries?.[i]?.revision ?? 0 }));
+        this.#lastReadConditions = keys.slice(0, 2).map((key, i) => ({ key, revision: output.entries?.[i]?.revision ?? 0 }));
         return output;
       },
     };
   }
 
-  #key(letter: string): string {
-    return `${letter}${this.#chance.below(this.#options.keys)}`;
+  #randomKey(prefix: string): string {
+    return `${prefix}${this.#prng.below(this.#options.keys)}`;
   }
 
   #anyKey(): string {
-    return this.#key(this.#chance.pick(['r', 'l', 'n']));
+    return this.#randomKey(this.#prng.pick(['r', 'l', 'n']));
   }
 
-  #value(): string {
-    return `${++this.#made}`.padEnd(this.#chance.below(this.#options.valueBytes), '.');
+  #uniqueValue(): string {
+    return `${++this.#counter}`.padEnd(this.#prng.below(this.#options.valueBytes), '.');
   }
 
   /**
    * Returns a unique suffix to append. It is short because lists keep growing, and ends with ';' so that they can be
    * parsed.
    */
-  #mark(): string {
-    return `${++this.#made};`;
+  #uniqueSuffix(): string {
+    return `${++this.#counter};`;
   }
 
-  #get(most: number, memory: Memory): Task {
-    const keys = [...new Set(Array.from({ length: 1 + this.#chance.below(most) }, () => this.#anyKey()))];
-    const stale = this.#chance.chance(0.15);
-    return get(keys, stale ? { stale, minRevision: this.#chance.chance(0.5) ? memory.revision : 0 } : {});
+  #get(maxKeys: number, state: CallerState): WorkloadRequest {
+    const keys = [...new Set(Array.from({ length: 1 + this.#prng.below(maxKeys) }, () => this.#anyKey()))];
+    const stale = this.#prng.chance(0.15);
+    return get(keys, stale ? { stale, minRevision: this.#prng.chance(0.5) ? state.revision : 0 } : {});
   }
 
-  #scan(): Task {
-    return scan({ ...this.#range(), reverse: this.#chance.chance(0.3), snapshot: this.#chance.chance(0.3) });
+  #scan(): WorkloadRequest {
+    return scan({ ...this.#range(), reverse: this.#prng.chance(0.3), snapshot: this.#prng.chance(0.3) });
   }
 
   #range(): { first: string; end: string; limit: number } {
-    const letter = this.#chance.pick(['r', 'l', 'n']);
-    const first = this.#key(letter);
-    const end = this.#chance.chance(0.5) ? `${letter}~` : `${first}~`;
-    return { first, end, limit: 1 + this.#chance.below(SCAN_LIMIT) };
+    const prefix = this.#prng.pick(['r', 'l', 'n']);
+    const first = this.#randomKey(prefix);
+    const end = this.#prng.chance(0.5) ? `${prefix}~` : `${first}~`;
+    return { first, end, limit: 1 + this.#prng.below(SCAN_LIMIT) };
   }
 
-  #put(): Task {
-    const [key, value] = [this.#key('r'), this.#value()];
-    const previous = this.#chance.chance(0.3);
+  #put(): WorkloadRequest {
+    const [key, value] = [this.#randomKey('r'), this.#uniqueValue()];
+    const previous = this.#prng.chance(0.3);
     return {
       input: { op: 'put', key, value },
-      call: async (store) => replaced(await store.put(key, value, { previous }), previous),
+      call: async (store) => toWriteOutput(await store.put(key, value, { previous }), previous),
     };
   }
 
-  #delete(): Task {
+  #delete(): WorkloadRequest {
     const key = this.#anyKey();
-    const previous = this.#chance.chance(0.5);
+    const previous = this.#prng.chance(0.5);
     return {
       input: { op: 'delete', key },
-      call: async (store) => replaced(await store.delete(key, { previous }), previous),
+      call: async (store) => toWriteOutput(await store.delete(key, { previous }), previous),
     };
   }
 
-  #append(): Task {
-    const [key, value] = [this.#key('l'), this.#mark()];
+  #append(): WorkloadRequest {
+    const [key, value] = [this.#randomKey('l'), this.#uniqueSuffix()];
     return { input: { op: 'append', key, value }, call: (store) => store.append(key, value) };
   }
 
-  #increment(): Task {
-    const [key, by] = [this.#key('n'), ++this.#made]; // unique, so a sum mostly reveals its increments
+  #increment(): WorkloadRequest {
+    const [key, by] = [this.#randomKey('n'), ++this.#counter]; // unique, so a sum mostly reveals its increments
     return { input: { op: 'increment', key, by }, call: (store) => store.increment(key, by) };
   }
 
-  #deleteRange(): Task {
-    const { first, end, limit: most } = this.#range();
-    const limit = this.#hasShards ? undefined : most;
+  #deleteRange(): WorkloadRequest {
+    const { first, end, limit: drawnLimit } = this.#range();
+    const limit = this.#hasShards ? undefined : drawnLimit;
     return {
       input: { op: 'deleteRange', first, end, limit },
       call: (store) =>
@@ -205,102 +205,102 @@ export class Workload {
 
   /** Returns a random condition, chosen so that both outcomes occur. */
   #condition(key: string): Condition {
-    return this.#chance.chance(0.7)
-      ? { key, exists: this.#chance.chance(0.5) }
-      : { key, revision: this.#chance.below(this.#made) };
+    return this.#prng.chance(0.7)
+      ? { key, exists: this.#prng.chance(0.5) }
+      : { key, revision: this.#prng.below(this.#counter) };
   }
 
-  #swap(): Task {
-    const [key, value] = [this.#key('r'), this.#value()];
+  #compareAndSwap(): WorkloadRequest {
+    const [key, value] = [this.#randomKey('r'), this.#uniqueValue()];
     const when = this.#condition(key);
     return {
       input: { op: 'transact', when: [when], changes: [{ put: key, value }] },
-      call: async (store) => decided(await store.compareAndSwap(when, value)),
+      call: async (store) => toTransactOutput(await store.compareAndSwap(when, value)),
     };
   }
 
-  #transact(when: readonly Condition[], changesMin: number): Task {
-    const changes: Change[] = Array.from({ length: changesMin + this.#chance.below(3) }, () => this.#change());
+  #transact(when: readonly Condition[], changesMin: number): WorkloadRequest {
+    const changes: Change[] = Array.from({ length: changesMin + this.#prng.below(3) }, () => this.#change());
     const input = { op: 'transact', when, changes } as const;
     return {
       input,
       call: async (store) => {
-        const decision = await store.transact(changes as Operation[], { when });
-        if (decision.ok) this.#latest = { keys: [...writtenBy(input)], revision: decision.revision };
-        return decided(decision);
+        const result = await store.transact(changes as Operation[], { when });
+        if (result.ok) this.#lastTransaction = { keys: [...keysWrittenBy(input)], revision: result.revision };
+        return toTransactOutput(result);
       },
     };
   }
 
   #change(): Change {
-    const make: (() => Change)[] = [
-      () => ({ put: this.#key('r'), value: this.#value() }),
-      () => ({ append: this.#key('l'), value: this.#mark() }),
-      () => ({ increment: this.#key('n'), by: ++this.#made }),
+    const generators: (() => Change)[] = [
+      () => ({ put: this.#randomKey('r'), value: this.#uniqueValue() }),
+      () => ({ append: this.#randomKey('l'), value: this.#uniqueSuffix() }),
+      () => ({ increment: this.#randomKey('n'), by: ++this.#counter }),
       () => ({ delete: this.#anyKey() }),
     ];
-    return this.#chance.pick(make)();
+    return this.#prng.pick(generators)();
   }
 }
 
-interface Told {
+interface VersionedValue {
   readonly value: string;
   readonly revision: number;
 }
 
-function get(keys: readonly string[], mode: { stale?: boolean; minRevision?: number }): Task {
+function get(keys: readonly string[], mode: { stale?: boolean; minRevision?: number }): WorkloadRequest {
   const { stale = false, minRevision = 0 } = mode;
   const consistency = stale ? 'stale' : 'linearizable';
   return {
     input: { op: 'get', keys, ...mode },
     call: async (store) => ({
-      entries: (await store.getMany(keys, { consistency, minRevision })).map((entry) => seen(entry)),
+      entries: (await store.getMany(keys, { consistency, minRevision })).map((entry) => toObserved(entry)),
     }),
   };
 }
 
 function scan(
-  asked: { first: string; end: string } & Pick<ScanOptions, 'limit' | 'reverse' | 'snapshot' | 'pageBytes'>,
-): Task {
-  const { first, end, ...how } = asked;
+  request: { first: string; end: string } & Pick<ScanOptions, 'limit' | 'reverse' | 'snapshot' | 'pageBytes'>,
+): WorkloadRequest {
+  const { first, end, ...scanOptions } = request;
   return {
-    input: { op: 'scan', ...asked },
+    input: { op: 'scan', ...request },
     call: async (store) => {
-      const entries: Seen[] = [];
+      const entries: ObservedEntry[] = [];
       for await (const { key, value, revision } of store.scan({
         gte: first,
         lt: end,
-        ...how,
+        ...scanOptions,
       }))
         entries.push({ key, value, revision });
-      return { entries: entries.filter(isOfWorkload) };
+      return { entries: entries.filter(isWorkloadEntry) };
     },
   };
 }
 
-function seen(entry: Told | undefined): Seen | null {
+function toObserved(entry: VersionedValue | undefined): ObservedEntry | null {
   return entry === undefined ? null : { value: entry.value, revision: entry.revision };
 }
 
-function replaced(
-  written: { readonly revision: number; readonly previous?: Told | undefined },
+function toWriteOutput(
+  result: { readonly revision: number; readonly previous?: VersionedValue | undefined },
   previous: boolean,
 ): Output {
-  const { revision } = written;
-  return previous ? { revision, previous: seen(written.previous) } : { revision };
+  const { revision } = result;
+  return previous ? { revision, previous: toObserved(result.previous) } : { revision };
 }
 
-type Decided =
+type ConditionalResult =
   | { ok: true; revision: number }
-  | { ok: false; failed: readonly { index: number; current: Told | undefined }[] };
+  | { ok: false; failed: readonly { index: number; current: VersionedValue | undefined }[] };
 
-function decided(decision: Decided): Output {
-  if (decision.ok) return { revision: decision.revision };
-  return { failed: decision.failed.map(({ index, current }) => ({ index, current: seen(current) })) };
+function toTransactOutput(result: ConditionalResult): Output {
+  if (result.ok) return { revision: result.revision };
+  return { failed: result.failed.map(({ index, current }) => ({ index, current: toObserved(current) })) };
 }
 
 /** Returns the highest revision in a response. */
-export function revisionIn(output: Output): number {
+export function maxRevisionOf(output: Output): number {
   const revisions = (output.entries ?? []).map((entry) => entry?.revision ?? 0);
   return Math.max(output.revision ?? 0, ...revisions);
 }
@@ -309,16 +309,16 @@ export function revisionIn(output: Output): number {
 export function recordFailure(
   history: HistoryRecorder,
   op: number,
-  { input }: Task,
+  { input }: WorkloadRequest,
   error: EraftError,
-  t: number,
+  timeMs: number,
 ): boolean {
   if (error.code === 'ERAFT_NOT_A_NUMBER' || error.code === 'ERAFT_OUT_OF_RANGE') {
-    history.returned(op, { refused: true }, t);
+    history.returned(op, { refused: true }, timeMs);
     return false;
   }
-  const reads = input.op === 'get' || input.op === 'scan';
-  const outcome = reads ? 'not-applied' : (error.outcome ?? 'unknown');
-  history.failed(op, outcome, t);
+  const isRead = input.op === 'get' || input.op === 'scan';
+  const outcome = isRead ? 'not-applied' : (error.outcome ?? 'unknown');
+  history.failed(op, outcome, timeMs);
   return outcome === 'unknown';
 }

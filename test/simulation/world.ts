@@ -1,31 +1,31 @@
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { Message } from '../../ts/raft/messages.js';
 import type { SplitChild } from '../../ts/storage/index.js';
-import type { Head, Recovered, Submission } from './disk-image.js';
-import type { Holding } from './holding.js';
-import type { Origin } from './holdings.js';
-import { OF_EACH_GROUP } from './invariants/index.js';
-import { covers, EVERYTHING, parted, type Scope } from './scope.js';
+import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
+import type { TrackedReplica } from './holding.js';
+import type { SplitOrigin } from './holdings.js';
+import { GROUP_INVARIANTS } from './invariants/index.js';
+import { containsKey, ALL_KEYS, splitRange, type ShardRange } from './scope.js';
 
 /** Identifies the committed entry at some index. */
-export interface Committed {
+export interface CommittedEntry {
   readonly term: number;
   readonly crc: number;
 }
 
 /** The state of a group that its invariants can read, and the function with which they report violations. */
-export interface World {
+export interface GroupContext {
   /** The split that created the group. Null for the meta group. */
-  readonly origin: Origin | null;
+  readonly origin: SplitOrigin | null;
   /** Every replica that the group has ever had. */
-  readonly holdings: readonly Holding[];
+  readonly replicas: readonly TrackedReplica[];
   /** All entries that any replica has committed, with entry `index` at `index - 1`. */
-  readonly committed: readonly Committed[];
+  readonly committed: readonly CommittedEntry[];
   /** Appends an entry to `committed`. */
-  commit(entry: Head): void;
+  commit(entry: EntryHeader): void;
   /** Returns the group's key range after entry `index` is applied. */
-  scopeAt(index: number): Scope;
-  fail(invariant: string, what: string): void;
+  rangeAt(index: number): ShardRange;
+  fail(invariant: string, message: string): void;
 }
 
 /**
@@ -34,118 +34,118 @@ export interface World {
  */
 export interface Invariant {
   /** Called when a replica first appears on a node. */
-  came?(holding: Holding): void;
+  onReplicaCreated?(replica: TrackedReplica): void;
   /** Called when a node has applied the split that creates this replica. */
-  born?(holding: Holding, birth: SplitChild): void;
+  onSplit?(replica: TrackedReplica, child: SplitChild): void;
   /** Called when a node has opened its disk. `recovered` is null if the disk has no state for the group. */
-  started?(holding: Holding, recovered: Recovered | null): void;
-  onSubmit?(holding: Holding, submission: Submission): void;
+  onRecovered?(replica: TrackedReplica, recovered: RecoveredLog | null): void;
+  onSubmit?(replica: TrackedReplica, submission: WalSubmission): void;
   /** Called when a replica sends a Raft message. */
-  onSend?(from: Holding, message: Message): void;
+  onSend?(from: TrackedReplica, message: Message): void;
   /** Called when a client sends a frame. */
-  asked?(connection: object, frame: Uint8Array): void;
+  onRequest?(connection: object, frame: Uint8Array): void;
   /** Called when a node sends a frame to a client, whether or not it arrives. */
-  answered?(connection: object, frame: Uint8Array): void;
+  onResponse?(connection: object, frame: Uint8Array): void;
   /** Called after a run with shards for each batch that was applied. `batch` has the form `group/session/sequence`. */
-  applied?(batch: string): void;
+  onBatchApplied?(batch: string): void;
   /** Called after every event on the replica's node, while the node is up. */
-  afterEvent?(holding: Holding): void;
+  afterEvent?(replica: TrackedReplica): void;
   /**
    * Called periodically while the node's storage is healthy, for checks that are too expensive to run after every
    * event.
    */
-  deepCheck?(holding: Holding): void;
+  deepCheck?(replica: TrackedReplica): void;
 }
 
-type Question = keyof Invariant;
-type Asked<Q extends Question> = Invariant & Required<Pick<Invariant, Q>>;
+type HookName = keyof Invariant;
+type WithHook<Hook extends HookName> = Invariant & Required<Pick<Invariant, Hook>>;
 
 /** Returns the invariants that implement `hook`. Callers filter once, because some hooks run after every event. */
-export function asking<Q extends Question>(invariants: readonly Invariant[], question: Q): readonly Asked<Q>[] {
-  return invariants.filter((invariant): invariant is Asked<Q> => invariant[question] !== undefined);
+export function withHook<Hook extends HookName>(invariants: readonly Invariant[], hook: Hook): readonly WithHook<Hook>[] {
+  return invariants.filter((invariant): invariant is WithHook<Hook> => invariant[hook] !== undefined);
 }
 
 /** Runs the invariants of one group, and tracks its committed log and key range. */
-export class GroupWorld implements World {
+export class GroupChecker implements GroupContext {
   readonly group: number;
-  readonly origin: Origin | null;
-  readonly holdings: Holding[] = [];
-  readonly committed: Committed[];
-  readonly #fail: World['fail'];
+  readonly origin: SplitOrigin | null;
+  readonly replicas: TrackedReplica[] = [];
+  readonly committed: CommittedEntry[];
+  readonly #fail: GroupContext['fail'];
   /** The group's key ranges over time, each with the index from which it applies. */
-  readonly #scopes: { readonly from: number; readonly scope: Scope }[];
-  readonly #off = new Map<number, Scope>();
-  readonly #all: readonly Invariant[];
-  readonly #submitHooks: readonly Asked<'onSubmit'>[];
-  readonly #sendHooks: readonly Asked<'onSend'>[];
-  readonly #afterEventHooks: readonly Asked<'afterEvent'>[];
-  readonly #deepCheckHooks: readonly Asked<'deepCheck'>[];
+  readonly #ranges: { readonly from: number; readonly range: ShardRange }[];
+  readonly #childRanges = new Map<number, ShardRange>();
+  readonly #invariants: readonly Invariant[];
+  readonly #submitHooks: readonly WithHook<'onSubmit'>[];
+  readonly #sendHooks: readonly WithHook<'onSend'>[];
+  readonly #afterEventHooks: readonly WithHook<'afterEvent'>[];
+  readonly #deepCheckHooks: readonly WithHook<'deepCheck'>[];
 
   /** A split child receives the parent's log up to the split as `committed`. */
   constructor(
     group: number,
-    { origin, scope, committed }: Pick<GroupWorld, 'origin' | 'committed'> & { readonly scope: Scope },
-    fail: World['fail'],
+    { origin, range, committed }: Pick<GroupChecker, 'origin' | 'committed'> & { readonly range: ShardRange },
+    fail: GroupContext['fail'],
   ) {
     this.group = group;
     this.origin = origin;
     this.committed = committed;
-    this.#scopes = [{ from: 0, scope }];
+    this.#ranges = [{ from: 0, range }];
     this.#fail = fail;
-    const all = OF_EACH_GROUP.map((make) => make(this));
-    this.#all = all;
-    this.#submitHooks = asking(all, 'onSubmit');
-    this.#sendHooks = asking(all, 'onSend');
-    this.#afterEventHooks = asking(all, 'afterEvent');
-    this.#deepCheckHooks = asking(all, 'deepCheck');
+    const invariants = GROUP_INVARIANTS.map((make) => make(this));
+    this.#invariants = invariants;
+    this.#submitHooks = withHook(invariants, 'onSubmit');
+    this.#sendHooks = withHook(invariants, 'onSend');
+    this.#afterEventHooks = withHook(invariants, 'afterEvent');
+    this.#deepCheckHooks = withHook(invariants, 'deepCheck');
   }
 
-  fail(invariant: string, what: string): void {
-    this.#fail(invariant, this.group === META_GROUP ? what : `in group ${this.group}, ${what}`);
+  fail(invariant: string, message: string): void {
+    this.#fail(invariant, this.group === META_GROUP ? message : `in group ${this.group}, ${message}`);
   }
 
-  commit({ index, term, crc, split }: Head): void {
+  commit({ index, term, crc, split }: EntryHeader): void {
     this.committed.push({ term, crc });
-    const parts = split === undefined ? null : parted(this.scopeAt(index), split.key);
-    if (split === undefined || parts === null) return;
-    this.#scopes.push({ from: index, scope: parts.kept });
-    this.#off.set(split.group, parts.off);
+    const ranges = split === undefined ? null : splitRange(this.rangeAt(index), split.key);
+    if (split === undefined || ranges === null) return;
+    this.#ranges.push({ from: index, range: ranges.parent });
+    this.#childRanges.set(split.group, ranges.child);
   }
 
   /** Returns the range that a split gave to the child `group`, or undefined if there was no such split. */
-  partedWith(group: number): Scope | undefined {
-    return this.#off.get(group);
+  rangeOfChild(group: number): ShardRange | undefined {
+    return this.#childRanges.get(group);
   }
 
   /** Returns the child to which a split moved this key, or 0 if there is none. */
-  heirOf(key: string): number {
-    return [...this.#off].find(([, scope]) => covers(scope, key))?.[0] ?? 0;
+  childWithKey(key: string): number {
+    return [...this.#childRanges].find(([, range]) => containsKey(range, key))?.[0] ?? 0;
   }
 
-  readonly scopeAt = (index: number): Scope => this.#scopes.findLast(({ from }) => from <= index)?.scope ?? EVERYTHING;
+  readonly rangeAt = (index: number): ShardRange => this.#ranges.findLast(({ from }) => from <= index)?.range ?? ALL_KEYS;
 
-  came(holding: Holding): void {
-    for (const invariant of this.#all) invariant.came?.(holding);
-    this.holdings.push(holding);
+  onReplicaCreated(replica: TrackedReplica): void {
+    for (const invariant of this.#invariants) invariant.onReplicaCreated?.(replica);
+    this.replicas.push(replica);
   }
 
-  started(holding: Holding, recovered: Recovered | null): void {
-    for (const invariant of this.#all) invariant.started?.(holding, recovered);
+  onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {
+    for (const invariant of this.#invariants) invariant.onRecovered?.(replica, recovered);
   }
 
-  onSubmit(holding: Holding, submission: Submission): void {
-    for (const invariant of this.#submitHooks) invariant.onSubmit(holding, submission);
+  onSubmit(replica: TrackedReplica, submission: WalSubmission): void {
+    for (const invariant of this.#submitHooks) invariant.onSubmit(replica, submission);
   }
 
-  onSend(from: Holding, message: Message): void {
+  onSend(from: TrackedReplica, message: Message): void {
     for (const invariant of this.#sendHooks) invariant.onSend(from, message);
   }
 
-  afterEvent(holding: Holding): void {
-    for (const invariant of this.#afterEventHooks) invariant.afterEvent(holding);
+  afterEvent(replica: TrackedReplica): void {
+    for (const invariant of this.#afterEventHooks) invariant.afterEvent(replica);
   }
 
-  deepCheck(holding: Holding): void {
-    for (const invariant of this.#deepCheckHooks) invariant.deepCheck(holding);
+  deepCheck(replica: TrackedReplica): void {
+    for (const invariant of this.#deepCheckHooks) invariant.deepCheck(replica);
   }
 }

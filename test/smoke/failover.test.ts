@@ -11,12 +11,12 @@ const TIMEOUT_MS = 60_000;
 const WRITERS = 8;
 
 /** One way to use the cluster. Both methods throw unless the call succeeds. */
-interface Interface {
+interface KvInterface {
   put(key: string, value: string): Promise<unknown>;
   get(key: string): Promise<string | null | undefined>;
 }
 
-function overHttp(endpoint: string): Interface {
+function overHttp(endpoint: string): KvInterface {
   const request = async (key: string, init?: RequestInit): Promise<string> => {
     const response = await fetch(`http://${endpoint}/v1/kv/${key}?timeout=${TIMEOUT_MS}`, init);
     const body = await response.text();
@@ -26,7 +26,7 @@ function overHttp(endpoint: string): Interface {
   return { put: (key, body) => request(key, { method: 'PUT', body }), get: (key) => request(key) };
 }
 
-function overCli(endpoints: readonly string[]): Interface {
+function overCli(endpoints: readonly string[]): KvInterface {
   const env = { ERAFT_ENDPOINTS: endpoints.join(), ERAFT_TIMEOUT_MS: String(TIMEOUT_MS) };
   const command = async (...args: string[]): Promise<string> => {
     const { code, stdout, stderr } = await eraft(args, { env });
@@ -37,7 +37,7 @@ function overCli(endpoints: readonly string[]): Interface {
 }
 
 /** Asserts that every interface reads the values that were written to `keys` in `phase`. */
-async function assertVisible(interfaces: Readonly<Record<string, Interface>>, keys: readonly string[], phase: string) {
+async function assertVisible(interfaces: Readonly<Record<string, KvInterface>>, keys: readonly string[], phase: string) {
   for (const [reader, { get }] of Object.entries(interfaces)) {
     const values = await Promise.all(keys.map((key) => get(key)));
     assert.deepEqual(
@@ -48,7 +48,7 @@ async function assertVisible(interfaces: Readonly<Record<string, Interface>>, ke
   }
 }
 
-async function writeAndReadBack(interfaces: Readonly<Record<string, Interface>>, phase: string): Promise<void> {
+async function writeAndReadBack(interfaces: Readonly<Record<string, KvInterface>>, phase: string): Promise<void> {
   await Promise.all(Object.entries(interfaces).map(([key, { put }]) => put(key, `${key} ${phase}`)));
   await assertVisible(interfaces, Object.keys(interfaces), phase);
 }
@@ -59,7 +59,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   t.after(async () => {
     for (const cleanUp of cleanUps.reverse()) await cleanUp();
   });
-  await cluster.membershipKnown();
+  await cluster.waitForMembership();
   const leader = await cluster.leader();
   const [survivor = 0, third = 0] = cluster.ids.filter((id) => id !== leader);
 
@@ -72,35 +72,35 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
     http: overHttp(cluster.endpoints[survivor - 1] ?? ''),
     redis: { put: (key, value) => redis.set(key, value), get: (key) => redis.get(key) },
     cli: overCli(cluster.endpoints),
-  } satisfies Record<string, Interface>;
+  } satisfies Record<string, KvInterface>;
   await writeAndReadBack(interfaces, 'before');
 
   // Increments are in flight when the leader dies. Each must return a different value, and none may be skipped.
-  const counted: number[] = [];
+  const returnedValues: number[] = [];
   let hasFailedOver = false;
   const increment = async (): Promise<void> => {
     for (let isLast = false; !isLast; ) {
       isLast = hasFailedOver;
-      counted.push((await client.increment('counter')).value);
+      returnedValues.push((await client.increment('counter')).value);
     }
   };
   const failOver = async (): Promise<void> => {
-    while (counted.length < 100) await client.get('counter');
+    while (returnedValues.length < 100) await client.get('counter');
     await cluster.kill(leader);
     await cluster.leader(leader);
     hasFailedOver = true;
   };
   await Promise.all([failOver(), ...Array.from({ length: WRITERS }, increment)]);
   assert.deepEqual(
-    counted.toSorted((a, b) => a - b),
-    counted.map((_, i) => i + 1),
+    returnedValues.toSorted((a, b) => a - b),
+    returnedValues.map((_, i) => i + 1),
   );
   await assertVisible(interfaces, Object.keys(interfaces), 'before');
 
   // The killed node returns as an embedded Store. When the third node is killed too, no quorum exists without it.
   const peers = Object.fromEntries(
     cluster
-      .peers()
+      .peersFlag()
       .split(',')
       .map((peer) => peer.split('=')),
   );
@@ -108,7 +108,7 @@ test('Client, Store, HTTP, Redis and the CLI lose no write and repeat none when 
   cleanUps.push(() => store.close());
   const embedded = store.as('utf8', 'utf8');
   await cluster.kill(third);
-  assert.equal((await embedded.increment('counter')).value, counted.length + 1);
+  assert.equal((await embedded.increment('counter')).value, returnedValues.length + 1);
   await writeAndReadBack(
     { ...interfaces, store: { put: (key, value) => embedded.put(key, value), get: (key) => embedded.get(key) } },
     'after',

@@ -2,85 +2,85 @@
 // argument selects.
 import { Worker } from 'node:worker_threads';
 import { COMMAND } from '../../ts/proto/command-batch.js';
-import { GROUP, Held, puts } from '../support/storage.js';
+import { GROUP, StorageDriver, putBatch } from '../support/storage.js';
 
-const [, , dir = '', how = ''] = process.argv;
+const [, , dir = '', scenario = ''] = process.argv;
 process.exitCode = COMMAND.put === 1 ? 0 : 99;
 
-function say(line: string): void {
+function printLine(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
 /** Opens the storage engine and starts work on every thread: WAL writes, apply, reads and a flush. */
-async function busy(): Promise<Held> {
-  const held = await Held.open({ dir, inlineBytesMax: 0 });
-  for (let n = 0; n < 200; n++) held.submit(puts({ [`key-${n}`]: 'x'.repeat(1000) }));
-  await held.until(() => held.storage.poll().durableSeq > 0);
-  held.storage.stateMachine.apply(GROUP, 1, true, true);
-  held.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
-  held.storage.stateMachine.flush();
-  return held;
+async function openBusyStorage(): Promise<StorageDriver> {
+  const fixture = await StorageDriver.open({ dir, inlineBytesMax: 0 });
+  for (let n = 0; n < 200; n++) fixture.submit(putBatch({ [`key-${n}`]: 'x'.repeat(1000) }));
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq > 0);
+  fixture.storage.stateMachine.apply(GROUP, 1, true, true);
+  fixture.storage.log.fetch(GROUP, 1, 100, 1 << 20, 1);
+  fixture.storage.stateMachine.flush();
+  return fixture;
 }
 
-switch (how) {
+switch (scenario) {
   case 'exit': {
-    await busy();
-    say('open');
+    await openBusyStorage();
+    printLine('open');
     process.exit(0);
     break;
   }
   case 'exit-opening': {
-    void Held.open({ dir });
-    say('open');
+    void StorageDriver.open({ dir });
+    printLine('open');
     setImmediate(() => process.exit(0)); // Exits while another thread is initializing the data directory.
     break;
   }
   case 'exit-closing': {
-    void (await busy()).close();
-    say('open');
+    void (await openBusyStorage()).close();
+    printLine('open');
     setImmediate(() => process.exit(0));
     break;
   }
   case 'idle': {
-    await busy(); // No call is pending after this, so the process must exit on its own.
-    say('open');
+    await openBusyStorage(); // No call is pending after this, so the process must exit on its own.
+    printLine('open');
     break;
   }
   case 'worker-exit': {
-    await Held.open({ dir: `${dir}/main` });
+    await StorageDriver.open({ dir: `${dir}/main` });
     const worker = new Worker(new URL('./worker.js', import.meta.url), {
-      workerData: { dir: `${dir}/worker`, how: 'exit' },
+      workerData: { dir: `${dir}/worker`, scenario: 'exit' },
     });
     worker.once('exit', (code) => {
-      say(`worker ${code}`);
+      printLine(`worker ${code}`);
       process.exit(0);
     });
     break;
   }
   case 'worker-terminated': {
-    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, how: 'stay' } });
+    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, scenario: 'stay' } });
     worker.once('message', async () => {
       await worker.terminate();
-      const held = await Held.open({ dir }); // Terminating the worker has released the directory lock.
-      say(`reopened ${held.index > 0}`);
+      const fixture = await StorageDriver.open({ dir }); // Terminating the worker has released the directory lock.
+      printLine(`reopened ${fixture.lastIndex > 0}`);
       process.exit(0);
     });
     break;
   }
   case 'exit-with-worker': {
-    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, how: 'stay' } });
+    const worker = new Worker(new URL('./worker.js', import.meta.url), { workerData: { dir, scenario: 'stay' } });
     worker.once('message', () => {
-      say('open');
+      printLine('open');
       process.exit(0);
     });
     break;
   }
   case 'hold': {
-    const held = await Held.open({ dir });
-    say(`held ${process.pid}`);
-    process.stdin.once('data', () => void held.close().then(() => process.exit(0)));
+    const fixture = await StorageDriver.open({ dir });
+    printLine(`held ${process.pid}`);
+    process.stdin.once('data', () => void fixture.close().then(() => process.exit(0)));
     break;
   }
   default:
-    throw new Error(`unknown: ${how}`);
+    throw new Error(`unknown: ${scenario}`);
 }

@@ -7,13 +7,13 @@ import { test } from 'node:test';
 import { deleteMemoryDisk, setMemoryDiskCapacity, corruptMemoryDisk, type Storage, type StorageOptions } from '../../ts/storage/index.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
-import { folder, GROUP, Held, puts } from '../support/storage.js';
-import { refused } from './refused.js';
+import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { errorWithCode } from './refused.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);
 
-const simulated = (
+const inMemoryOptions = (
   memoryDisk: string,
   seed: number,
 ): Pick<StorageOptions, 'dir' | 'mode' | 'memoryDisk' | 'entropy' | 'segmentBytes'> => ({
@@ -24,20 +24,20 @@ const simulated = (
   segmentBytes: 64 * 1024,
 });
 
-function settle(storage: Storage): void {
+function runUntilIdle(storage: Storage): void {
   while (storage.step());
 }
 
-async function filled(dir: string): Promise<void> {
-  const held = await Held.open({ dir });
-  held.storage.markInitialized();
-  for (let n = 0; n < 20; n++) await held.write(puts({ [`key-${n}`]: `value-${n}` }));
-  await held.close();
+async function populate(dir: string): Promise<void> {
+  const fixture = await StorageDriver.open({ dir });
+  fixture.storage.markInitialized();
+  for (let n = 0; n < 20; n++) await fixture.writeAndApply(putBatch({ [`key-${n}`]: `value-${n}` }));
+  await fixture.close();
 }
 
 test('a bit flip in acknowledged entries fails the open and leaves the file unchanged', async (t) => {
-  const dir = folder(t);
-  await filled(dir);
+  const dir = makeTempDir(t);
+  await populate(dir);
   const log = join(dir, 'log');
   const segment = join(
     log,
@@ -47,52 +47,52 @@ test('a bit flip in acknowledged entries fails the open and leaves the file unch
   );
   const before = readFileSync(segment);
   const damaged = Buffer.from(before);
-  const at = damaged.indexOf('value-7');
-  damaged[at] = (damaged[at] ?? 0) ^ 1;
+  const offset = damaged.indexOf('value-7');
+  damaged[offset] = (damaged[offset] ?? 0) ^ 1;
   writeFileSync(segment, damaged);
-  await assert.rejects(Held.open({ dir }), goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(StorageDriver.open({ dir }), goldenError('damaged log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
   assert.deepEqual(readFileSync(segment), damaged, 'a failed open must not modify the segment');
   writeFileSync(segment, before);
-  const held = await Held.open({ dir });
-  assert.equal(held.peek('key-7') ?? 'value-7', 'value-7');
-  await held.close();
+  const fixture = await StorageDriver.open({ dir });
+  assert.equal(fixture.getCached('key-7') ?? 'value-7', 'value-7');
+  await fixture.close();
 });
 
 test('a corrupt RocksDB manifest fails the open with ERAFT_DATA_DAMAGED', async (t) => {
-  const dir = folder(t);
-  await filled(dir);
+  const dir = makeTempDir(t);
+  await populate(dir);
   const store = join(dir, 'store');
   const manifest = readdirSync(store).find((name) => name.startsWith('MANIFEST')) ?? '';
   writeFileSync(join(store, manifest), 'no manifest');
-  await assert.rejects(Held.open({ dir }), goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(StorageDriver.open({ dir }), goldenError('damaged store', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
 test('a missing WAL next to a non-empty store fails the open with ERAFT_DATA_DAMAGED', async (t) => {
-  const dir = folder(t);
-  await filled(dir);
+  const dir = makeTempDir(t);
+  await populate(dir);
   rmSync(join(dir, 'log'), { recursive: true });
-  await assert.rejects(Held.open({ dir }), goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
+  await assert.rejects(StorageDriver.open({ dir }), goldenError('missing log', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }));
 });
 
 test('after a power loss, every entry that was reported as durable is recovered', async () => {
   for (let seed = 0; seed < 20; seed++) {
     const name = `power-${seed}`;
-    const held = await Held.open(simulated(name, seed));
+    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
     let durable = 0;
     for (let n = 0; n < seed; n++) {
-      held.submit(puts({ [`key-${n}`]: `value-${n}` }));
-      if (n % 3 === 0) held.storage.step();
+      fixture.submit(putBatch({ [`key-${n}`]: `value-${n}` }));
+      if (n % 3 === 0) fixture.storage.step();
       // Each entry is one submission, so the WAL sequence number equals the index.
-      durable = held.storage.poll().durableSeq;
+      durable = fixture.storage.poll().durableSeq;
     }
-    held.storage.crash(seed);
-    assert.equal(held.storage.poll().failureCode, 12);
-    const again = await Held.open(simulated(name, seed + 100));
-    assert.ok(again.index >= durable && again.index <= seed, `${durable} <= ${again.index} <= ${seed}, seed ${seed}`);
-    again.storage.stateMachine.apply(GROUP, again.index, false, true);
-    settle(again.storage);
-    for (let n = 0; n < again.index; n++) assert.equal(again.peek(`key-${n}`), `value-${n}`, `seed ${seed}`);
-    await again.close();
+    fixture.storage.crash(seed);
+    assert.equal(fixture.storage.poll().failureCode, 12);
+    const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
+    assert.ok(reopened.lastIndex >= durable && reopened.lastIndex <= seed, `${durable} <= ${reopened.lastIndex} <= ${seed}, seed ${seed}`);
+    reopened.storage.stateMachine.apply(GROUP, reopened.lastIndex, false, true);
+    runUntilIdle(reopened.storage);
+    for (let n = 0; n < reopened.lastIndex; n++) assert.equal(reopened.getCached(`key-${n}`), `value-${n}`, `seed ${seed}`);
+    await reopened.close();
     deleteMemoryDisk(name);
   }
 });
@@ -101,38 +101,38 @@ test('a frame that is torn by a power loss before its fsync is dropped, not repo
   const lastIndexes = new Set<number>();
   for (let seed = 0; seed < 20; seed++) {
     const name = `torn-${seed}`;
-    const held = await Held.open(simulated(name, seed));
-    held.submit(puts({ synced: '1' }));
-    settle(held.storage);
-    held.submit(puts({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
-    held.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
-    settle(held.storage);
-    assert.equal(held.storage.poll().durableSeq, 1);
-    held.storage.crash(seed);
-    const again = await Held.open(simulated(name, seed + 100));
-    lastIndexes.add(again.index);
-    await again.close();
+    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
+    fixture.submit(putBatch({ synced: '1' }));
+    runUntilIdle(fixture.storage);
+    fixture.submit(putBatch({ torn: 'x'.repeat(2_000) })); // Spans several sectors, any subset of which may reach the disk.
+    fixture.storage.failOperation(2, 'power-loss'); // Operation 1 is the write, and operation 2 is the fsync.
+    runUntilIdle(fixture.storage);
+    assert.equal(fixture.storage.poll().durableSeq, 1);
+    fixture.storage.crash(seed);
+    const reopened = await StorageDriver.open(inMemoryOptions(name, seed + 100));
+    lastIndexes.add(reopened.lastIndex);
+    await reopened.close();
     deleteMemoryDisk(name);
   }
   assert.equal(Math.min(...lastIndexes), 1);
 });
 
 test('a failed WAL write fails the storage engine with its cause, and is never retried', async () => {
-  const held = await Held.open(simulated('failing', 1));
-  held.submit(puts({ a: '1' }));
-  settle(held.storage);
-  held.submit(puts({ a: '2' }));
-  held.storage.failOperation(1, 'error');
-  settle(held.storage);
-  assert.equal(held.storage.poll().failureCode, 48);
-  assert.equal(held.storage.poll().durableSeq, 1);
-  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(held.storage.failure());
-  assert.throws(() => held.submit(puts({ a: '3' })), refused('ERAFT_FAILED'));
-  assert.throws(() => held.storage.stateMachine.apply(GROUP, 1, true, true), refused('ERAFT_FAILED'));
-  held.storage.crash(1);
-  const again = await Held.open(simulated('failing', 2));
-  assert.ok(again.index >= 1);
-  await again.close();
+  const fixture = await StorageDriver.open(inMemoryOptions('failing', 1));
+  fixture.submit(putBatch({ a: '1' }));
+  runUntilIdle(fixture.storage);
+  fixture.submit(putBatch({ a: '2' }));
+  fixture.storage.failOperation(1, 'error');
+  runUntilIdle(fixture.storage);
+  assert.equal(fixture.storage.poll().failureCode, 48);
+  assert.equal(fixture.storage.poll().durableSeq, 1);
+  goldenError('log write fails', 'ERAFT_FAILED', { mask: maskNumbers })(fixture.storage.failure());
+  assert.throws(() => fixture.submit(putBatch({ a: '3' })), errorWithCode('ERAFT_FAILED'));
+  assert.throws(() => fixture.storage.stateMachine.apply(GROUP, 1, true, true), errorWithCode('ERAFT_FAILED'));
+  fixture.storage.crash(1);
+  const reopened = await StorageDriver.open(inMemoryOptions('failing', 2));
+  assert.ok(reopened.lastIndex >= 1);
+  await reopened.close();
   deleteMemoryDisk('failing');
 });
 
@@ -140,19 +140,19 @@ test('a failed WAL write fails the storage engine with its cause, and is never r
 async function trace(seed: number): Promise<string> {
   const name = `trace-${seed}`;
   const lines: string[] = [];
-  for (let life = 0; life < 3; life++) {
-    const held = await Held.open(simulated(name, seed));
-    lines.push(JSON.stringify([held.storage.identity, held.storage.recoveredGroups()]));
+  for (let incarnation = 0; incarnation < 3; incarnation++) {
+    const fixture = await StorageDriver.open(inMemoryOptions(name, seed));
+    lines.push(JSON.stringify([fixture.storage.identity, fixture.storage.recoveredGroups()]));
     for (let n = 0; n < 30; n++) {
-      held.submit(puts({ [`key-${(n * seed) % 7}`]: `${life}-${n}` }));
-      if ((n * seed) % 3 === 0) lines.push(`step ${held.storage.step()}`);
-      if (n % 5 === 0) held.storage.stateMachine.apply(GROUP, held.storage.poll().durableSeq, true, true);
-      if (n % 11 === 0) held.storage.stateMachine.flush();
-      lines.push(JSON.stringify([held.storage.poll(), held.storage.stateMachine.appliedIndex(GROUP), held.results().length]));
-      if (held.storage.poll().failureCode !== 0) break;
-      if (n === 20 && life === 1) held.storage.failOperation(2, 'power-loss');
+      fixture.submit(putBatch({ [`key-${(n * seed) % 7}`]: `${incarnation}-${n}` }));
+      if ((n * seed) % 3 === 0) lines.push(`step ${fixture.storage.step()}`);
+      if (n % 5 === 0) fixture.storage.stateMachine.apply(GROUP, fixture.storage.poll().durableSeq, true, true);
+      if (n % 11 === 0) fixture.storage.stateMachine.flush();
+      lines.push(JSON.stringify([fixture.storage.poll(), fixture.storage.stateMachine.appliedIndex(GROUP), fixture.takeResults().length]));
+      if (fixture.storage.poll().failureCode !== 0) break;
+      if (n === 20 && incarnation === 1) fixture.storage.failOperation(2, 'power-loss');
     }
-    held.storage.crash(seed + life);
+    fixture.storage.crash(seed + incarnation);
   }
   deleteMemoryDisk(name);
   return lines.join('\n');
@@ -164,11 +164,11 @@ test('the same seed gives the same trace', async () => {
 });
 
 test('the in-memory disk supports a capacity limit, bit rot, durable-state queries and digests', async () => {
-  const held = await Held.open(simulated('controls', 1));
-  const { storage } = held;
-  for (let n = 0; n < 5; n++) held.submit(puts({ [`key-${n}`]: 'value' }));
+  const fixture = await StorageDriver.open(inMemoryOptions('controls', 1));
+  const { storage } = fixture;
+  for (let n = 0; n < 5; n++) fixture.submit(putBatch({ [`key-${n}`]: 'value' }));
   assert.deepEqual(storage.durableLog(GROUP), { term: 0, vote: 0, commit: 0, first: 1, last: 0, lastTerm: 0 });
-  settle(storage);
+  runUntilIdle(storage);
   assert.equal(storage.durableLog(GROUP).last, 5);
   storage.stateMachine.apply(GROUP, 4, false, true);
   const before = storage.digest(GROUP);
@@ -179,18 +179,18 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
 
   storage.setCapacity(0);
   storage.stateMachine.flush();
-  settle(storage);
+  runUntilIdle(storage);
   assert.equal(storage.poll().diskFull, true);
   setMemoryDiskCapacity('controls', -1);
   storage.stateMachine.flush();
-  settle(storage);
+  runUntilIdle(storage);
   assert.equal(storage.stateMachine.flushedIndex(GROUP), 5);
 
   assert.throws(() => corruptMemoryDisk('controls', 1), goldenError('bit rot on an open disk', 'ERAFT_DATA_LOCKED'));
-  await held.close();
+  await fixture.close();
   assert.match(corruptMemoryDisk('controls', 1), /\/data\/log\/0000000000000001\.log/);
   await assert.rejects(
-    Held.open(simulated('controls', 2)),
+    StorageDriver.open(inMemoryOptions('controls', 2)),
     goldenError('damaged log in memory', 'ERAFT_DATA_DAMAGED', { mask: maskNumbers }),
   );
   deleteMemoryDisk('controls');
@@ -198,33 +198,33 @@ test('the in-memory disk supports a capacity limit, bit rot, durable-state queri
 });
 
 test('a corrupt WAL opens with the repair option, and is reported as damaged until setRepaired() is called', async (t) => {
-  const dir = folder(t);
-  await filled(dir);
+  const dir = makeTempDir(t);
+  await populate(dir);
   const log = join(dir, 'log');
   const name =
     readdirSync(log)
       .sort()
-      .find((each) => readFileSync(join(log, each)).includes('value-7')) ?? '';
+      .find((fileName) => readFileSync(join(log, fileName)).includes('value-7')) ?? '';
   const damaged = readFileSync(join(log, name));
-  const at = damaged.indexOf('value-7');
-  damaged[at] = (damaged[at] ?? 0) ^ 1;
+  const offset = damaged.indexOf('value-7');
+  damaged[offset] = (damaged[offset] ?? 0) ^ 1;
   writeFileSync(join(log, name), damaged);
   for (const repair of [true, false]) {
-    const held = await Held.open({ dir, repair });
-    const [group] = held.storage.recoveredGroups();
+    const fixture = await StorageDriver.open({ dir, repair });
+    const [group] = fixture.storage.recoveredGroups();
     assert.ok(group?.damaged);
-    const { description, ...told } = group.damaged;
+    const { description, ...damageInfo } = group.damaged;
     assertMentions(description, name);
     assertGolden('description of the damage', maskNumbers(description));
-    assert.deepEqual(told, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
+    assert.deepEqual(damageInfo, { maybeIndex: 20, maybeTerm: 0, maybeVote: 0, known: true, storeAhead: repair });
     assert.deepEqual([group.lastIndex, group.compactedIndex, group.appliedIndex], [20, 20, 20]);
-    if (!repair) held.storage.setRepaired(GROUP);
-    await held.close();
+    if (!repair) fixture.storage.setRepaired(GROUP);
+    await fixture.close();
   }
-  const aside = readdirSync(log).find((each) => each.startsWith(name.slice(0, 16)) && each.endsWith('.damaged'));
-  assert.deepEqual(readFileSync(join(log, aside ?? '')), damaged, 'the corrupt segment must be kept for inspection');
-  const held = await Held.open({ dir });
-  assert.equal(held.storage.recoveredGroups()[0]?.damaged, undefined);
-  await held.write(puts({ more: 'value' }));
-  await held.close();
+  const quarantinedFile = readdirSync(log).find((fileName) => fileName.startsWith(name.slice(0, 16)) && fileName.endsWith('.damaged'));
+  assert.deepEqual(readFileSync(join(log, quarantinedFile ?? '')), damaged, 'the corrupt segment must be kept for inspection');
+  const fixture = await StorageDriver.open({ dir });
+  assert.equal(fixture.storage.recoveredGroups()[0]?.damaged, undefined);
+  await fixture.writeAndApply(putBatch({ more: 'value' }));
+  await fixture.close();
 });

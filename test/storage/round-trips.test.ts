@@ -10,8 +10,8 @@ import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../ts/proto/rea
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { RECORD_INFO, RECORD_INFO_LENGTH, CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { folder, framed, GROUP, Held, puts, scanRequest } from '../support/storage.js';
-import { refused } from './refused.js';
+import { makeTempDir, encodePart, GROUP, StorageDriver, putBatch, fullScanRequest } from '../support/storage.js';
+import { errorWithCode } from './refused.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 
@@ -22,9 +22,9 @@ function readBatch(...keys: string[]): Uint8Array {
 }
 
 test('a sealed and submitted record becomes durable, is applied, and yields one result per batch', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const { log, stateMachine } = held.storage;
-  const record = held.record(puts({ a: '1', b: '2' }), puts({ c: '3' }));
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = fixture.storage;
+  const record = fixture.buildRecord(putBatch({ a: '1', b: '2' }), putBatch({ c: '3' }));
   const out = new Float64Array(4 * RECORD_INFO_LENGTH);
   assert.equal(log.inspectRecords(record, 0, record.length, out), 1);
   assert.deepEqual(
@@ -35,80 +35,80 @@ test('a sealed and submitted record becomes durable, is applied, and yields one 
     [out[RECORD_INFO.bytes], out[RECORD_INFO.kind], out[RECORD_INFO.group]],
     [record.length, RECORD_KINDS.commands, GROUP],
   );
-  const ticket = log.submit(record, 0, record.length, new Float64Array([GROUP, 1, 1, 0]), 1);
-  await held.until(() => held.storage.poll().durableSeq >= ticket);
-  assert.ok(held.storage.poll().durableHardStateSeq >= ticket);
+  const walSequence = log.submit(record, 0, record.length, new Float64Array([GROUP, 1, 1, 0]), 1);
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
+  assert.ok(fixture.storage.poll().durableHardStateSeq >= walSequence);
   assert.equal(stateMachine.apply(GROUP, 1, true, true), true);
   assert.deepEqual([stateMachine.appliedIndex(GROUP), stateMachine.revision(GROUP)], [1, 3]);
-  const [result] = held.results();
+  const [result] = fixture.takeResults();
   assert.ok(result);
-  assert.deepEqual([result.index, result.term, result.group, result.batches.length], [1, 1, GROUP, 2]);
+  assert.deepEqual([result.lastIndex, result.term, result.group, result.batches.length], [1, 1, GROUP, 2]);
   const readers = result.batches.map((batch) => new ResultReader(batch));
   assert.deepEqual(
-    readers.map((each) => [each.status, each.firstRevision, each.count]),
+    readers.map((reader) => [reader.status, reader.firstRevision, reader.count]),
     [
       [0, 1, 2],
       [0, 3, 1],
     ],
   );
-  await held.close();
+  await fixture.close();
 });
 
 test('inspect reports the offset of the first invalid record, and rejects an output array that is too small', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const records = Buffer.concat([held.record(puts({ a: '1' })), held.record(), held.record(puts({ b: '2' }))]);
-  const first = records.length - held.record(puts({ b: '2' })).length;
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const records = Buffer.concat([fixture.buildRecord(putBatch({ a: '1' })), fixture.buildRecord(), fixture.buildRecord(putBatch({ b: '2' }))]);
+  const first = records.length - fixture.buildRecord(putBatch({ b: '2' })).length;
   const out = new Float64Array(3 * RECORD_INFO_LENGTH);
-  assert.equal(held.storage.log.inspectRecords(records, 0, records.length, out), 3);
-  for (const at of [first, first + 30, records.length - 1]) {
+  assert.equal(fixture.storage.log.inspectRecords(records, 0, records.length, out), 3);
+  for (const offset of [first, first + 30, records.length - 1]) {
     const damaged = Uint8Array.from(records);
-    damaged[at] = (damaged[at] ?? 0) ^ 4;
-    assert.equal(held.storage.log.inspectRecords(damaged, 0, damaged.length, out), -1 - first, `byte ${at}`);
+    damaged[offset] = (damaged[offset] ?? 0) ^ 4;
+    assert.equal(fixture.storage.log.inspectRecords(damaged, 0, damaged.length, out), -1 - first, `byte ${offset}`);
   }
-  assert.equal(held.storage.log.inspectRecords(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
-  const little = new Float64Array(2 * RECORD_INFO_LENGTH);
-  assert.throws(() => held.storage.log.inspectRecords(records, 0, records.length, little), refused('ERAFT_BAD_REQUEST'));
-  await held.close();
+  assert.equal(fixture.storage.log.inspectRecords(records, 0, first - 8, out), -1 - (first - RECORD_HEADER_BYTES));
+  const tooSmall = new Float64Array(2 * RECORD_INFO_LENGTH);
+  assert.throws(() => fixture.storage.log.inspectRecords(records, 0, records.length, tooSmall), errorWithCode('ERAFT_BAD_REQUEST'));
+  await fixture.close();
 });
 
 test('verifyBatch returns the command count of a valid batch, and an error code for an invalid one', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const { log } = held.storage;
-  const batch = puts({ a: '1', b: '2' });
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log } = fixture.storage;
+  const batch = putBatch({ a: '1', b: '2' });
   const slab = Buffer.concat([Buffer.from('before--'), batch, Buffer.from('behind')]);
   assert.equal(log.verifyBatch(slab, 8, 8 + batch.length), 2);
-  const wrong = log.verifyBatch(slab, 0, slab.length);
-  assert.equal(errorCodeFromWire(-wrong), 'ERAFT_BAD_REQUEST');
-  const large = puts({ ['k'.repeat(5000)]: 'v' });
+  const errorStatus = log.verifyBatch(slab, 0, slab.length);
+  assert.equal(errorCodeFromWire(-errorStatus), 'ERAFT_BAD_REQUEST');
+  const large = putBatch({ ['k'.repeat(5000)]: 'v' });
   assert.equal(errorCodeFromWire(-log.verifyBatch(large, 0, large.length)), 'ERAFT_KEY_TOO_LARGE');
-  await held.close();
+  await fixture.close();
 });
 
 test('invalid arguments are rejected without side effects', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const { log, stateMachine } = held.storage;
-  const record = held.record(puts({ a: '1' }));
-  const none = new Float64Array(0);
-  const bad = refused('ERAFT_BAD_REQUEST');
-  assert.throws(() => log.submit(record, 0, record.length + 1, none, 0), bad);
-  assert.throws(() => log.submit(record, 8, record.length, none, 0), bad);
-  assert.throws(() => log.submit(record, 0, record.length, none, 1), bad);
-  assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 2 ** 53, 0, 0]), 1), bad);
-  assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), bad);
-  assert.throws(() => log.compact(GROUP, Number.NaN), bad);
-  assert.throws(() => stateMachine.apply(GROUP, -1, true, true), bad);
-  assert.throws(() => stateMachine.read(GROUP, record, 0, 8, record, 8), bad, 'overlapping input and output must be rejected');
-  assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), bad);
-  assert.equal(held.storage.poll().queuedBytes, 0);
-  assert.equal(held.storage.poll().failureCode, 0);
-  await held.close();
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = fixture.storage;
+  const record = fixture.buildRecord(putBatch({ a: '1' }));
+  const noHardStates = new Float64Array(0);
+  const badRequest = errorWithCode('ERAFT_BAD_REQUEST');
+  assert.throws(() => log.submit(record, 0, record.length + 1, noHardStates, 0), badRequest);
+  assert.throws(() => log.submit(record, 8, record.length, noHardStates, 0), badRequest);
+  assert.throws(() => log.submit(record, 0, record.length, noHardStates, 1), badRequest);
+  assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 2 ** 53, 0, 0]), 1), badRequest);
+  assert.throws(() => log.submit(record, 0, 0, new Float64Array([1, 1.5, 0, 0]), 1), badRequest);
+  assert.throws(() => log.compact(GROUP, Number.NaN), badRequest);
+  assert.throws(() => stateMachine.apply(GROUP, -1, true, true), badRequest);
+  assert.throws(() => stateMachine.read(GROUP, record, 0, 8, record, 8), badRequest, 'overlapping input and output must be rejected');
+  assert.throws(() => log.readTail(GROUP, 1, 1, 100, record, record.length + 1), badRequest);
+  assert.equal(fixture.storage.poll().queuedBytes, 0);
+  assert.equal(fixture.storage.poll().failureCode, 0);
+  await fixture.close();
 });
 
 test('reads from memory return synchronously, and scans and log fetches return asynchronous responses', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const { log, stateMachine } = held.storage;
-  await held.write(puts({ a: '1', b: '2', c: '3' }));
-  const frames = Buffer.concat([framed(7, readBatch('b', 'x')), framed(8, readBatch('a'))]);
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = fixture.storage;
+  await fixture.writeAndApply(putBatch({ a: '1', b: '2', c: '3' }));
+  const frames = Buffer.concat([encodePart(7, readBatch('b', 'x')), encodePart(8, readBatch('a'))]);
   const out = new Uint8Array(4096);
   const needed = -stateMachine.read(GROUP, frames, 0, frames.length, out.subarray(0, 8), 0);
   assert.ok(needed > 8);
@@ -122,99 +122,99 @@ test('reads from memory return synchronously, and scans and log fetches return a
   assert.deepEqual([text(read.entries.copyValue()), read.entries.revision], ['2', 2]);
   assert.ok(read.entries.next() && !read.entries.present);
 
-  const first = scanRequest(2, SNAPSHOT.open);
+  const first = fullScanRequest(2, SNAPSHOT.open);
   stateMachine.scan(GROUP, 21, first, 0, first.length);
-  const [answer] = await held.nextAnswers();
-  assert.ok(answer);
-  assert.deepEqual([answer.tag, answer.status], [21, 0]);
-  const page = decodeScanPage(answer.bytes);
+  const [response] = await fixture.waitForResponses();
+  assert.ok(response);
+  assert.deepEqual([response.tag, response.status], [21, 0]);
+  const page = decodeScanPage(response.bytes);
   assert.deepEqual([page.entries.count, page.more], [2, true]);
   stateMachine.closeReadSnapshot(page.snapshot);
-  const second = scanRequest(2, page.snapshot);
+  const second = fullScanRequest(2, page.snapshot);
   stateMachine.scan(GROUP, 22, second, 0, second.length);
-  const [lost] = await held.nextAnswers();
+  const [lost] = await fixture.waitForResponses();
   assert.equal(errorCodeFromWire(lost?.status ?? 0), 'ERAFT_SNAPSHOT_LOST');
 
   log.fetch(GROUP, 1, 1, MiB, 23);
-  const [fetched] = await held.nextAnswers();
+  const [fetched] = await fixture.waitForResponses();
   const tail = new Uint8Array(4096);
   const bytes = log.readTail(GROUP, 1, 1, MiB, tail, 0);
   assert.deepEqual(fetched?.bytes, tail.slice(0, bytes));
   log.fetch(GROUP, 2, 2, MiB, 24);
-  const [beyond] = await held.nextAnswers();
-  assert.equal(errorCodeFromWire(beyond?.status ?? 0), 'ERAFT_BAD_REQUEST');
-  await held.close();
+  const [outOfRange] = await fixture.waitForResponses();
+  assert.equal(errorCodeFromWire(outOfRange?.status ?? 0), 'ERAFT_BAD_REQUEST');
+  await fixture.close();
 });
 
 test('a cached read synchronously returns the value, reports a missing key, or reports the required buffer size', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  await held.write(puts({ a: '12345' }));
-  const { stateMachine } = held.storage;
-  assert.equal(held.peek('a'), '12345');
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  await fixture.writeAndApply(putBatch({ a: '12345' }));
+  const { stateMachine } = fixture.storage;
+  assert.equal(fixture.getCached('a'), '12345');
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('b'), new Uint8Array(9)), CACHED_READ.absent);
   assert.equal(stateMachine.getCached(GROUP, Buffer.from('a'), new Uint8Array(4)), CACHED_READ.bufferTooSmall - 5);
-  await held.close();
+  await fixture.close();
 });
 
 test('hard state, configuration, entries and the applied index survive a reopen', async (t) => {
-  const dir = folder(t);
-  const held = await Held.open({ dir });
-  const uid = held.storage.identity.uid;
-  assert.equal(held.storage.identity.blank, true);
-  held.storage.markInitialized();
-  assert.equal(held.storage.identity.blank, false);
-  await held.write(puts({ a: '1' }));
-  held.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
-  const ticket = held.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
-  await held.until(() => held.storage.poll().durableSeq >= ticket);
-  await held.close();
-  const again = await Held.open({ dir });
-  assert.deepEqual([again.storage.identity.uid, again.storage.identity.blank], [uid, false]);
-  const [group] = again.storage.recoveredGroups();
+  const dir = makeTempDir(t);
+  const fixture = await StorageDriver.open({ dir });
+  const uid = fixture.storage.identity.uid;
+  assert.equal(fixture.storage.identity.blank, true);
+  fixture.storage.markInitialized();
+  assert.equal(fixture.storage.identity.blank, false);
+  await fixture.writeAndApply(putBatch({ a: '1' }));
+  fixture.storage.log.saveConf(GROUP, 1, Buffer.from('members'));
+  const walSequence = fixture.storage.log.submit(new Uint8Array(0), 0, 0, new Float64Array([GROUP, 5, 2, 1]), 1);
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
+  await fixture.close();
+  const reopened = await StorageDriver.open({ dir });
+  assert.deepEqual([reopened.storage.identity.uid, reopened.storage.identity.blank], [uid, false]);
+  const [group] = reopened.storage.recoveredGroups();
   assert.ok(group);
   assert.deepEqual([group.term, group.vote, group.commit, group.lastIndex], [5, 2, 1, 1]);
   assert.deepEqual([group.confIndex, text(group.conf ?? new Uint8Array(0))], [1, 'members']);
   assert.deepEqual([[...group.termRuns], group.sizes.length, group.nextRevision], [[1, 1], 1, 2]);
   assert.deepEqual([group.appliedIndex, group.appliedRevision, group.flushedIndex], [1, 1, 1]);
-  await again.close();
+  await reopened.close();
 });
 
 test('a flush advances the flushed index, up to which the log may be compacted', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  const { log, stateMachine } = held.storage;
-  await held.write(puts({ a: '1' }));
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  const { log, stateMachine } = fixture.storage;
+  await fixture.writeAndApply(putBatch({ a: '1' }));
   assert.equal(stateMachine.flushedIndex(GROUP), 0);
   stateMachine.flush();
-  await held.until(() => held.storage.poll().flushCount === 1);
+  await fixture.waitUntil(() => fixture.storage.poll().flushCount === 1);
   assert.equal(stateMachine.flushedIndex(GROUP), 1);
   log.compact(GROUP, 1);
   assert.equal(log.compactedIndex(GROUP), 0, 'compaction deletes only whole segments');
-  const stats = held.storage.stats();
+  const stats = fixture.storage.stats();
   assert.ok(stats.syncCount > 0 && stats.syncBuckets.length === stats.syncBucketMicros.length + 1);
-  await held.close();
+  await fixture.close();
 });
 
 test('an overloaded WAL rejects records but still accepts hard state', async (t) => {
-  const held = await Held.open({ dir: folder(t), queueBytesMax: 1, mode: 'stepped', memoryDisk: t.name });
-  const record = held.record(puts({ a: '1' }));
-  held.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
-  const next = held.record(puts({ a: '2' }));
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t), queueBytesMax: 1, mode: 'stepped', memoryDisk: t.name });
+  const record = fixture.buildRecord(putBatch({ a: '1' }));
+  fixture.storage.log.submit(record, 0, record.length, new Float64Array(0), 0);
+  const next = fixture.buildRecord(putBatch({ a: '2' }));
   assert.throws(
-    () => held.storage.log.submit(next, 0, next.length, new Float64Array(0), 0),
+    () => fixture.storage.log.submit(next, 0, next.length, new Float64Array(0), 0),
     (error) => EraftError.is(error) && error.code === 'ERAFT_OVERLOADED' && error.outcome === 'not-applied',
   );
-  assert.ok(held.storage.log.submit(next, 0, 0, new Float64Array([GROUP, 2, 1, 0]), 1) > 0);
-  await held.close();
+  assert.ok(fixture.storage.log.submit(next, 0, 0, new Float64Array([GROUP, 2, 1, 0]), 1) > 0);
+  await fixture.close();
 });
 
 test('the error codes in Rust match those in TypeScript', () => {
-  const source = readFileSync(join(import.meta.dirname, sourceFolder, 'native/core/src/engine/error.rs'), 'utf8');
-  const numbers = new Map([...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wire]) => [name, Number(wire)]));
+  const source = readFileSync(join(import.meta.dirname, PACKAGE_ROOT, 'native/core/src/engine/error.rs'), 'utf8');
+  const numbers = new Map([...source.matchAll(/^ {4}(\w+) = (\d+),$/gm)].map(([, name, wireCode]) => [name, Number(wireCode)]));
   const names = new Map([...source.matchAll(/ErrorCode::(\w+) => "(\w+)"/g)].map(([, name, code]) => [name, code]));
   assert.ok(numbers.size > 10);
   assert.equal(numbers.size, names.size);
-  for (const [name, wire] of numbers) assert.equal(errorCodeFromWire(wire ?? 0), names.get(name), name);
+  for (const [name, wireCode] of numbers) assert.equal(errorCodeFromWire(wireCode ?? 0), names.get(name), name);
 });
 
 /** The package root, relative to build/test/storage. */
-const sourceFolder = '../../..';
+const PACKAGE_ROOT = '../../..';

@@ -4,83 +4,83 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
-import { folder, GROUP, Held, puts } from '../support/storage.js';
-import { refused } from './refused.js';
+import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
+import { errorWithCode } from './refused.js';
 
-function attach(token: number): Worker {
+function startAttachedWorker(token: number): Worker {
   return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, how: 'attached' } });
 }
 
 test('a worker thread and the main thread each receive only their own results and responses', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
-  await held.write(puts({ a: '1' }));
-  const ticket = held.submit(puts({ b: '2' }));
-  await held.until(() => held.storage.poll().durableSeq >= ticket);
-  const [first] = await once(attach(held.storage.token), 'message');
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
+  await fixture.writeAndApply(putBatch({ a: '1' }));
+  const walSequence = fixture.submit(putBatch({ b: '2' }));
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
+  const [first] = await once(startAttachedWorker(fixture.storage.token), 'message');
   assert.deepEqual(first, { results: [2], tags: [5], value: '2' });
   assert.deepEqual(
-    held.results().map((each) => each.index),
+    fixture.takeResults().map((item) => item.lastIndex),
     [1],
   );
-  assert.deepEqual(held.answers(), []);
-  await held.write(puts({ b: '3' }));
-  assert.equal(held.peek('b'), '3');
-  await held.close();
+  assert.deepEqual(fixture.takeResponses(), []);
+  await fixture.writeAndApply(putBatch({ b: '3' }));
+  assert.equal(fixture.getCached('b'), '3');
+  await fixture.close();
 });
 
 test('when two handles apply overlapping entries, each result is delivered once', async (t) => {
-  const held = await Held.open({ dir: folder(t), inlineBytesMax: 0 });
-  await held.write(puts({ a: '1' }));
-  held.submit(puts({ b: '2' }));
-  const ticket = held.submit();
-  await held.until(() => held.storage.poll().durableSeq >= ticket);
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t), inlineBytesMax: 0 });
+  await fixture.writeAndApply(putBatch({ a: '1' }));
+  fixture.submit(putBatch({ b: '2' }));
+  const walSequence = fixture.submit();
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
   // Both handles request entry 2. One of them applies it and gets its results, and the other finds it already applied.
-  const one = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
-  const two = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
+  const one = StorageDriver.attach((onProgress) => attachStorage(fixture.storage.token, onProgress));
+  const two = StorageDriver.attach((onProgress) => attachStorage(fixture.storage.token, onProgress));
   one.storage.stateMachine.apply(GROUP, 2, true, true);
   two.storage.stateMachine.apply(GROUP, 3, true, true);
-  await two.until(() => two.storage.stateMachine.appliedIndex(GROUP) === 3);
+  await two.waitUntil(() => two.storage.stateMachine.appliedIndex(GROUP) === 3);
   assert.deepEqual(
-    [...one.results(), ...two.results()].map((each) => each.index),
+    [...one.takeResults(), ...two.takeResults()].map((item) => item.lastIndex),
     [2, 3],
   );
   await one.close();
   two.storage.log.fetch(GROUP, 1, 1, 1000, 9);
   assert.deepEqual(
-    (await two.nextAnswers()).map((each) => each.tag),
+    (await two.waitForResponses()).map((item) => item.tag),
     [9],
   );
-  await held.close();
-  assert.throws(() => two.storage.stateMachine.appliedIndex(GROUP), refused('ERAFT_CLOSED'));
-  assert.throws(() => attachStorage(held.storage.token, () => undefined), refused('ERAFT_CLOSED'));
+  await fixture.close();
+  assert.throws(() => two.storage.stateMachine.appliedIndex(GROUP), errorWithCode('ERAFT_CLOSED'));
+  assert.throws(() => attachStorage(fixture.storage.token, () => undefined), errorWithCode('ERAFT_CLOSED'));
   await two.close();
 });
 
 test('a closed handle gets no onProgress calls, and the remaining handles see ERAFT_CLOSED when the engine closes', async (t) => {
-  const held = await Held.open({ dir: folder(t) });
+  const fixture = await StorageDriver.open({ dir: makeTempDir(t) });
   let closed = false;
-  let late = 0;
-  const other = attachStorage(held.storage.token, () => {
-    late += closed ? 1 : 0;
+  let callsAfterClose = 0;
+  const other = attachStorage(fixture.storage.token, () => {
+    callsAfterClose += closed ? 1 : 0;
   });
-  const third = Held.of((onProgress) => attachStorage(held.storage.token, onProgress));
-  for (let n = 0; n < 100; n++) held.submit(puts({ a: String(n) }));
+  const third = StorageDriver.attach((onProgress) => attachStorage(fixture.storage.token, onProgress));
+  for (let n = 0; n < 100; n++) fixture.submit(putBatch({ a: String(n) }));
   closed = true;
   await other.close();
-  await held.close();
-  await third.until(() => third.storage.poll().failureCode !== 0);
+  await fixture.close();
+  await third.waitUntil(() => third.storage.poll().failureCode !== 0);
   assert.equal(third.storage.failure()?.code, 'ERAFT_CLOSED');
-  assert.equal(late, 0);
+  assert.equal(callsAfterClose, 0);
 });
 
 test('the storage engine stays open when an attached thread exits', async (t) => {
-  const dir = folder(t);
-  const held = await Held.open({ dir });
-  await held.write(puts({ a: '1' }));
-  const ticket = held.submit(puts({ b: '2' }));
-  await held.until(() => held.storage.poll().durableSeq >= ticket);
-  const worker = attach(held.storage.token);
+  const dir = makeTempDir(t);
+  const fixture = await StorageDriver.open({ dir });
+  await fixture.writeAndApply(putBatch({ a: '1' }));
+  const walSequence = fixture.submit(putBatch({ b: '2' }));
+  await fixture.waitUntil(() => fixture.storage.poll().durableSeq >= walSequence);
+  const worker = startAttachedWorker(fixture.storage.token);
   await once(worker, 'exit');
-  assert.equal(held.peek('b'), '2');
-  await held.close();
+  assert.equal(fixture.getCached('b'), '2');
+  await fixture.close();
 });

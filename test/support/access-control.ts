@@ -3,24 +3,24 @@ import { Redis } from 'ioredis';
 import type { Logger } from '../../ts/base/logger.js';
 import { Client, type ClientOptions, type Rights } from '../../ts/client.js';
 import type { ServeOptions, Store } from '../../ts/index.js';
-import { type HttpAnswer, http } from './http.js';
+import { type HttpResponse, http } from './http.js';
 import { freePort } from './ports.js';
-import { type Open, storesTest } from './stores.js';
+import { type OpenStore, storeTest } from './stores.js';
 
-export const UNKNOWN = { code: 'ERAFT_UNAUTHENTICATED' };
+export const UNAUTHENTICATED = { code: 'ERAFT_UNAUTHENTICATED' };
 export const FORBIDDEN = { code: 'ERAFT_FORBIDDEN' };
 export const ROOT_TOKEN = 'the-root-token-of-all-these-tests';
 export const HOUR_MS = 3_600_000;
 /** Store options with small WAL segments, because the tests open many stores. */
-export const SMALL = { storage: { segmentBytes: 16 * 1024 * 1024 } };
+export const SMALL_STORE_OPTIONS = { storage: { segmentBytes: 16 * 1024 * 1024 } };
 
-export interface Guarded {
+export interface AuthNode {
   readonly store: Store;
   readonly port: number;
   readonly redisPort: number;
   readonly address: string;
   readonly peerAddress: string;
-  readonly lines: Record<string, unknown>[];
+  readonly logLines: Record<string, unknown>[];
   client(token: ClientOptions['token']): Promise<Client>;
   /** Returns a Redis client that does not reconnect. */
   redis(token: string): Redis;
@@ -29,15 +29,15 @@ export interface Guarded {
    *
    * @param request - The method, the path and an optional body, separated by spaces.
    */
-  ask(token: string | undefined, request: string): Promise<HttpAnswer>;
-  passTime(ms: number): void;
+  httpRequest(token: string | undefined, request: string): Promise<HttpResponse>;
+  advanceClock(ms: number): void;
 }
 
-export const bearer = (token: string | undefined): Record<string, string> =>
+export const bearerHeader = (token: string | undefined): Record<string, string> =>
   token ? { authorization: `Bearer ${token}` } : {};
 
 /** Creates a user with the given rights, and returns a new token for that user. */
-export async function tokenOf(
+export async function createUserWithToken(
   { users }: Store,
   name: string,
   rights: Partial<Rights>,
@@ -48,47 +48,47 @@ export async function tokenOf(
 }
 
 /** Registers a test that runs `body` against a new node with access control enabled. */
-export function guardedTest(
+export function authNodeTest(
   name: string,
-  body: (node: Guarded, open: Open, dir: string) => Promise<void>,
-  serve: Partial<ServeOptions> = {},
+  body: (node: AuthNode, open: OpenStore, dir: string) => Promise<void>,
+  serveOptions: Partial<ServeOptions> = {},
 ): void {
-  storesTest(name, async (open, dir) => {
+  storeTest(name, async (open, dir) => {
     const [port, redisPort, peerAddress] = [await freePort(), await freePort(), `127.0.0.1:${await freePort()}`];
-    const lines: Guarded['lines'] = [];
-    const log: Logger['info'] = (message, fields) => void lines.push({ message, ...fields });
+    const logLines: AuthNode['logLines'] = [];
+    const log: Logger['info'] = (message, fields) => void logLines.push({ message, ...fields });
     const logger = { debug: log, info: log, warn: log, error: log };
     let now = Date.now();
     const store = await open(
-      { ...SMALL, auth: true, rootToken: ROOT_TOKEN, listen: peerAddress, logger },
+      { ...SMALL_STORE_OPTIONS, auth: true, rootToken: ROOT_TOKEN, listen: peerAddress, logger },
       { environment: { unixMs: () => now } },
     );
-    const { address } = await store.serve({ listen: `127.0.0.1:${port}`, redis: `127.0.0.1:${redisPort}`, ...serve });
-    const ends: (() => unknown)[] = [];
-    const node: Guarded = {
-      ...{ store, port, redisPort, address, peerAddress, lines },
+    const { address } = await store.serve({ listen: `127.0.0.1:${port}`, redis: `127.0.0.1:${redisPort}`, ...serveOptions });
+    const cleanups: (() => unknown)[] = [];
+    const node: AuthNode = {
+      ...{ store, port, redisPort, address, peerAddress, logLines },
       async client(token) {
         const client = await Client.connect(address, { token, timeoutMs: 30_000 });
-        ends.push(() => client.close({ timeoutMs: 1 }));
+        cleanups.push(() => client.close({ timeoutMs: 1 }));
         return client;
       },
       redis(password) {
         const redis = new Redis(redisPort, '127.0.0.1', { password, retryStrategy: () => null });
-        ends.push(() => redis.status === 'end' || redis.disconnect());
+        cleanups.push(() => redis.status === 'end' || redis.disconnect());
         return redis;
       },
-      ask(token, request) {
+      httpRequest(token, request) {
         const [method = '', path = '', body = ''] = request.split(' ');
-        return http(port, path, { method, body, headers: bearer(token) });
+        return http(port, path, { method, body, headers: bearerHeader(token) });
       },
-      passTime(ms) {
+      advanceClock(ms) {
         now += ms;
       },
     };
     try {
       await body(node, open, dir);
     } finally {
-      await Promise.all(ends.map((end) => end()));
+      await Promise.all(cleanups.map((cleanup) => cleanup()));
     }
   });
 }

@@ -3,32 +3,32 @@
 import type { KeyValue } from '../../ts/client/key-value.js';
 import type { Prng } from '../../ts/simulation/chance.js';
 
-export type Text = KeyValue<string, string>;
+export type TextKeyValue = KeyValue<string, string>;
 
 /** One key prefix per account. Each prefix can be used as a split key. */
-export const PLACES = [...'abcdefghij'];
-export const ACCOUNTS = PLACES.map((place) => `${place}/account`);
+export const ACCOUNT_PREFIXES = [...'abcdefghij'];
+export const ACCOUNTS = ACCOUNT_PREFIXES.map((prefix) => `${prefix}/account`);
 
 /**
  * Moves a random amount between two random accounts in one transaction.
  *
  * @param counterKey - A key that the same transaction increments, to count the transfers.
  */
-export async function transfer(kv: Text, chance: Prng, tally: string): Promise<void> {
-  const [from = '', to = ''] = chance.shuffled(ACCOUNTS);
-  const amount = 1 + chance.below(1_000);
+export async function transfer(kv: TextKeyValue, prng: Prng, counterKey: string): Promise<void> {
+  const [from = '', to = ''] = prng.shuffled(ACCOUNTS);
+  const amount = 1 + prng.below(1_000);
   await kv.transact([
     { increment: from, by: -amount },
     { increment: to, by: amount },
-    { increment: tally, by: 1 },
+    { increment: counterKey, by: 1 },
   ]);
 }
 
-export async function sumByGetMany(kv: Text): Promise<number> {
+export async function sumByGetMany(kv: TextKeyValue): Promise<number> {
   return (await kv.getMany(ACCOUNTS)).reduce((sum, entry) => sum + Number(entry?.value ?? 0), 0);
 }
 
-export async function sumByScan(kv: Text): Promise<number> {
+export async function sumByScan(kv: TextKeyValue): Promise<number> {
   let sum = 0;
   for await (const { key, value } of kv.scan({ snapshot: true })) if (ACCOUNTS.includes(key)) sum += Number(value);
   return sum;

@@ -5,7 +5,7 @@ import { after, before } from 'node:test';
 import axe from 'axe-core';
 import { type Browser, type BrowserContextOptions, chromium, type Locator, type Page } from 'playwright-core';
 
-export function launch(): Promise<Browser> {
+export function launchBrowser(): Promise<Browser> {
   const executablePath = execFileSync('sh', ['-c', 'command -v "$0"', process.env.CHROMIUM || 'chromium'])
     .toString()
     .trim();
@@ -16,10 +16,10 @@ export function launch(): Promise<Browser> {
   });
 }
 
-type Visit = (
+type VisitPage = (
   url: string,
   body: (page: Page) => Promise<void>,
-  options?: BrowserContextOptions & { isHostile?: boolean },
+  options?: BrowserContextOptions & { allowViolations?: boolean },
 ) => Promise<void>;
 
 /**
@@ -27,24 +27,24 @@ type Visit = (
  * Unless `allowViolations` is set, the visit fails if the page throws, violates its content security policy, or sends a
  * request to another origin.
  */
-export function visitor(): Visit {
+export function createPageVisitor(): VisitPage {
   let browser: Browser;
   before(async () => {
-    browser = await launch();
+    browser = await launchBrowser();
   });
   after(() => browser.close());
-  return async (url, body, { isHostile = false, ...options } = {}) => {
+  return async (url, body, { allowViolations = false, ...options } = {}) => {
     const page = await browser.newPage(options);
-    const wrong: string[] = [];
-    page.on('pageerror', (error) => wrong.push(String(error.stack)));
-    page.on('console', (message) => /Security Policy|Trusted/.test(message.text()) && wrong.push(message.text()));
-    page.on('request', (request) => new URL(request.url()).origin === new URL(url).origin || wrong.push(request.url()));
+    const violations: string[] = [];
+    page.on('pageerror', (error) => violations.push(String(error.stack)));
+    page.on('console', (message) => /Security Policy|Trusted/.test(message.text()) && violations.push(message.text()));
+    page.on('request', (request) => new URL(request.url()).origin === new URL(url).origin || violations.push(request.url()));
     try {
       await page.goto(url);
       await body(page);
-      if (!isHostile) assert.deepEqual(wrong, []);
+      if (!allowViolations) assert.deepEqual(violations, []);
     } catch (cause) {
-      throw new Error(`the visit failed; page errors and text: ${JSON.stringify([...wrong, await page.textContent('body')]).slice(0, 3_000)}`, {
+      throw new Error(`the visit failed; page errors and text: ${JSON.stringify([...violations, await page.textContent('body')]).slice(0, 3_000)}`, {
         cause,
       });
     } finally {
@@ -53,14 +53,14 @@ export function visitor(): Visit {
   };
 }
 
-export const sees = (where: Page | Locator, text: string | RegExp): Promise<void> =>
-  where.getByText(text).first().waitFor();
-export const button = (where: Page | Locator, name: string): Locator =>
-  where.getByRole('button', { name, exact: true });
-export const field = (page: Page, name: string): Locator => page.getByRole('textbox', { name, exact: true });
+export const waitForText = (scope: Page | Locator, text: string | RegExp): Promise<void> =>
+  scope.getByText(text).first().waitFor();
+export const button = (scope: Page | Locator, name: string): Locator =>
+  scope.getByRole('button', { name, exact: true });
+export const textbox = (page: Page, name: string): Locator => page.getByRole('textbox', { name, exact: true });
 
 /** Clicks a button of the open dialog, and waits for the dialog to close. */
-export async function confirm(page: Page, name: string): Promise<void> {
+export async function confirmDialog(page: Page, name: string): Promise<void> {
   await button(page.getByRole('dialog'), name).click();
   await page.getByRole('dialog').waitFor({ state: 'detached' });
 }
@@ -68,11 +68,11 @@ export async function confirm(page: Page, name: string): Promise<void> {
 /** Asserts that the page meets WCAG AA (contrast, names and roles) and that no element scrolls horizontally. */
 export async function assertAccessible(page: Page): Promise<void> {
   if (await page.evaluate('!window.axe')) await page.evaluate(axe.source);
-  const run = `axe.run({ runOnly: ['wcag2a', 'wcag2aa'], preload: false, resultTypes: ['violations'] })
+  const findViolations = `axe.run({ runOnly: ['wcag2a', 'wcag2aa'], preload: false, resultTypes: ['violations'] })
     .then(({ violations }) => violations.map(({ nodes: [node] }) => node.html + node.failureSummary))`;
-  assert.deepEqual(await page.evaluate(run), []);
-  const wide = `[...document.querySelectorAll('html, dialog, .card:not(.chart)')].filter((e) => e.scrollWidth > e.clientWidth).length`;
-  assert.equal(await page.evaluate(wide), 0);
+  assert.deepEqual(await page.evaluate(findViolations), []);
+  const countOverflowing = `[...document.querySelectorAll('html, dialog, .card:not(.chart)')].filter((e) => e.scrollWidth > e.clientWidth).length`;
+  assert.equal(await page.evaluate(countOverflowing), 0);
 }
 
-export const PHONE = { viewport: { width: 375, height: 740 }, hasTouch: true, isMobile: true };
+export const PHONE_CONTEXT = { viewport: { width: 375, height: 740 }, hasTouch: true, isMobile: true };

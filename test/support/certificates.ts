@@ -10,28 +10,28 @@ import { parseHostPort } from '../../ts/transport/address.js';
 
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;
 
-export const [OURS, THEIRS] = await Promise.all([createAuthority(), createAuthority()]);
-export const ca = OURS.cert;
+export const [TRUSTED_CA, UNTRUSTED_CA] = await Promise.all([createAuthority(), createAuthority()]);
+export const ca = TRUSTED_CA.cert;
 export const EXPIRED = { days: -0.5 };
-export const ANYWHERE = '127.0.0.1:0';
+export const ANY_LOCAL_PORT = '127.0.0.1:0';
 
-export async function ofClient(name: string, more: Partial<CertificateSubject> = {}, authority = OURS): Promise<Pems> {
-  return { ca, ...(await issueCertificate(authority, { name, hosts: [], days: 1, ...more })) };
+export async function issueClientCert(name: string, overrides: Partial<CertificateSubject> = {}, authority = TRUSTED_CA): Promise<Pems> {
+  return { ca, ...(await issueCertificate(authority, { name, hosts: [], days: 1, ...overrides })) };
 }
 
-export function ofNode(id: number, more: Partial<CertificateSubject> = {}, authority = OURS): Promise<Pems> {
-  return ofClient(`eraft-node-${id}`, { hosts: ['127.0.0.1', 'localhost'], ...more }, authority);
+export function issueNodeCert(id: number, overrides: Partial<CertificateSubject> = {}, authority = TRUSTED_CA): Promise<Pems> {
+  return issueClientCert(`eraft-node-${id}`, { hosts: ['127.0.0.1', 'localhost'], ...overrides }, authority);
 }
 
-export function pathsIn(dir: string): Pems {
+export function pemPathsIn(dir: string): Pems {
   return { ca: join(dir, 'ca'), cert: join(dir, 'cert'), key: join(dir, 'key') };
 }
 
 /** Writes the given PEMs to files in `dir`, and returns the paths of all three files. */
-export async function inFiles(dir: string, pems: Partial<Pems>): Promise<Pems> {
+export async function writePemFiles(dir: string, pems: Partial<Pems>): Promise<Pems> {
   await mkdir(dir, { recursive: true });
-  for (const [part, pem] of Object.entries(pems)) await writeFile(join(dir, part), pem);
-  return pathsIn(dir);
+  for (const [fileName, pem] of Object.entries(pems)) await writeFile(join(dir, fileName), pem);
+  return pemPathsIn(dir);
 }
 
 /**
@@ -40,9 +40,9 @@ export async function inFiles(dir: string, pems: Partial<Pems>): Promise<Pems> {
  *
  * @param tls - The client's TLS settings, or undefined for a plain TCP connection.
  */
-export function knock(address: string, tls: Partial<Pems> | undefined, bytes: string | Uint8Array): Promise<string> {
-  const place = parseHostPort(address);
-  const socket = tls === undefined ? connectPlain(place) : connect({ ...place, ...tls });
+export function sendAndReadReply(address: string, tls: Partial<Pems> | undefined, bytes: string | Uint8Array): Promise<string> {
+  const hostPort = parseHostPort(address);
+  const socket = tls === undefined ? connectPlain(hostPort) : connect({ ...hostPort, ...tls });
   socket.write(bytes);
   return new Promise<string>((resolve) => {
     socket.on('data', (chunk) => resolve(chunk.toString('latin1')));
@@ -51,7 +51,7 @@ export function knock(address: string, tls: Partial<Pems> | undefined, bytes: st
 }
 
 /** Returns the PEM certificate that the server at `address` presents. */
-export async function servedAt(address: string): Promise<string> {
+export async function fetchServerCert(address: string): Promise<string> {
   const socket = connect({ ...parseHostPort(address), rejectUnauthorized: false });
   await once(socket, 'secureConnect');
   const pem = String(socket.getPeerX509Certificate());
@@ -60,9 +60,9 @@ export async function servedAt(address: string): Promise<string> {
 }
 
 /** Polls until `condition` is truthy, for about 40 s at most. Use it for changes that emit no event. */
-export async function until(isSo: () => unknown): Promise<void> {
-  for (let looks = 0; !(await isSo()); looks++) {
-    if (looks > 2_000) throw new Error(`timed out waiting for: ${isSo}`);
+export async function pollUntil(condition: () => unknown): Promise<void> {
+  for (let attempts = 0; !(await condition()); attempts++) {
+    if (attempts > 2_000) throw new Error(`timed out waiting for: ${condition}`);
     await delay(20);
   }
 }

@@ -3,12 +3,12 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { fileURLToPath } from 'node:url';
 
-export const MAIN = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
+export const CLI_PATH = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 
-export interface Ran {
+export interface CliResult {
   readonly code: number | null;
   readonly stdout: string;
-  readonly bytes: Buffer;
+  readonly stdoutBytes: Buffer;
   readonly stderr: string;
 }
 
@@ -22,20 +22,20 @@ export interface RunOptions {
  * Returns the environment of the test run plus `extra`, without the `ERAFT_*` variables that the CLI would read as
  * options.
  */
-export function cleanEnvironment(more: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
-  const kept = Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_'));
-  return { ...Object.fromEntries(kept), ...more };
+export function cleanEnvironment(extra: Readonly<Record<string, string>> = {}): NodeJS.ProcessEnv {
+  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('ERAFT_'));
+  return { ...Object.fromEntries(inherited), ...extra };
 }
 
-export async function eraft(args: readonly string[], options: RunOptions = {}): Promise<Ran> {
-  const child = spawn(process.execPath, [MAIN, ...args], { env: cleanEnvironment(options.env), cwd: options.cwd });
-  const out: Buffer[] = [];
-  const err: Buffer[] = [];
-  child.stdout.on('data', (chunk: Buffer) => out.push(chunk));
-  child.stderr.on('data', (chunk: Buffer) => err.push(chunk));
+export async function eraft(args: readonly string[], options: RunOptions = {}): Promise<CliResult> {
+  const child = spawn(process.execPath, [CLI_PATH, ...args], { env: cleanEnvironment(options.env), cwd: options.cwd });
+  const stdoutChunks: Buffer[] = [];
+  const stderrChunks: Buffer[] = [];
+  child.stdout.on('data', (chunk: Buffer) => stdoutChunks.push(chunk));
+  child.stderr.on('data', (chunk: Buffer) => stderrChunks.push(chunk));
   child.stdin.on('error', () => undefined); // the child may exit without reading stdin
   child.stdin.end(options.input ?? '');
   const [code] = (await once(child, 'close')) as [number | null];
-  const bytes = Buffer.concat(out);
-  return { code, bytes, stdout: bytes.toString('utf8'), stderr: Buffer.concat(err).toString('utf8') };
+  const stdoutBytes = Buffer.concat(stdoutChunks);
+  return { code, stdoutBytes, stdout: stdoutBytes.toString('utf8'), stderr: Buffer.concat(stderrChunks).toString('utf8') };
 }

@@ -9,9 +9,9 @@ import type { Readable } from 'node:stream';
 import { fileURLToPath } from 'node:url';
 
 /** The timeout of a suite, so that a suite that hangs fails instead of blocking the run. */
-export const TEST_MS = 120_000;
+export const TEST_TIMEOUT_MS = 120_000;
 
-export async function withFolder(body: (dir: string) => Promise<void>): Promise<void> {
+export async function withTempDir(body: (dir: string) => Promise<void>): Promise<void> {
   const dir = await mkdtemp(join(tmpdir(), 'eraft-embed-'));
   try {
     await body(dir);
@@ -20,16 +20,16 @@ export async function withFolder(body: (dir: string) => Promise<void>): Promise<
   }
 }
 
-const CHILD = fileURLToPath(new URL('./store-child.js', import.meta.url));
+const CHILD_SCRIPT = fileURLToPath(new URL('./store-child.js', import.meta.url));
 
 /** A child process that runs one scenario of store-child.ts on a data directory. */
-export class Child {
+export class StoreChildProcess {
   readonly process: ChildProcessByStdio<null, Readable, null>;
   readonly #lines: Interface;
   readonly #exit: Promise<{ code: number | null; signal: string | null }>;
 
-  constructor(part: string, dir: string) {
-    this.process = spawn(process.execPath, [CHILD, part, dir], { stdio: ['ignore', 'pipe', 'inherit'] });
+  constructor(scenario: string, dir: string) {
+    this.process = spawn(process.execPath, [CHILD_SCRIPT, scenario, dir], { stdio: ['ignore', 'pipe', 'inherit'] });
     this.#lines = createInterface({ input: this.process.stdout });
     this.#exit = once(this.process, 'exit').then(([code, signal]) => ({ code, signal }));
   }

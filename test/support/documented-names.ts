@@ -11,27 +11,27 @@ export function optionsIn(text: string): string[] {
 }
 
 /** Returns the command that a line such as `npx eraft node list --json` invokes, and the remaining arguments. */
-function split(line: string): [Command, string[]] {
+function parseCommandLine(line: string): [Command, string[]] {
   const words = line.replace(/^(npx )?eraft /, '').split(/\s+/);
   for (let command = PROGRAM; ; words.shift()) {
-    const below = command.commands.find((each) => each.name() === words[0]);
-    if (below === undefined) return [command, words];
-    command = below;
+    const subcommand = command.commands.find((candidate) => candidate.name() === words[0]);
+    if (subcommand === undefined) return [command, words];
+    command = subcommand;
   }
 }
 
 /** Returns whether `line` is an eraft command followed only by options and upper-case placeholders. */
-export function isName(line: string): boolean {
-  return /^(npx )?eraft /.test(line) && split(line)[1].every((word) => /^(--[a-z-]+|[A-Z]+|…)$/.test(word));
+export function isCommandSynopsis(line: string): boolean {
+  return /^(npx )?eraft /.test(line) && parseCommandLine(line)[1].every((word) => /^(--[a-z-]+|[A-Z]+|…)$/.test(word));
 }
 
-export function checkOptions(line: string): void {
-  const [command] = split(line);
-  const known = ['--help', ...command.options.flatMap(({ long, short }) => [long, short])];
-  for (const option of optionsIn(line)) assert.ok(known.includes(option), `${line}: unknown option ${option}`);
+export function assertOptionsExist(line: string): void {
+  const [command] = parseCommandLine(line);
+  const knownOptions = ['--help', ...command.options.flatMap(({ long, short }) => [long, short])];
+  for (const option of optionsIn(line)) assert.ok(knownOptions.includes(option), `${line}: unknown option ${option}`);
 }
 
 /** Returns whether `command` or any of its subcommands has the option `name`. */
-export function isOption(name: string, command = PROGRAM): boolean {
-  return command.options.some(({ long }) => long === name) || command.commands.some((each) => isOption(name, each));
+export function isKnownOption(name: string, command = PROGRAM): boolean {
+  return command.options.some(({ long }) => long === name) || command.commands.some((candidate) => isKnownOption(name, candidate));
 }

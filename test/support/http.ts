@@ -21,9 +21,9 @@ import { RequestMemory } from '../../ts/server/held.js';
  * Every server test runs on each of these backends. uWebSockets.js is a dev dependency, so it must load wherever the
  * tests run.
  */
-export const FRONTS: readonly BackendKind[] = ['uws', 'ws'];
+export const HTTP_BACKENDS: readonly BackendKind[] = ['uws', 'ws'];
 
-export const FRONT_OPTIONS: BackendOptions = {
+export const BACKEND_OPTIONS: BackendOptions = {
   host: '127.0.0.1',
   port: 0,
   webSocketPath: '/v1/ws',
@@ -37,13 +37,13 @@ export const FRONT_OPTIONS: BackendOptions = {
   requestMemory: new RequestMemory(64 * MiB),
 };
 
-export interface HttpAnswer {
+export interface HttpResponse {
   readonly status: number;
   readonly headers: IncomingHttpHeaders;
   readonly body: Buffer;
 }
 
-export interface HttpCall {
+export interface HttpRequestOptions {
   readonly method?: string;
   readonly headers?: Readonly<Record<string, string>>;
   readonly body?: string | Uint8Array;
@@ -54,8 +54,8 @@ export interface HttpCall {
  *
  * @throws If the connection closes before the response is complete.
  */
-export async function http(port: number, path: string, call: HttpCall = {}): Promise<HttpAnswer> {
-  const { method = 'GET', headers = {}, body } = call;
+export async function http(port: number, path: string, options: HttpRequestOptions = {}): Promise<HttpResponse> {
+  const { method = 'GET', headers = {}, body } = options;
   // Use keep-alive. With `Connection: close`, the server may close the socket while the request body is still being
   // sent.
   const agent = new Agent({ keepAlive: true });
@@ -71,13 +71,13 @@ export async function http(port: number, path: string, call: HttpCall = {}): Pro
   }
 }
 
-export async function httpJson<T>(port: number, path: string, call: HttpCall = {}): Promise<HttpAnswer & { json: T }> {
-  const answer = await http(port, path, call);
-  return { ...answer, json: JSON.parse(answer.body.toString()) as T };
+export async function httpJson<T>(port: number, path: string, options: HttpRequestOptions = {}): Promise<HttpResponse & { json: T }> {
+  const response = await http(port, path, options);
+  return { ...response, json: JSON.parse(response.body.toString()) as T };
 }
 
 /** Opens a plain TCP connection, for sending arbitrary bytes. */
-export async function raw(port: number): Promise<Socket> {
+export async function connectRaw(port: number): Promise<Socket> {
   const socket = connect(port, '127.0.0.1');
   socket.on('error', () => undefined);
   await once(socket, 'connect');
@@ -85,35 +85,35 @@ export async function raw(port: number): Promise<Socket> {
 }
 
 /** A WebSocket client that queues received messages until the test calls `next`. */
-export class Messages {
+export class TestWebSocket {
   readonly ws: WebSocket;
-  readonly #kept: Buffer[] = [];
+  readonly #queue: Buffer[] = [];
   readonly #closed: Promise<{ code: number; reason: string }>;
-  #waiting: ((message: Buffer | undefined) => void) | undefined;
-  #gone = false;
+  #waiter: ((message: Buffer | undefined) => void) | undefined;
+  #isClosed = false;
 
   private constructor(ws: WebSocket) {
     this.ws = ws;
     ws.on('error', () => undefined);
-    ws.on('message', (data) => this.#take(data as Buffer));
+    ws.on('message', (data) => this.#onMessage(data as Buffer));
     this.#closed = new Promise((resolve) => {
       ws.on('close', (code, reason) => {
-        this.#gone = true;
-        this.#waiting?.(undefined);
+        this.#isClosed = true;
+        this.#waiter?.(undefined);
         resolve({ code, reason: reason.toString() });
       });
     });
   }
 
-  static async open(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<Messages> {
+  static async open(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<TestWebSocket> {
     const ws = new WebSocket(`ws://127.0.0.1:${port}${path}`, { perMessageDeflate: false, headers });
-    const messages = new Messages(ws);
+    const socket = new TestWebSocket(ws);
     await once(ws, 'open');
-    return messages;
+    return socket;
   }
 
   /** Attempts a WebSocket upgrade that the server must reject, and returns the HTTP status. */
-  static async refused(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<number> {
+  static async rejectedUpgradeStatus(port: number, path = '/v1/ws', headers: Record<string, string> = {}): Promise<number> {
     const ws = new WebSocket(`ws://127.0.0.1:${port}${path}`, { headers });
     ws.on('error', () => undefined);
     const [request, response] = await once(ws, 'unexpected-response');
@@ -131,34 +131,34 @@ export class Messages {
    * @throws If the connection closes first.
    */
   async next(): Promise<Buffer> {
-    const kept = this.#kept.shift();
-    if (kept !== undefined) return kept;
-    if (this.#gone) throw new Error('the connection is closed');
+    const queued = this.#queue.shift();
+    if (queued !== undefined) return queued;
+    if (this.#isClosed) throw new Error('the connection is closed');
     const message = await new Promise<Buffer | undefined>((resolve) => {
-      this.#waiting = resolve;
+      this.#waiter = resolve;
     });
     if (message === undefined) throw new Error('the connection closed before a message arrived');
     return message;
   }
 
-  get kept(): number {
-    return this.#kept.length;
+  get queuedCount(): number {
+    return this.#queue.length;
   }
 
   closed(): Promise<{ code: number; reason: string }> {
     return this.#closed;
   }
 
-  #take(data: Buffer): void {
-    const waiting = this.#waiting;
-    this.#waiting = undefined;
-    if (waiting === undefined) this.#kept.push(data);
-    else waiting(data);
+  #onMessage(data: Buffer): void {
+    const waiter = this.#waiter;
+    this.#waiter = undefined;
+    if (waiter === undefined) this.#queue.push(data);
+    else waiter(data);
   }
 }
 
 /** Returns a promise, and a function `fire` that resolves it. */
-export function signal<T = void>(): { readonly promise: Promise<T>; readonly fire: (value: T) => void } {
+export function deferred<T = void>(): { readonly promise: Promise<T>; readonly fire: (value: T) => void } {
   let fire: (value: T) => void = () => undefined;
   const promise = new Promise<T>((resolve) => {
     fire = resolve;
@@ -166,7 +166,7 @@ export function signal<T = void>(): { readonly promise: Promise<T>; readonly fir
   return { promise, fire };
 }
 
-export const NO_EVENTS: ConnectionEvents = {
+export const NOOP_CONNECTION_EVENTS: ConnectionEvents = {
   onFrame: () => undefined,
   onDrain: () => undefined,
   onClose: () => undefined,
@@ -176,20 +176,20 @@ export const NO_EVENTS: ConnectionEvents = {
  * Returns a function that starts an HTTP backend of this kind with the given handlers, runs `body` and closes the
  * backend.
  */
-export function fronted(kind: BackendKind) {
+export function backendRunner(kind: BackendKind) {
   return async (
     handlers: Partial<BackendHandlers>,
-    body: (front: HttpBackend) => Promise<void>,
+    body: (backend: HttpBackend) => Promise<void>,
     options: Partial<BackendOptions> = {},
   ): Promise<void> => {
     const checkUpgrade = (): undefined => undefined;
     const onRequest = (_: BackendRequest, response: BackendResponse): void => response.send(404, {}, '');
-    const all = { onRequest, checkUpgrade, onOpen: () => NO_EVENTS, ...handlers };
-    const front = await openBackend(kind, { ...FRONT_OPTIONS, ...options }, all, SILENT_LOGGER);
+    const allHandlers = { onRequest, checkUpgrade, onOpen: () => NOOP_CONNECTION_EVENTS, ...handlers };
+    const backend = await openBackend(kind, { ...BACKEND_OPTIONS, ...options }, allHandlers, SILENT_LOGGER);
     try {
-      await body(front);
+      await body(backend);
     } finally {
-      await front.close();
+      await backend.close();
     }
   };
 }

@@ -7,17 +7,17 @@ import net from 'node:net';
 export class LinkProxy {
   readonly #server: net.Server;
   readonly #sockets = new Set<net.Socket>();
-  #cut = false;
-  #isSilent = false;
+  #isPartitioned = false;
+  #isBlackholed = false;
 
   private constructor(server: net.Server) {
     this.#server = server;
   }
 
-  static async open(target: () => number): Promise<LinkProxy> {
+  static async open(targetPort: () => number): Promise<LinkProxy> {
     const server = net.createServer();
     const proxy = new LinkProxy(server);
-    server.on('connection', (near) => proxy.#join(near, target()));
+    server.on('connection', (inbound) => proxy.#forward(inbound, targetPort()));
     server.listen(0, '127.0.0.1');
     await once(server, 'listening');
     return proxy;
@@ -28,46 +28,46 @@ export class LinkProxy {
   }
 
   /** Closes the open connections and rejects new ones until `heal` is called. */
-  cut(): void {
-    this.#cut = true;
+  partition(): void {
+    this.#isPartitioned = true;
     for (const socket of this.#sockets) socket.destroy();
   }
 
   /** Acts like a firewall that drops packets: open connections stay open, but neither data nor a close gets through. */
-  silence(): void {
-    this.#cut = true;
-    this.#isSilent = true;
+  blackhole(): void {
+    this.#isPartitioned = true;
+    this.#isBlackholed = true;
     for (const socket of this.#sockets) socket.unpipe().resume();
   }
 
-  mend(): void {
-    this.#cut = false;
-    this.#isSilent = false;
+  heal(): void {
+    this.#isPartitioned = false;
+    this.#isBlackholed = false;
   }
 
   close(): void {
-    this.cut();
+    this.partition();
     this.#server.close();
   }
 
-  #join(near: net.Socket, port: number): void {
-    if (this.#cut) {
-      near.destroy();
+  #forward(inbound: net.Socket, port: number): void {
+    if (this.#isPartitioned) {
+      inbound.destroy();
       return;
     }
-    const far = net.connect(port, '127.0.0.1');
-    for (const [one, other] of [
-      [near, far],
-      [far, near],
+    const outbound = net.connect(port, '127.0.0.1');
+    for (const [source, destination] of [
+      [inbound, outbound],
+      [outbound, inbound],
     ] as const) {
-      this.#sockets.add(one);
-      one.setNoDelay(true);
-      one.on('error', () => undefined);
-      one.on('close', () => {
-        this.#sockets.delete(one);
-        if (!this.#isSilent) other.destroy();
+      this.#sockets.add(source);
+      source.setNoDelay(true);
+      source.on('error', () => undefined);
+      source.on('close', () => {
+        this.#sockets.delete(source);
+        if (!this.#isBlackholed) destination.destroy();
       });
-      one.pipe(other);
+      source.pipe(destination);
     }
   }
 }

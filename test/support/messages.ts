@@ -38,7 +38,7 @@ export function lastLine(text: string): string {
 
 /** The cells of the first table row that matches `row`. Columns are separated by two or more spaces. */
 export function cellsOf(table: string, row: RegExp): string[] {
-  const line = table.split('\n').find((each) => row.test(each));
+  const line = table.split('\n').find((candidate) => row.test(candidate));
   assert.ok(line !== undefined, `no row matches ${row}:\n${table}`);
   return line.trim().split(/ {2,}/);
 }

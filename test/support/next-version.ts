@@ -15,12 +15,12 @@ export const BUILD = { version: VERSION, levels: [...BEFORE.levels, { number, si
 `;
 
 /** Creates the next version in `directory`, which must not exist. Its executables are in `<directory>/build/ts`. */
-export function makeNextVersion(folder: string): void {
-  mkdirSync(folder);
-  cpSync(join(ROOT, 'build/ts'), join(folder, 'build/ts'), { recursive: true });
-  cpSync(join(ROOT, 'package.json'), join(folder, 'package.json'));
-  for (const name of ['node_modules', 'native']) symlinkSync(join(ROOT, name), join(folder, name));
-  const base = join(folder, 'build/ts/base');
+export function makeNextVersion(directory: string): void {
+  mkdirSync(directory);
+  cpSync(join(ROOT, 'build/ts'), join(directory, 'build/ts'), { recursive: true });
+  cpSync(join(ROOT, 'package.json'), join(directory, 'package.json'));
+  for (const name of ['node_modules', 'native']) symlinkSync(join(ROOT, name), join(directory, name));
+  const base = join(directory, 'build/ts/base');
   renameSync(join(base, 'version.js'), join(base, 'version-before.js'));
   writeFileSync(join(base, 'version.js'), VERSION_MODULE);
 }

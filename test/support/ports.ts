@@ -3,24 +3,24 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:net';
 
-const FIRST = 10_000;
+const FIRST_PORT = 10_000;
 /** The size of each process's port range. Processes with nearby process ids get disjoint ranges. */
-const OF_A_PROCESS = 128;
+const PORTS_PER_PROCESS = 128;
 
-let taken = 0;
+let portsUsed = 0;
 
 /**
  * Returns a free port from this process's range, and never returns the same port twice. The range lies below the
  * ephemeral ports, so the OS cannot assign the port to an outgoing connection while its node is down.
  */
 export async function freePort(): Promise<number> {
-  const slices = Math.floor((firstOutgoing() - FIRST) / OF_A_PROCESS);
-  const first = FIRST + (process.pid % slices) * OF_A_PROCESS;
-  while (taken < OF_A_PROCESS) {
-    const port = first + taken++;
+  const rangeCount = Math.floor((firstEphemeralPort() - FIRST_PORT) / PORTS_PER_PROCESS);
+  const rangeStart = FIRST_PORT + (process.pid % rangeCount) * PORTS_PER_PROCESS;
+  while (portsUsed < PORTS_PER_PROCESS) {
+    const port = rangeStart + portsUsed++;
     if (await isFree(port)) return port;
   }
-  throw new Error(`no free port is left in the range that starts at ${first}`);
+  throw new Error(`no free port is left in the range that starts at ${rangeStart}`);
 }
 
 async function isFree(port: number): Promise<boolean> {
@@ -35,7 +35,7 @@ async function isFree(port: number): Promise<boolean> {
 }
 
 /** Returns the start of the OS's ephemeral port range. */
-function firstOutgoing(): number {
+function firstEphemeralPort(): number {
   try {
     return Number.parseInt(readFileSync('/proc/sys/net/ipv4/ip_local_port_range', 'utf8'), 10);
   } catch {

@@ -23,7 +23,7 @@ const POLL_MS = 20;
 
 type DiskFault = 'stall' | 'full' | 'quota' | 'fail';
 
-interface Member {
+interface NodeProcess {
   readonly id: number;
   readonly dir: string;
   readonly clientPort: number;
@@ -37,7 +37,7 @@ interface Member {
 /** Selects the faults that can be injected. By default, nodes use the network and the disk directly. */
 export interface ClusterOptions {
   /** Routes peer connections through proxies, so that `isolate` and `blockOneWay` can partition them. */
-  readonly cuttable?: boolean;
+  readonly partitionable?: boolean;
   /** Preloads the fault library that `setDiskFault` controls. */
   readonly faultyDisks?: boolean;
   /** Additional flags for `eraft serve`. */
@@ -45,16 +45,16 @@ export interface ClusterOptions {
 }
 
 /** A port on which no process listens. */
-const NOWHERE = 1;
+const UNUSED_PORT = 1;
 
 /** Compiles disk-faults.c into a shared library for LD_PRELOAD. */
-export function buildFaults(library: string): void {
+export function buildFaultLibrary(library: string): void {
   execFileSync('gcc', ['-O1', '-shared', '-fPIC', '-o', library, DISK_FAULTS_SOURCE, '-ldl']);
 }
 
 export class ProcessCluster {
-  readonly #folder = mkdtempSync(join(tmpdir(), 'eraft-cluster-'));
-  readonly #members: Member[] = [];
+  readonly #rootDir = mkdtempSync(join(tmpdir(), 'eraft-cluster-'));
+  readonly #nodes: NodeProcess[] = [];
   /** The proxy for each ordered pair of nodes, keyed by `<from>-<to>`. */
   readonly #links = new Map<string, LinkProxy>();
   readonly #options: ClusterOptions;
@@ -73,10 +73,10 @@ export class ProcessCluster {
   /** Assigns data directories and ports but starts no process, so that a test can populate the directories first. */
   static async prepare(options: ClusterOptions = {}): Promise<ProcessCluster> {
     const cluster = new ProcessCluster(options);
-    if (options.faultyDisks) buildFaults(cluster.#preload);
+    if (options.faultyDisks) buildFaultLibrary(cluster.#faultLibraryPath);
     for (const id of [1, 2, 3]) {
-      const dir = join(cluster.#folder, `replica-${id}`);
-      cluster.#members.push({
+      const dir = join(cluster.#rootDir, `replica-${id}`);
+      cluster.#nodes.push({
         id,
         dir,
         clientPort: await freePort(),
@@ -87,7 +87,7 @@ export class ProcessCluster {
         output: new EventEmitter(),
       });
     }
-    if (options.cuttable) await cluster.#openLinks();
+    if (options.partitionable) await cluster.#openLinks();
     return cluster;
   }
 
@@ -101,37 +101,37 @@ export class ProcessCluster {
   }
 
   /** Returns the value of `--peers` for node `from`. With the default of 0, the addresses bypass the proxies. */
-  peers(from = 0): string {
-    return this.#members.map((peer) => `${peer.id}=127.0.0.1:${this.#portFrom(from, peer)}`).join(',');
+  peersFlag(from = 0): string {
+    return this.#nodes.map((peer) => `${peer.id}=127.0.0.1:${this.#portFrom(from, peer)}`).join(',');
   }
 
   get ids(): readonly number[] {
-    return this.#members.map((member) => member.id);
+    return this.#nodes.map((node) => node.id);
   }
 
   get endpoints(): string[] {
-    return this.#members.map((member) => `127.0.0.1:${member.clientPort}`);
+    return this.#nodes.map((node) => `127.0.0.1:${node.clientPort}`);
   }
 
   dataDir(id: number): string {
-    return this.#member(id).dir;
+    return this.#node(id).dir;
   }
 
   /** Returns the node's output since its last start. */
   log(id: number): string {
-    return this.#member(id).log;
+    return this.#node(id).log;
   }
 
   /** Resolves when the node's output since its last start contains `text`. */
-  async logged(id: number, text: string): Promise<void> {
-    const member = this.#member(id);
-    while (!member.log.includes(text)) await once(member.output, 'log');
+  async waitForLog(id: number, text: string): Promise<void> {
+    const node = this.#node(id);
+    while (!node.log.includes(text)) await once(node.output, 'log');
   }
 
   /** Resolves when every node knows the directory id of every peer. */
-  async membershipKnown(): Promise<void> {
+  async waitForMembership(): Promise<void> {
     for (;;) {
-      const statuses = await Promise.all(this.#members.map((member) => ownStatus(member)));
+      const statuses = await Promise.all(this.#nodes.map((node) => fetchOwnStatus(node)));
       if (statuses.every((status) => status?.peers.every((peer) => peer.uid !== null))) return;
       await delay(POLL_MS);
     }
@@ -147,39 +147,39 @@ export class ProcessCluster {
         return await this.#launch(id);
       } catch (error) {
         if (attempt === START_ATTEMPTS_MAX || !String(error).includes('ERAFT_PORT_IN_USE')) throw error;
-        process.stderr.write(`${error}\n${socketsOf(this.#member(id))}\n`);
+        process.stderr.write(`${error}\n${describeSockets(this.#node(id))}\n`);
       }
     }
   }
 
   async #launch(id: number): Promise<void> {
-    const member = this.#member(id);
-    const peers = this.peers(id);
+    const node = this.#node(id);
+    const peersFlag = this.peersFlag(id);
     const child = spawn(
       process.execPath,
       [
-        member.executable,
+        node.executable,
         'serve',
-        ...['--id', String(id), '--data-dir', member.dir, '--peers', peers],
+        ...['--id', String(id), '--data-dir', node.dir, '--peers', peersFlag],
         ...(this.#options.flags ?? []),
-        ...['--listen', `127.0.0.1:${member.clientPort}`, '--peer-listen', `127.0.0.1:${member.peerPort}`],
+        ...['--listen', `127.0.0.1:${node.clientPort}`, '--peer-listen', `127.0.0.1:${node.peerPort}`],
       ],
       { stdio: ['ignore', 'pipe', 'pipe'], env: this.#environment(id) },
     );
-    member.process = child;
+    node.process = child;
     const listening = new Promise<void>((resolve, reject) => {
-      const read = (chunk: Buffer): void => {
-        member.log += chunk.toString();
-        member.output.emit('log');
-        if (/"event":"serving"/.test(member.log)) resolve();
+      const onOutput = (chunk: Buffer): void => {
+        node.log += chunk.toString();
+        node.output.emit('log');
+        if (/"event":"serving"/.test(node.log)) resolve();
       };
-      child.stdout.on('data', read);
-      child.stderr.on('data', read);
+      child.stdout.on('data', onOutput);
+      child.stderr.on('data', onOutput);
       child.once('close', (code, signal) =>
-        reject(new Error(`node ${id} exited (${code ?? signal}):\n${member.log}`)),
+        reject(new Error(`node ${id} exited (${code ?? signal}):\n${node.log}`)),
       );
     });
-    member.log = '';
+    node.log = '';
     await listening;
   }
 
@@ -188,7 +188,7 @@ export class ProcessCluster {
     const child = this.#running(id);
     child.kill('SIGKILL');
     if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
-    this.#member(id).process = undefined;
+    this.#node(id).process = undefined;
   }
 
   /**
@@ -196,21 +196,21 @@ export class ProcessCluster {
    *
    * @throws If the node fails to start.
    */
-  async exchange(id: number, executable: string): Promise<void> {
-    const member = this.#member(id);
-    if (member.process?.exitCode === null) {
-      member.process.kill('SIGTERM');
-      assert.equal(await this.ended(id), 0, member.log);
+  async restartWithVersion(id: number, executable: string): Promise<void> {
+    const node = this.#node(id);
+    if (node.process?.exitCode === null) {
+      node.process.kill('SIGTERM');
+      assert.equal(await this.waitForExit(id), 0, node.log);
     }
-    member.executable = executable;
+    node.executable = executable;
     await this.start(id);
   }
 
   /** Waits for the node's process to exit, and returns its exit code. */
-  async ended(id: number): Promise<number | null> {
+  async waitForExit(id: number): Promise<number | null> {
     const child = this.#running(id);
     if (child.exitCode === null && child.signalCode === null) await once(child, 'exit');
-    this.#member(id).process = undefined;
+    this.#node(id).process = undefined;
     return child.exitCode;
   }
 
@@ -220,21 +220,21 @@ export class ProcessCluster {
 
   /** Partitions the node from all its peers. Clients can still reach it. */
   isolate(id: number): void {
-    for (const [name, link] of this.#links) if (name.split('-').includes(String(id))) link.cut();
+    for (const [name, link] of this.#links) if (name.split('-').includes(String(id))) link.partition();
   }
 
   /** Drops all traffic on connections from `from` to `to`. Connections in the opposite direction still work. */
-  block(from: number, to: number): void {
-    this.#links.get(`${from}-${to}`)?.silence();
+  blockOneWay(from: number, to: number): void {
+    this.#links.get(`${from}-${to}`)?.blackhole();
   }
 
   heal(): void {
-    for (const link of this.#links.values()) link.mend();
+    for (const link of this.#links.values()) link.heal();
   }
 
-  disk(id: number, fault: DiskFault, on: boolean): void {
-    const path = `${this.#faultsOf(id)}.${fault}`;
-    if (on) writeFileSync(path, '');
+  setDiskFault(id: number, fault: DiskFault, enabled: boolean): void {
+    const path = `${this.#faultFilePrefix(id)}.${fault}`;
+    if (enabled) writeFileSync(path, '');
     else rmSync(path, { force: true });
   }
 
@@ -245,13 +245,13 @@ export class ProcessCluster {
   }
 
   /** Waits until a node other than `excludedId` is the leader according to a quorum, and returns its id. */
-  async leader(not?: number): Promise<number> {
+  async leader(excludedId?: number): Promise<number> {
     for (;;) {
-      const views = await Promise.all(this.#members.map((member) => view(member)));
-      for (const { id, term, leader } of views) {
-        if (id !== leader || id === not) continue;
-        const followers = views.filter((view) => view.leader === id && view.term === term);
-        if (followers.length * 2 > this.#members.length) return id;
+      const leaderViews = await Promise.all(this.#nodes.map((node) => leaderView(node)));
+      for (const { id, term, leader } of leaderViews) {
+        if (id !== leader || id === excludedId) continue;
+        const followers = leaderViews.filter((leaderView) => leaderView.leader === id && leaderView.term === term);
+        if (followers.length * 2 > this.#nodes.length) return id;
       }
       await delay(POLL_MS);
     }
@@ -259,53 +259,53 @@ export class ProcessCluster {
 
   async stop(): Promise<void> {
     await Promise.all(this.#clients.map((client) => client.close({ timeoutMs: 1 })));
-    for (const member of this.#members) if (member.process) await this.kill(member.id);
+    for (const node of this.#nodes) if (node.process) await this.kill(node.id);
     for (const link of this.#links.values()) link.close();
-    rmSync(this.#folder, { recursive: true, force: true });
+    rmSync(this.#rootDir, { recursive: true, force: true });
   }
 
-  get #preload(): string {
-    return join(this.#folder, 'disk-faults.so');
+  get #faultLibraryPath(): string {
+    return join(this.#rootDir, 'disk-faults.so');
   }
 
-  #faultsOf(id: number): string {
-    return join(this.#folder, `faults-${id}`);
+  #faultFilePrefix(id: number): string {
+    return join(this.#rootDir, `faults-${id}`);
   }
 
   #environment(id: number): NodeJS.ProcessEnv {
     if (!this.#options.faultyDisks) return process.env;
-    return { ...process.env, LD_PRELOAD: this.#preload, ERAFT_DISK_FAULTS: this.#faultsOf(id) };
+    return { ...process.env, LD_PRELOAD: this.#faultLibraryPath, ERAFT_DISK_FAULTS: this.#faultFilePrefix(id) };
   }
 
-  #portFrom(id: number, peer: Member): number {
+  #portFrom(id: number, peer: NodeProcess): number {
     // If the node advertised its real port, its peers would bypass the proxies.
-    if (this.#links.size > 0 && id === peer.id) return NOWHERE;
+    if (this.#links.size > 0 && id === peer.id) return UNUSED_PORT;
     return this.#links.get(`${id}-${peer.id}`)?.port ?? peer.peerPort;
   }
 
   async #openLinks(): Promise<void> {
-    for (const from of this.#members) {
-      for (const to of this.#members) {
+    for (const from of this.#nodes) {
+      for (const to of this.#nodes) {
         if (from !== to) this.#links.set(`${from.id}-${to.id}`, await LinkProxy.open(() => to.peerPort));
       }
     }
   }
 
-  #member(id: number): Member {
-    const member = this.#members.find((candidate) => candidate.id === id);
-    assert.ok(member, `unknown node ${id}`);
-    return member;
+  #node(id: number): NodeProcess {
+    const node = this.#nodes.find((candidate) => candidate.id === id);
+    assert.ok(node, `unknown node ${id}`);
+    return node;
   }
 
   #running(id: number): ChildProcess {
-    const child = this.#member(id).process;
+    const child = this.#node(id).process;
     assert.ok(child, `node ${id} is not running`);
     return child;
   }
 }
 
 /** Returns the output of `ss` for the node's ports, to diagnose a port conflict. */
-function socketsOf({ clientPort, peerPort }: Member): string {
+function describeSockets({ clientPort, peerPort }: NodeProcess): string {
   const ss = spawnSync('ss', ['-tanp'], { encoding: 'utf8' });
   const lines = (ss.stdout ?? '').split('\n');
   return lines.filter((line) => [clientPort, peerPort].some((port) => line.includes(`:${port}`))).join('\n');
@@ -315,15 +315,15 @@ function socketsOf({ clientPort, peerPort }: Member): string {
  * Returns the node's own entry in its status response, or undefined if the request fails. Works on a partitioned node
  * too.
  */
-async function ownStatus(member: Member): Promise<NodeStatus | undefined> {
-  const url = `http://127.0.0.1:${member.clientPort}/v1/status`;
-  const answer = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
-  if (!answer?.ok) return undefined;
-  const { replicas } = (await answer.json()) as { replicas: NodeStatus[] };
-  return replicas.find((replica) => replica.id === member.id);
+async function fetchOwnStatus(node: NodeProcess): Promise<NodeStatus | undefined> {
+  const url = `http://127.0.0.1:${node.clientPort}/v1/status`;
+  const response = await fetch(url, { signal: AbortSignal.timeout(2_000) }).catch(() => undefined);
+  if (!response?.ok) return undefined;
+  const { replicas } = (await response.json()) as { replicas: NodeStatus[] };
+  return replicas.find((candidate) => candidate.id === node.id);
 }
 
-async function view(member: Member): Promise<{ id: number; term: number; leader: number }> {
-  const status = await ownStatus(member);
-  return { id: member.id, term: status?.term ?? 0, leader: status?.leader ?? 0 };
+async function leaderView(node: NodeProcess): Promise<{ id: number; term: number; leader: number }> {
+  const status = await fetchOwnStatus(node);
+  return { id: node.id, term: status?.term ?? 0, leader: status?.leader ?? 0 };
 }

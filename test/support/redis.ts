@@ -6,41 +6,41 @@ import type { StoreEnvironment } from '../../ts/embed/store.js';
 import type { Store } from '../../ts/index.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import { parseHostPort } from '../../ts/transport/address.js';
-import { storesTest } from './stores.js';
+import { storeTest } from './stores.js';
 
 export const HOST = '127.0.0.1';
 
-export interface Door {
+export interface RedisFixture {
   readonly store: Store;
   readonly port: number;
   readonly redis: Redis;
-  another(): Redis;
+  newClient(): Redis;
   metrics(): Promise<string>;
 }
 
-export function doorTest(
+export function redisTest(
   name: string,
-  body: (door: Door) => Promise<void>,
-  o: { limits?: Partial<ServerLimits>; environment?: StoreEnvironment } = {},
+  body: (fixture: RedisFixture) => Promise<void>,
+  options: { limits?: Partial<ServerLimits>; environment?: StoreEnvironment } = {},
 ): void {
-  storesTest(name, async (open) => {
-    const store = await open({}, o.environment);
+  storeTest(name, async (open) => {
+    const store = await open({}, options.environment);
     await store.ready();
     const { address, redisAddress = '' } = await store.serve({
       listen: `${HOST}:0`,
       redis: `${HOST}:0`,
-      limits: o.limits,
+      limits: options.limits,
     });
     const { port } = parseHostPort(redisAddress);
     const clients: Redis[] = [];
-    const another = (): Redis => {
+    const newClient = (): Redis => {
       const client = new Redis(port, HOST, { lazyConnect: true });
       clients.push(client);
       return client;
     };
     const metrics = async (): Promise<string> => await (await fetch(`http://${address}/metrics`)).text();
     try {
-      await body({ store, port, redis: another(), another, metrics });
+      await body({ store, port, redis: newClient(), newClient, metrics });
     } finally {
       for (const client of clients) client.disconnect();
     }
@@ -48,18 +48,18 @@ export function doorTest(
 }
 
 /** Sends all lines in one write on a new connection, and returns all replies with each CRLF replaced by a space. */
-export async function typed(port: number, ...lines: string[]): Promise<string> {
+export async function sendInlineCommands(port: number, ...lines: string[]): Promise<string> {
   const socket = connect(port, HOST).end(`${lines.join('\r\n')}\r\n`, 'latin1');
   return (await buffer(socket)).toString('latin1').replaceAll('\r\n', ' ').trimEnd();
 }
 
 /** Resolves with the next `count` messages that `subscriber` receives, each formatted as `channel message`. */
-export function heard(subscriber: Redis, count: number): Promise<string[]> {
+export function collectMessages(subscriber: Redis, count: number): Promise<string[]> {
   return new Promise((resolve) => {
-    const all: string[] = [];
-    const hear = (...words: string[]): void => {
-      if (all.push(words.slice(-2).join(' ')) === count) resolve([...all]);
+    const messages: string[] = [];
+    const onMessage = (...args: string[]): void => {
+      if (messages.push(args.slice(-2).join(' ')) === count) resolve([...messages]);
     };
-    subscriber.on('message', hear).on('pmessage', hear);
+    subscriber.on('message', onMessage).on('pmessage', onMessage);
   });
 }

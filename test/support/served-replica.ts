@@ -2,45 +2,45 @@
 import { KvNode } from '../../ts/kv/replica.js';
 import type { BackendKind } from '../../ts/server/fronts/front.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
-import { withFolder } from './directories.js';
+import { withTempDir } from './directories.js';
 
-export interface Served {
+export interface ServedNode {
   readonly dir: string;
   readonly server: Server;
-  readonly replica: KvNode;
+  readonly node: KvNode;
 }
 
 /** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
-export async function withServed(
-  kind: BackendKind,
-  body: (served: Served) => Promise<void>,
+export async function withServedNode(
+  backend: BackendKind,
+  body: (served: ServedNode) => Promise<void>,
   limits: Partial<ServerLimits> = {},
 ): Promise<void> {
-  await withFolder(async (dir) => {
-    const served = await serve(kind, dir, limits);
+  await withTempDir(async (dir) => {
+    const served = await startServedNode(backend, dir, limits);
     try {
       await body(served);
     } finally {
-      await stop(served);
+      await stopServedNode(served);
     }
   });
 }
 
 /** Starts a standalone node and its server. With port 0, the OS chooses the port. */
-export async function serve(
-  kind: BackendKind,
+export async function startServedNode(
+  backend: BackendKind,
   dir: string,
   limits: Partial<ServerLimits> = {},
   port = 0,
-): Promise<Served> {
-  const server = await Server.listen({ server: kind, limits, port });
-  const replica = await KvNode.open({ dir, clientAddress: server.address });
-  server.serve(replica);
-  await replica.ready(10_000);
-  return { dir, server, replica };
+): Promise<ServedNode> {
+  const server = await Server.listen({ server: backend, limits, port });
+  const node = await KvNode.open({ dir, clientAddress: server.address });
+  server.serve(node);
+  await node.ready(10_000);
+  return { dir, server, node };
 }
 
-export async function stop({ server, replica }: Served): Promise<void> {
+export async function stopServedNode({ server, node }: ServedNode): Promise<void> {
   await server.close();
-  await replica.close();
+  await node.close();
 }

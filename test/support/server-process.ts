@@ -2,49 +2,49 @@ import assert from 'node:assert/strict';
 import { type ChildProcess, spawn } from 'node:child_process';
 import { EventEmitter, once } from 'node:events';
 import { createInterface } from 'node:readline';
-import { cleanEnvironment, MAIN } from './cli.js';
+import { cleanEnvironment, CLI_PATH } from './cli.js';
 
 /** The CLI to run, and additional environment variables for it. */
-export interface Launch {
+export interface LaunchOptions {
   readonly executable: string;
   readonly env: Readonly<Record<string, string>>;
 }
 
 /** An `eraft serve` process and its captured output. */
-export class Server {
+export class ServerProcess {
   readonly #child: ChildProcess;
-  readonly #said: string[] = [];
-  readonly #lines = new EventEmitter();
+  readonly #outputLines: string[] = [];
+  readonly #events = new EventEmitter();
 
   private constructor(child: ChildProcess) {
     this.#child = child;
     for (const stream of [child.stdout, child.stderr]) {
       if (stream === null) continue;
       createInterface({ input: stream }).on('line', (line) => {
-        this.#said.push(line);
-        this.#lines.emit('line');
+        this.#outputLines.push(line);
+        this.#events.emit('line');
       });
     }
-    child.once('exit', () => this.#lines.emit('line'));
+    child.once('exit', () => this.#events.emit('line'));
   }
 
   /** Starts the current build, and resolves when it is serving clients. */
-  static start(dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
-    return Server.launch({ executable: MAIN, env: {} }, dir, port, peerPort, ...more);
+  static start(dir: string, port: number, peerPort: number, ...extraArgs: string[]): Promise<ServerProcess> {
+    return ServerProcess.launch({ executable: CLI_PATH, env: {} }, dir, port, peerPort, ...extraArgs);
   }
 
-  static async launch(how: Launch, dir: string, port: number, peerPort: number, ...more: string[]): Promise<Server> {
+  static async launch(options: LaunchOptions, dir: string, port: number, peerPort: number, ...extraArgs: string[]): Promise<ServerProcess> {
     const addresses = ['--listen', `127.0.0.1:${port}`, '--peer-listen', `127.0.0.1:${peerPort}`];
     const child = spawn(
       process.execPath,
-      [how.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...more],
+      [options.executable, 'serve', '--until-input-ends', '--data-dir', dir, ...addresses, ...extraArgs],
       {
-        env: cleanEnvironment(how.env),
+        env: cleanEnvironment(options.env),
         stdio: ['pipe', 'pipe', 'pipe'], // with --until-input-ends, the child exits when this process does
       },
     );
-    const server = new Server(child);
-    await server.says(/"event":"serving"/);
+    const server = new ServerProcess(child);
+    await server.waitForLog(/"event":"serving"/);
     return server;
   }
 
@@ -53,7 +53,7 @@ export class Server {
   }
 
   get log(): readonly string[] {
-    return this.#said;
+    return this.#outputLines;
   }
 
   /**
@@ -61,19 +61,19 @@ export class Server {
    *
    * @throws AssertionError if the process exits first.
    */
-  async says(what: RegExp): Promise<void> {
-    while (!this.#said.some((line) => what.test(line))) {
-      assert.ok(this.#isRunning, `the server exited without logging ${what}:\n${this.#said.join('\n')}`);
-      await once(this.#lines, 'line');
+  async waitForLog(pattern: RegExp): Promise<void> {
+    while (!this.#outputLines.some((line) => pattern.test(line))) {
+      assert.ok(this.#isRunning, `the server exited without logging ${pattern}:\n${this.#outputLines.join('\n')}`);
+      await once(this.#events, 'line');
     }
   }
 
   /** Sends `signal` and waits for the process to exit. */
   async stop(signal: NodeJS.Signals = 'SIGTERM'): Promise<void> {
     if (!this.#isRunning) return;
-    const ended = once(this.#child, 'exit');
+    const exited = once(this.#child, 'exit');
     this.#child.kill(signal);
-    await ended;
+    await exited;
   }
 
   get #isRunning(): boolean {

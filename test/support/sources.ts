@@ -14,10 +14,10 @@ export function readText(path: string): string {
  * Returns the sorted paths, relative to the repository root, of all files under `directory` that end with one of
  * `suffixes`.
  */
-export function listFiles(folder: string, endings: readonly string[]): string[] {
-  const found = readdirSync(join(ROOT, folder), { recursive: true, withFileTypes: true });
-  return found
-    .filter((entry) => entry.isFile() && endings.some((ending) => entry.name.endsWith(ending)))
+export function listFiles(directory: string, suffixes: readonly string[]): string[] {
+  const entries = readdirSync(join(ROOT, directory), { recursive: true, withFileTypes: true });
+  return entries
+    .filter((entry) => entry.isFile() && suffixes.some((suffix) => entry.name.endsWith(suffix)))
     .map((entry) => relative(ROOT, join(entry.parentPath, entry.name)).split(sep).join('/'))
     .sort();
 }
@@ -33,7 +33,7 @@ export interface Import {
  */
 export function importsOf(text: string): Import[] {
   const code = text.replaceAll(/\/\*[\s\S]*?\*\//g, '').replaceAll(/^\s*\/\/.*$/gm, '');
-  const found: Import[] = [];
+  const imports: Import[] = [];
   const statements = /^\s*(?:import|export)\s(?<clause>[^;'"]*?\sfrom\s*)?['"](?<from>[^'"]+)['"]/gm;
   for (const { groups } of code.matchAll(statements)) {
     const clause = groups?.clause ?? '';
@@ -41,13 +41,13 @@ export function importsOf(text: string): Import[] {
       .exec(clause.trim())
       ?.groups?.list?.split(',')
       .map((name) => name.trim());
-    const everyType = names?.every((name) => name === '' || name.startsWith('type ')) ?? false;
-    found.push({ specifier: groups?.from ?? '', typeOnly: /^type\s/.test(clause.trim()) || everyType });
+    const allNamesAreTypes = names?.every((name) => name === '' || name.startsWith('type ')) ?? false;
+    imports.push({ specifier: groups?.from ?? '', typeOnly: /^type\s/.test(clause.trim()) || allNamesAreTypes });
   }
   for (const match of code.matchAll(/\b(?:import|require)\(\s*['"]([^'"]+)['"]\s*\)/g)) {
-    found.push({ specifier: match[1] ?? '', typeOnly: false });
+    imports.push({ specifier: match[1] ?? '', typeOnly: false });
   }
-  return found;
+  return imports;
 }
 
 /** Returns the source path of a relative import. Returns undefined for packages and built-in modules. */

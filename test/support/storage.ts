@@ -26,10 +26,10 @@ import {
 } from '../../ts/storage/index.js';
 
 export const GROUP = 1;
-const NO_STATES = new Float64Array(0);
+const NO_HARD_STATES = new Float64Array(0);
 
 /** Small sizes that keep tests fast. A WAL segment is still large enough for the largest valid record. */
-export const SMALL = {
+export const SMALL_STORAGE_OPTIONS = {
   segmentBytes: 16 * MiB,
   tailBytes: 1 * MiB,
   cacheBytes: 1 * MiB,
@@ -38,14 +38,14 @@ export const SMALL = {
 } as const;
 
 /** Creates a temporary directory that is removed when the test ends. */
-export function folder(t: TestContext): string {
+export function makeTempDir(t: TestContext): string {
   const path = mkdtempSync(join(tmpdir(), 'eraft-storage-'));
   t.after(() => rmSync(path, { recursive: true, force: true }));
   return path;
 }
 
 /** Encodes a `CommandBatch` with one put per entry. */
-export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
+export function putBatch(entries: Readonly<Record<string, string>>): Uint8Array {
   const scratch = new CommandBuffer();
   for (const [key, value] of Object.entries(entries)) scratch.add(COMMAND.put, 0, 0, key, value);
   const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
@@ -57,7 +57,7 @@ export function puts(entries: Readonly<Record<string, string>>): Uint8Array {
 const padded = (bytes: number): number => Math.ceil(bytes / 8) * 8;
 
 /** Encodes one part of a record: length, tag, bytes and padding to a multiple of 8. */
-export function framed(tag: number, bytes: Uint8Array): Uint8Array {
+export function encodePart(tag: number, bytes: Uint8Array): Uint8Array {
   const out = new Uint8Array(padded(BATCH_HEADER_BYTES + bytes.length));
   const view = new DataView(out.buffer);
   view.setUint32(0, bytes.length, true);
@@ -66,14 +66,14 @@ export function framed(tag: number, bytes: Uint8Array): Uint8Array {
   return out;
 }
 
-export interface Answer {
+export interface StorageResponse {
   readonly tag: number;
   readonly status: number;
   readonly bytes: Uint8Array;
 }
 
-export interface Result {
-  readonly index: number;
+export interface EntryResult {
+  readonly lastIndex: number;
   readonly term: number;
   readonly group: number;
   readonly batches: readonly Uint8Array[];
@@ -83,10 +83,10 @@ export interface Result {
  * Wraps a storage handle for a single-replica group. It tracks the log position, builds records and waits for the
  * engine.
  */
-export class Held {
+export class StorageDriver {
   readonly storage: Storage;
-  index = 0;
-  revision = 1;
+  lastIndex = 0;
+  nextRevision = 1;
   #wake: () => void = () => undefined;
 
   private constructor(storage: Storage) {
@@ -95,149 +95,149 @@ export class Held {
 
   static async open(
     options: Omit<StorageOptions, 'onProgress' | 'nodeId' | 'bootstrapId'> & Partial<StorageOptions>,
-  ): Promise<Held> {
-    let held: Held | undefined;
+  ): Promise<StorageDriver> {
+    let driver: StorageDriver | undefined;
     const storage = await openStorage({
       nodeId: 1,
       bootstrapId: '',
-      ...SMALL,
+      ...SMALL_STORAGE_OPTIONS,
       ...options,
-      onProgress: () => held?.progress(),
+      onProgress: () => driver?.onProgress(),
     });
-    held = new Held(storage);
-    held.#recover();
-    return held;
+    driver = new StorageDriver(storage);
+    driver.#recover();
+    return driver;
   }
 
   /** Wraps the handle that `open` returns, such as one from `attachStorage`. */
-  static of(open: (onProgress: () => void) => Storage): Held {
-    let held: Held | undefined;
-    held = new Held(open(() => held?.progress()));
-    return held;
+  static attach(open: (onProgress: () => void) => Storage): StorageDriver {
+    let driver: StorageDriver | undefined;
+    driver = new StorageDriver(open(() => driver?.onProgress()));
+    return driver;
   }
 
   /** The storage's `onProgress` callback. Wakes `waitUntil`. */
-  progress(): void {
+  onProgress(): void {
     this.#wake();
   }
 
   #recover(): void {
-    const group = this.storage.recoveredGroups().find((each) => each.group === GROUP);
+    const group = this.storage.recoveredGroups().find((candidate) => candidate.group === GROUP);
     if (group === undefined) return;
-    this.index = group.lastIndex;
-    this.revision = Math.max(group.nextRevision, 1);
+    this.lastIndex = group.lastIndex;
+    this.nextRevision = Math.max(group.nextRevision, 1);
   }
 
   /** Builds and seals the next record from these batches. Without batches, builds a no-op entry. */
-  record(...batches: readonly Uint8Array[]): Uint8Array {
+  buildRecord(...batches: readonly Uint8Array[]): Uint8Array {
     const payload = batches.reduce((sum, batch) => sum + BATCH_HEADER_BYTES + padded(batch.length), 0);
     const slab = new Uint8Array(RECORD_HEADER_BYTES + payload);
-    let at = RECORD_HEADER_BYTES;
+    let offset = RECORD_HEADER_BYTES;
     let count = 0;
     for (const batch of batches) {
-      slab.set(framed(0, batch), at);
-      at += BATCH_HEADER_BYTES + padded(batch.length);
+      slab.set(encodePart(0, batch), offset);
+      offset += BATCH_HEADER_BYTES + padded(batch.length);
       const commands = this.storage.log.verifyBatch(batch, 0, batch.length);
       assert.ok(commands > 0, `refused: ${commands}`);
       count += commands;
     }
-    this.index++;
+    this.lastIndex++;
     const kind = batches.length === 0 ? RECORD_KINDS.noop : RECORD_KINDS.commands;
-    const end = this.storage.log.sealRecord(slab, 0, at, kind, GROUP, this.index, 1, 0, this.revision, count);
+    const end = this.storage.log.sealRecord(slab, 0, offset, kind, GROUP, this.lastIndex, 1, 0, this.nextRevision, count);
     assert.equal(end, slab.length);
-    this.revision += count;
+    this.nextRevision += count;
     return slab;
   }
 
   /** Submits the next record to the WAL, and returns its WAL sequence number. */
   submit(...batches: readonly Uint8Array[]): number {
-    const record = this.record(...batches);
-    return this.storage.log.submit(record, 0, record.length, NO_STATES, 0);
+    const buildRecord = this.buildRecord(...batches);
+    return this.storage.log.submit(buildRecord, 0, buildRecord.length, NO_HARD_STATES, 0);
   }
 
   /** Waits until `condition` is true. Polls the storage before each check, and checks again only after `onProgress`. */
-  async until(done: () => boolean): Promise<void> {
+  async waitUntil(condition: () => boolean): Promise<void> {
     for (;;) {
-      const called = new Promise<void>((resolve) => {
+      const progressed = new Promise<void>((resolve) => {
         this.#wake = resolve;
       });
       this.storage.poll();
-      if (done()) return;
-      await this.#alive(called);
+      if (condition()) return;
+      await this.#awaitWithKeepAlive(progressed);
     }
   }
 
   /** `onProgress` does not keep the process alive, so a timer does that during the wait. */
-  async #alive(called: Promise<void>): Promise<void> {
+  async #awaitWithKeepAlive(progressed: Promise<void>): Promise<void> {
     const timer = setInterval(() => undefined, 60_000);
     try {
-      await called;
+      await progressed;
     } finally {
       clearInterval(timer);
     }
   }
 
   /** Submits the batches as one entry, and waits until the entry is durable and applied. */
-  async write(...batches: readonly Uint8Array[]): Promise<void> {
-    const ticket = this.submit(...batches);
-    const { index } = this;
-    await this.until(() => this.storage.poll().durableSeq >= ticket);
-    this.storage.stateMachine.apply(GROUP, index, true, true);
-    await this.until(() => this.storage.stateMachine.appliedIndex(GROUP) >= index);
+  async writeAndApply(...batches: readonly Uint8Array[]): Promise<void> {
+    const sequence = this.submit(...batches);
+    const { lastIndex } = this;
+    await this.waitUntil(() => this.storage.poll().durableSeq >= sequence);
+    this.storage.stateMachine.apply(GROUP, lastIndex, true, true);
+    await this.waitUntil(() => this.storage.stateMachine.appliedIndex(GROUP) >= lastIndex);
   }
 
   /** Reads `key` from memory only. Returns undefined if the key does not exist, and null on a cache miss. */
-  peek(key: string): string | undefined | null {
+  getCached(key: string): string | undefined | null {
     const out = new Uint8Array(1 * MiB);
     const bytes = this.storage.stateMachine.getCached(GROUP, Buffer.from(key), out);
     if (bytes === -1) return undefined;
     return bytes === -2 ? null : Buffer.from(out.subarray(0, bytes)).toString();
   }
 
-  results(): Result[] {
+  takeResults(): EntryResult[] {
     const out = new Uint8Array(4 * MiB);
     const bytes = this.storage.stateMachine.takeResults(out, 0);
     assert.ok(bytes >= 0);
     const view = new DataView(out.buffer);
-    const found: Result[] = [];
-    for (let at = 0; at < bytes; ) {
-      const end = at + RESULT_RECORD_HEADER_BYTES + view.getUint32(at + 20, true);
+    const entryResults: EntryResult[] = [];
+    for (let offset = 0; offset < bytes; ) {
+      const end = offset + RESULT_RECORD_HEADER_BYTES + view.getUint32(offset + 20, true);
       const batches: Uint8Array[] = [];
-      for (let from = at + RESULT_RECORD_HEADER_BYTES; from < end; ) {
-        const length = view.getUint32(from, true);
-        batches.push(out.slice(from + BATCH_HEADER_BYTES, from + BATCH_HEADER_BYTES + length));
-        from += BATCH_HEADER_BYTES + padded(length);
+      for (let partOffset = offset + RESULT_RECORD_HEADER_BYTES; partOffset < end; ) {
+        const length = view.getUint32(partOffset, true);
+        batches.push(out.slice(partOffset + BATCH_HEADER_BYTES, partOffset + BATCH_HEADER_BYTES + length));
+        partOffset += BATCH_HEADER_BYTES + padded(length);
       }
-      assert.equal(batches.length, view.getUint32(at + 16, true));
-      const u64 = (offset: number): number => Number(view.getBigUint64(at + offset, true));
-      found.push({ index: u64(0), term: u64(8), group: view.getUint32(at + 24, true), batches });
-      at = end;
+      assert.equal(batches.length, view.getUint32(offset + 16, true));
+      const u64 = (fieldOffset: number): number => Number(view.getBigUint64(offset + fieldOffset, true));
+      entryResults.push({ lastIndex: u64(0), term: u64(8), group: view.getUint32(offset + 24, true), batches });
+      offset = end;
     }
-    return found;
+    return entryResults;
   }
 
-  answers(): Answer[] {
+  takeResponses(): StorageResponse[] {
     const out = new Uint8Array(8 * MiB);
     const bytes = this.storage.takeResponses(out, 0);
     assert.ok(bytes >= 0);
     const view = new DataView(out.buffer);
-    const found: Answer[] = [];
-    for (let at = 0; at < bytes; ) {
-      const length = view.getUint32(at, true);
-      found.push({
-        tag: view.getUint32(at + 4, true),
-        status: view.getUint32(at + 8, true),
-        bytes: out.slice(at + RESPONSE_HEADER_BYTES, at + RESPONSE_HEADER_BYTES + length),
+    const responses: StorageResponse[] = [];
+    for (let offset = 0; offset < bytes; ) {
+      const length = view.getUint32(offset, true);
+      responses.push({
+        tag: view.getUint32(offset + 4, true),
+        status: view.getUint32(offset + 8, true),
+        bytes: out.slice(offset + RESPONSE_HEADER_BYTES, offset + RESPONSE_HEADER_BYTES + length),
       });
-      at += padded(RESPONSE_HEADER_BYTES + length);
+      offset += padded(RESPONSE_HEADER_BYTES + length);
     }
-    return found;
+    return responses;
   }
 
   /** Waits until the engine has responses, and returns them. */
-  async nextAnswers(): Promise<Answer[]> {
-    await this.until(() => this.storage.poll().responsesBytes > 0);
-    return this.answers();
+  async waitForResponses(): Promise<StorageResponse[]> {
+    await this.waitUntil(() => this.storage.poll().responsesBytes > 0);
+    return this.takeResponses();
   }
 
   close(): Promise<void> {
@@ -246,7 +246,7 @@ export class Held {
 }
 
 /** Encodes the body of a forward scan over all keys. */
-export function scanRequest(limit: number, snapshot: number): Uint8Array {
+export function fullScanRequest(limit: number, snapshot: number): Uint8Array {
   const request = {
     linearizable: true,
     minRevision: 0,

@@ -2,27 +2,27 @@
 import { Worker } from 'node:worker_threads';
 import { EraftError, Store } from '../../ts/index.js';
 
-const [part = '', dir = ''] = process.argv.slice(2);
+const [scenario = '', dir = ''] = process.argv.slice(2);
 
-function say(line: string): void {
+function printLine(line: string): void {
   process.stdout.write(`${line}\n`);
 }
 
-const parts: Readonly<Record<string, () => Promise<void>>> = {
+const scenarios: Readonly<Record<string, () => Promise<void>>> = {
   /** Opens a store, writes once and leaves the store open. The process must still exit by itself. */
   async idle() {
     const store = await Store.open({ dir });
     await store.put('idle', '1');
-    say('written');
+    printLine('written');
   },
 
   /** Awaits `ready`, a write and `close`. These calls alone must keep the process alive. */
   async waits() {
     const store = await Store.open({ dir });
     await store.ready();
-    say(String((await store.put('waits', '1')).revision > 0));
+    printLine(String((await store.put('waits', '1')).revision > 0));
     await store.close();
-    say('closed');
+    printLine('closed');
   },
 
   /** Calls `process.exit` with an open store and writes in flight. */
@@ -40,14 +40,14 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
     for (let n = 1; ; n += 1) {
       const writes = [store.put(`k${n}`, `v${n}`), store.increment('count'), store.append('log', '.')];
       await Promise.all(writes);
-      say(String(n));
+      printLine(String(n));
     }
   },
 
   /** Keeps the data directory open until the process is killed. */
   async holds() {
     await Store.open({ dir });
-    say('open');
+    printLine('open');
     setInterval(() => undefined, 1000);
   },
 
@@ -66,15 +66,15 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
   async throws() {
     const thrown = new Set<string>();
     process.on('uncaughtException', ({ message }) => thrown.add(message));
-    const fail = (what: string) => (): never => {
-      throw new Error(what);
+    const throwing = (message: string) => (): never => {
+      throw new Error(message);
     };
-    const info = fail('logger');
+    const info = throwing('logger');
     const store = await Store.open({ dir, logger: { debug: info, info, warn: info, error: info } });
-    store.on('leader', fail('listener')).on('state', fail('listener'));
+    store.on('leader', throwing('listener')).on('state', throwing('listener'));
     await store.put('a', '1');
     await store.close();
-    say([...thrown].sort().join());
+    printLine([...thrown].sort().join());
   },
 
   /** Tries to open the data directory, and prints 'opened' or the error code. */
@@ -83,8 +83,8 @@ const parts: Readonly<Record<string, () => Promise<void>>> = {
       () => 'opened',
       (error: unknown) => (EraftError.is(error) ? error.code : String(error)),
     );
-    say(result);
+    printLine(result);
   },
 };
 
-await parts[part]?.();
+await scenarios[scenario]?.();

@@ -1,18 +1,18 @@
 import { test } from 'node:test';
 import type { StoreEnvironment } from '../../ts/embed/store.js';
 import { Store, type StoreOptions } from '../../ts/index.js';
-import { TEST_MS, withFolder } from './directories.js';
+import { TEST_TIMEOUT_MS, withTempDir } from './directories.js';
 
-export type Open = (options?: Partial<StoreOptions>, environment?: StoreEnvironment) => Promise<Store>;
+export type OpenStore = (options?: Partial<StoreOptions>, environment?: StoreEnvironment) => Promise<Store>;
 
 /**
  * Registers a test with a temporary data directory. All stores that the test opens with `open` are closed afterwards.
  */
-export function storesTest(name: string, body: (open: Open, dir: string) => Promise<void>): void {
-  test(name, { timeout: TEST_MS }, () =>
-    withFolder(async (dir) => {
+export function storeTest(name: string, body: (open: OpenStore, dir: string) => Promise<void>): void {
+  test(name, { timeout: TEST_TIMEOUT_MS }, () =>
+    withTempDir(async (dir) => {
       const stores: Store[] = [];
-      const open: Open = async (options, environment) => {
+      const open: OpenStore = async (options, environment) => {
         const store = await Store.open({ dir, timeoutMs: 30_000, ...options }, environment);
         stores.push(store);
         return store;

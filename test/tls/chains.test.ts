@@ -9,37 +9,37 @@ import { loadTls } from '../../ts/tls/load.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, firstLine, rejectionMessage } from '../support/messages.js';
-import { storesTest } from '../support/stores.js';
+import { storeTest } from '../support/stores.js';
 
 const assertGolden = goldenFile(import.meta.url);
 
-storesTest('a node rejects its own certificate chain if its peers would reject it', async (_, dir) => {
-  const make = (name: string, issuer: string, ...extensions: string[]): string => {
-    const own = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
-    const signed = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
-    execFileSync('openssl', [...own.split(' '), ...signed, ...extensions.flatMap((each) => ['-addext', each])], {
+storeTest('a node rejects its own certificate chain if its peers would reject it', async (_, dir) => {
+  const issueCertificate = (name: string, issuer: string, ...extensions: string[]): string => {
+    const baseArgs = `req -config /dev/null -x509 -newkey ed25519 -nodes -subj /CN=${name} -keyout ${name}.key -out ${name}.crt`;
+    const issuerArgs = issuer === '' ? [] : ['-CA', `${issuer}.crt`, '-CAkey', `${issuer}.key`];
+    execFileSync('openssl', [...baseArgs.split(' '), ...issuerArgs, ...extensions.flatMap((extension) => ['-addext', extension])], {
       cwd: dir,
       stdio: 'pipe',
     });
     return readFileSync(join(dir, `${name}.crt`), 'utf8');
   };
-  const ca = make('root', '', 'basicConstraints=CA:true');
-  const loadBelow = (...limits: string[]) => {
-    const intermediate = make('middle', 'root', 'basicConstraints=CA:true', ...limits);
-    const cert = make('eraft-node-1', 'middle', 'subjectAltName=DNS:db.test') + intermediate;
+  const ca = issueCertificate('root', '', 'basicConstraints=CA:true');
+  const loadWithIntermediate = (...constraints: string[]) => {
+    const intermediate = issueCertificate('middle', 'root', 'basicConstraints=CA:true', ...constraints);
+    const cert = issueCertificate('eraft-node-1', 'middle', 'subjectAltName=DNS:db.test') + intermediate;
     return loadTls({ ca, cert, key: join(dir, 'eraft-node-1.key') }, { hasPeers: true });
   };
-  await loadBelow();
-  assertGolden('wrong key usage', await rejectionMessage(loadBelow('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'));
-  const constrained = await rejectionMessage(loadBelow('nameConstraints=permitted;DNS:other.test'), 'ERAFT_TLS');
+  await loadWithIntermediate();
+  assertGolden('wrong key usage', await rejectionMessage(loadWithIntermediate('extendedKeyUsage=serverAuth'), 'ERAFT_TLS'));
+  const constrained = await rejectionMessage(loadWithIntermediate('nameConstraints=permitted;DNS:other.test'), 'ERAFT_TLS');
   assertGolden('name constraint', constrained.replace(/permitted[ _](subtree )?violation/i, '<OpenSSL reason>'));
 });
 
-storesTest('a renewal that omits a host of the old certificate is rejected', async (_, dir) => {
+storeTest('a renewal that omits a host of the old certificate is rejected', async (_, dir) => {
   await eraft(['cert', 'init', 'db1,10.0.0.1', '--dir', dir]);
   const renew = (hosts: string) => eraft(['cert', 'node', '1', hosts, '--force', '--dir', dir]);
-  const dropping = await renew('db1');
-  assert.equal(dropping.code, EXIT.usage);
-  assertMentions(firstLine(dropping.stderr), '10.0.0.1');
+  const withoutAddress = await renew('db1');
+  assert.equal(withoutAddress.code, EXIT.usage);
+  assertMentions(firstLine(withoutAddress.stderr), '10.0.0.1');
   assert.match((await renew('db1,db,10.0.0.1')).stdout, /^node-1/);
 });

@@ -4,14 +4,14 @@ import { readdir, stat } from 'node:fs/promises';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { Client, type ClientTlsOptions } from '../../ts/client.js';
-import { knock, until } from '../support/certificates.js';
+import { sendAndReadReply, pollUntil } from '../support/certificates.js';
 import { eraft } from '../support/cli.js';
-import { withFolder } from '../support/directories.js';
+import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
-import { Server } from '../support/server-process.js';
-import { clientRefusal, peerRefusal } from './refusals.js';
+import { ServerProcess } from '../support/server-process.js';
+import { clientRejectionReason, peerRejectionReason } from './refusals.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const IDS = [1, 2, 3];
@@ -25,49 +25,49 @@ async function underLoad(
   work: (client: Client) => Promise<void>,
 ): Promise<number> {
   await using client = await Client.connect(endpoints, { tls, timeoutMs: 60_000 });
-  let [count, goesOn] = [0, true];
+  let [count, isRunning] = [0, true];
   const writers = Array.from({ length: 8 }, async () => {
-    for (; goesOn; count++) await client.increment('count', 1);
+    for (; isRunning; count++) await client.increment('count', 1);
   });
   const working = work(client).finally(() => {
-    goesOn = false;
+    isRunning = false;
   });
   await Promise.all([working, ...writers]);
   return count;
 }
 
 test('when TLS is enabled by rolling restarts, no write fails or is lost', { timeout: 240_000 }, () =>
-  withFolder(async (dir) => {
+  withTempDir(async (dir) => {
     const certs = join(dir, 'certs');
     const cert = (...args: string[]) => eraft(['cert', ...args, '--dir', certs]);
-    const made = await cert('init', 'a.example', 'b.example,10.0.0.2', '::2');
-    assert.equal(made.code, 0, made.stderr);
-    const [alice, again, posing] = await Promise.all([
+    const initResult = await cert('init', 'a.example', 'b.example,10.0.0.2', '::2');
+    assert.equal(initResult.code, 0, initResult.stderr);
+    const [alice, secondInit, clientNamedAsNode] = await Promise.all([
       cert('client', 'alice'),
       cert('init', 'a'),
       cert('client', 'eraft-node-1'),
     ]);
-    assert.deepEqual([alice.code, again.code, posing.code], [0, 2, 2]);
+    assert.deepEqual([alice.code, secondInit.code, clientNamedAsNode.code], [0, 2, 2]);
     const flagsIn = (text: string, line = 0): string[] => text.split('\n')[line]?.split(' ').slice(1) ?? [];
 
     const ports = await Promise.all([0, ...IDS, ...IDS].map(freePort));
     const portOf = (id: number): number => ports[id] ?? 0;
     const endpoints = IDS.map((id) => `127.0.0.1:${portOf(id)}`).join();
     const peers = IDS.map((id) => `${id}=127.0.0.1:${portOf(id + 3)}`).join();
-    const servers = new Map<number, Server>();
-    const start = async (id: number, ...more: string[]): Promise<void> => {
+    const servers = new Map<number, ServerProcess>();
+    const start = async (id: number, ...extraFlags: string[]): Promise<void> => {
       servers.set(
         id,
-        await Server.start(join(dir, `${id}`), portOf(id), portOf(id + 3), '--id', `${id}`, '--peers', peers, ...more),
+        await ServerProcess.start(join(dir, `${id}`), portOf(id), portOf(id + 3), '--id', `${id}`, '--peers', peers, ...extraFlags),
       );
     };
-    const restartAll = async (client: Client, ...more: string[]): Promise<void> => {
+    const restartAll = async (client: Client, ...extraFlags: string[]): Promise<void> => {
       for (const id of IDS) {
         await servers.get(id)?.stop(id === 2 ? 'SIGKILL' : 'SIGTERM');
-        await start(id, ...flagsIn(made.stdout, id - 1), ...more);
-        await until(async () =>
+        await start(id, ...flagsIn(initResult.stdout, id - 1), ...extraFlags);
+        await pollUntil(async () =>
           (await client.status()).nodes.every(
-            (each) => each.reachable && each.peers?.every(({ connected }) => connected),
+            (node) => node.reachable && node.peers?.every(({ connected }) => connected),
           ),
         );
         await client.put('restarted', `${id}`);
@@ -75,22 +75,22 @@ test('when TLS is enabled by rolling restarts, no write fails or is lost', { tim
     };
     try {
       await Promise.all(IDS.map((id) => start(id)));
-      const plain = await underLoad(endpoints, undefined, (client) => restartAll(client, '--tls-optional'));
-      const encrypted = await underLoad(endpoints, { ca: join(certs, 'ca.crt') }, async (client) => {
-        await until(async () => (await client.status()).nodes.every(({ tls }) => tls?.plainConnections === 0));
+      const plaintextWrites = await underLoad(endpoints, undefined, (client) => restartAll(client, '--tls-optional'));
+      const encryptedWrites = await underLoad(endpoints, { ca: join(certs, 'ca.crt') }, async (client) => {
+        await pollUntil(async () => (await client.status()).nodes.every(({ tls }) => tls?.plainConnections === 0));
         await restartAll(client);
       });
       const asAlice = (...args: string[]) =>
         eraft([...args, '-e', endpoints, '--timeout', '60000', ...flagsIn(alice.stdout)]);
-      assert.equal(Number((await asAlice('get', 'count')).stdout), plain + encrypted);
+      assert.equal(Number((await asAlice('get', 'count')).stdout), plaintextWrites + encryptedWrites);
       assert.equal((await asAlice('backup', join(dir, 'backup'))).code, 0);
       const { stderr } = await eraft(['status', '-e', endpoints.split(',')[0] ?? '']);
       assertMentions(stderr, '--tls-ca');
       assertGolden('CLI without TLS', stderr);
-      const plainAnswer = (port: number): Promise<string> => knock(`127.0.0.1:${port}`, undefined, 'hello');
+      const plaintextResponse = (port: number): Promise<string> => sendAndReadReply(`127.0.0.1:${port}`, undefined, 'hello');
       for (const id of IDS) {
-        assertGolden('client port', clientRefusal(await plainAnswer(portOf(id))));
-        assertGolden('peer port', peerRefusal(await plainAnswer(portOf(id + 3))));
+        assertGolden('client port', clientRejectionReason(await plaintextResponse(portOf(id))));
+        assertGolden('peer port', peerRejectionReason(await plaintextResponse(portOf(id + 3))));
       }
     } finally {
       await Promise.all([...servers.values()].map((server) => server.stop('SIGKILL')));

@@ -7,15 +7,15 @@ import { PEER_FRAME, PEER_PREFIX_BYTES, readPeerPrefix } from '../../ts/proto/pe
 import { decodePeerRefusal } from '../../ts/proto/peer-hello.js';
 
 /** Asserts that an HTTP or Redis port responded with ERAFT_TLS, and returns the reason. */
-export function clientRefusal(answer: string): string {
-  const reason = /^(?:HTTP\/1.1 403.*\r\n\r\n|-ERR )ERAFT_TLS: ([^\r\n]+)/s.exec(answer)?.[1];
-  assert.ok(reason !== undefined, `not a TLS rejection: ${answer}`);
+export function clientRejectionReason(response: string): string {
+  const reason = /^(?:HTTP\/1.1 403.*\r\n\r\n|-ERR )ERAFT_TLS: ([^\r\n]+)/s.exec(response)?.[1];
+  assert.ok(reason !== undefined, `not a TLS rejection: ${response}`);
   return reason;
 }
 
 /** Asserts that a peer port rejected a connection or a join request with ERAFT_TLS, and returns the reason. */
-export function peerRefusal(answer: string): string {
-  const frame = new Uint8Array(Buffer.from(answer, 'latin1'));
+export function peerRejectionReason(response: string): string {
+  const frame = new Uint8Array(Buffer.from(response, 'latin1'));
   const { kind } = readPeerPrefix(frame, 0, frame.length);
   const body = frame.slice(PEER_PREFIX_BYTES);
   if (kind === PEER_FRAME.joinReply) {

@@ -11,43 +11,43 @@ import { Client } from '../../ts/client.js';
 import { loadTls } from '../../ts/tls/load.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 import {
-  ANYWHERE,
+  ANY_LOCAL_PORT,
   ca,
   EXPIRED,
-  inFiles,
-  knock,
-  ofClient,
-  ofNode,
-  pathsIn,
-  servedAt,
-  THEIRS,
-  until,
+  writePemFiles,
+  sendAndReadReply,
+  issueClientCert,
+  issueNodeCert,
+  pemPathsIn,
+  fetchServerCert,
+  UNTRUSTED_CA,
+  pollUntil,
 } from '../support/certificates.js';
 import { goldenFile } from '../support/golden.js';
-import { FRONTS } from '../support/http.js';
+import { HTTP_BACKENDS } from '../support/http.js';
 import { freePort } from '../support/ports.js';
-import { storesTest } from '../support/stores.js';
-import { clientRefusal, maskDates, peerRefusal } from './refusals.js';
+import { storeTest } from '../support/stores.js';
+import { clientRejectionReason, maskDates, peerRejectionReason } from './refusals.js';
 
 const assertGolden = goldenFile(import.meta.url);
-const BOTH = ca + THEIRS.cert;
+const BOTH_CAS = ca + UNTRUSTED_CA.cert;
 
 describe('renewal', { concurrency: true }, () => {
-  storesTest('invalid TLS files are reported, and the previous ones stay in use', async (_, dir) => {
-    let look = (): unknown => undefined;
-    const after = (_ms: number, run: () => void) => {
-      look = run;
+  storeTest('invalid TLS files are reported, and the previous ones stay in use', async (_, dir) => {
+    let poll = (): unknown => undefined;
+    const after = (_ms: number, callback: () => void) => {
+      poll = callback;
       return { cancel: () => undefined };
     };
-    const [old, next] = [{ ...(await ofNode(1)), ca: BOTH }, await ofNode(1)];
-    const tls = await loadTls(await inFiles(dir, old), {
+    const [old, next] = [{ ...(await issueNodeCert(1)), ca: BOTH_CAS }, await issueNodeCert(1)];
+    const tls = await loadTls(await writePemFiles(dir, old), {
       hasPeers: true,
       clock: { ...systemClock({ keepAlive: false }), after },
     });
     tls.watch();
-    const problem = async (): Promise<string> => {
-      await look();
-      await look();
+    const reloadProblem = async (): Promise<string> => {
+      await poll();
+      await poll();
       return tls.status.problem ?? '';
     };
     for (const [files, label] of [
@@ -55,59 +55,59 @@ describe('renewal', { concurrency: true }, () => {
       [{ cert: next.cert }, 'certificate without its key'],
       [{ key: '' }, 'empty key'],
       [{ ca: '' }, 'incomplete CA'],
-      [{ ca: BOTH.slice(0, -100) }, 'incomplete CA'],
-      [{ ca: next.ca.trimEnd() + THEIRS.cert }, 'CAs without a line break'],
-      [{ ca: THEIRS.cert }, 'another CA'],
-      [await ofNode(1, EXPIRED), 'expired certificate'],
-      [await ofNode(2), 'certificate of another node'],
+      [{ ca: BOTH_CAS.slice(0, -100) }, 'incomplete CA'],
+      [{ ca: next.ca.trimEnd() + UNTRUSTED_CA.cert }, 'CAs without a line break'],
+      [{ ca: UNTRUSTED_CA.cert }, 'another CA'],
+      [await issueNodeCert(1, EXPIRED), 'expired certificate'],
+      [await issueNodeCert(2), 'certificate of another node'],
     ] as const) {
-      await inFiles(dir, { ...old, ...files });
-      assertGolden(label, maskDates(await problem()));
+      await writePemFiles(dir, { ...old, ...files });
+      assertGolden(label, maskDates(await reloadProblem()));
     }
-    await rm(pathsIn(dir).key);
-    assertGolden('missing key file', await problem());
-    await inFiles(dir, { ...old, ca }); // Simulates a partly written file that still lacks the second CA.
-    await look();
+    await rm(pemPathsIn(dir).key);
+    assertGolden('missing key file', await reloadProblem());
+    await writePemFiles(dir, { ...old, ca }); // Simulates a partly written file that still lacks the second CA.
+    await poll();
     assert.deepEqual(tls.credentials.pems, old);
-    await inFiles(dir, next);
-    assert.equal(await problem(), '');
+    await writePemFiles(dir, next);
+    assert.equal(await reloadProblem(), '');
     assert.deepEqual(tls.credentials.pems, next);
   });
 
-  for (const server of FRONTS) {
-    storesTest(`${server}: swapping a symlink renews the certificate without closing connections`, async (open, dir) => {
+  for (const server of HTTP_BACKENDS) {
+    storeTest(`${server}: swapping a symlink renews the certificate without closing connections`, async (open, dir) => {
       const mount = async (version: string): Promise<string> => {
-        const pems = await ofNode(1);
-        await inFiles(join(dir, version), pems);
+        const pems = await issueNodeCert(1);
+        await writePemFiles(join(dir, version), pems);
         await symlink(version, join(dir, 'next'));
         await rename(join(dir, 'next'), join(dir, 'now'));
         return pems.cert;
       };
       await mount('0');
-      const store = await open({ dir: join(dir, 'data'), tls: pathsIn(join(dir, 'now')) });
-      const { address, redisAddress = '' } = await store.serve({ listen: ANYWHERE, redis: ANYWHERE, server });
+      const store = await open({ dir: join(dir, 'data'), tls: pemPathsIn(join(dir, 'now')) });
+      const { address, redisAddress = '' } = await store.serve({ listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT, server });
       await using client = await Client.connect(address, { tls: { ca }, timeoutMs: 30_000, silenceMs: 30_000 });
       const states: string[] = [];
       client.on('state', (state) => states.push(state));
       for (const version of ['1', '2']) {
         const cert = await mount(version);
-        await until(async () => (await servedAt(redisAddress)) === cert);
-        assert.equal(await servedAt(address), cert);
+        await pollUntil(async () => (await fetchServerCert(redisAddress)) === cert);
+        assert.equal(await fetchServerCert(address), cert);
         await client.put('a', version);
       }
       assert.deepEqual(states, []);
     });
   }
 
-  storesTest('a process can take over a shared directory while the TLS files are invalid', async (open, dir) => {
-    const options = { dir: join(dir, 'data'), shared: true, tls: await inFiles(dir, await ofNode(1)) };
-    const [holder, other] = [await open(options), await open(options)];
-    await inFiles(dir, { key: '' });
-    await holder.close();
-    await other.put('a', 'b');
+  storeTest('a process can take over a shared directory while the TLS files are invalid', async (open, dir) => {
+    const options = { dir: join(dir, 'data'), shared: true, tls: await writePemFiles(dir, await issueNodeCert(1)) };
+    const [owner, ipcClient] = [await open(options), await open(options)];
+    await writePemFiles(dir, { key: '' });
+    await owner.close();
+    await ipcClient.put('a', 'b');
   });
 
-  storesTest(
+  storeTest(
     'when the CA is replaced in a running cluster, clients of the old CA are disconnected and rejected',
     async (open, dir) => {
       const peers = { 1: `127.0.0.1:${await freePort()}`, 2: `127.0.0.1:${await freePort()}` };
@@ -122,36 +122,36 @@ describe('renewal', { concurrency: true }, () => {
           id,
           peers,
           logger,
-          tls: await inFiles(join(dir, `${id}`), await ofNode(id)),
+          tls: await writePemFiles(join(dir, `${id}`), await issueNodeCert(id)),
         });
       const [store] = await Promise.all([start(1), start(2)]);
-      const { address, redisAddress = '' } = await store.serve({ listen: ANYWHERE, redis: ANYWHERE });
+      const { address, redisAddress = '' } = await store.serve({ listen: ANY_LOCAL_PORT, redis: ANY_LOCAL_PORT });
       await using client = await Client.connect(address, {
-        tls: await inFiles(join(dir, '0'), await ofClient('alice')),
+        tls: await writePemFiles(join(dir, '0'), await issueClientCert('alice')),
         timeoutMs: 30_000,
       });
-      const stolen = { ...(await ofClient('thief')), ca: BOTH };
+      const stolen = { ...(await issueClientCert('thief')), ca: BOTH_CAS };
       const thief = connect({ ...parseHostPort(redisAddress), ...stolen }).on('error', () => undefined);
       await once(thief.resume(), 'secureConnect');
       const steps = [
-        async () => ({ ca: BOTH }),
+        async () => ({ ca: BOTH_CAS }),
         async (id: number) => ({
-          ...(await (id === 0 ? ofClient('alice', {}, THEIRS) : ofNode(id, {}, THEIRS))),
-          ca: BOTH,
+          ...(await (id === 0 ? issueClientCert('alice', {}, UNTRUSTED_CA) : issueNodeCert(id, {}, UNTRUSTED_CA))),
+          ca: BOTH_CAS,
         }),
-        async () => ({ ca: THEIRS.cert }),
+        async () => ({ ca: UNTRUSTED_CA.cert }),
       ];
       for (const step of steps) {
         assert.equal(thief.destroyed, false);
         renewals = 0;
-        for (const id of [0, 1, 2]) await inFiles(join(dir, `${id}`), await step(id));
-        await until(async () => (await client.put('a', 'b').then(() => renewals)) === 2);
+        for (const id of [0, 1, 2]) await writePemFiles(join(dir, `${id}`), await step(id));
+        await pollUntil(async () => (await client.put('a', 'b').then(() => renewals)) === 2);
       }
       await client.put('a', 'c');
-      await until(() => thief.destroyed);
-      assertGolden('caller of the old CA', clientRefusal(await knock(redisAddress, stolen, 'PING\r\n')));
-      const oldNode = { ...(await ofNode(2)), ca: BOTH };
-      assertGolden('caller of the old CA', peerRefusal(await knock(peers[1], oldNode, 'hello')));
+      await pollUntil(() => thief.destroyed);
+      assertGolden('caller of the old CA', clientRejectionReason(await sendAndReadReply(redisAddress, stolen, 'PING\r\n')));
+      const oldNode = { ...(await issueNodeCert(2)), ca: BOTH_CAS };
+      assertGolden('caller of the old CA', peerRejectionReason(await sendAndReadReply(peers[1], oldNode, 'hello')));
     },
   );
 });

@@ -11,27 +11,27 @@ const assertGolden = goldenFile(import.meta.url);
 
 const LEVEL = BUILD.levels[0];
 
-function view(more: Partial<LocalView>): LocalView {
+function localView(overrides: Partial<LocalView>): LocalView {
   const memberUid = (id: number) => (id === 1 ? 'new' : undefined);
-  return { bootstrapId: 'f', clusterId: '', nodeId: 1, uid: 'new', highestNodeId: 1, level: LEVEL, memberUid, ...more };
+  return { bootstrapId: 'f', clusterId: '', nodeId: 1, uid: 'new', highestNodeId: 1, level: LEVEL, memberUid, ...overrides };
 }
 
-function hello(more: Partial<PeerHello>): PeerHello {
-  const facts = { bootstrapId: 'f', cluster: 'c', node: 2, uid: 'two', to: 1, knownUid: null };
-  return { ...toBuildInfo(BUILD), ...facts, ...more } as PeerHello;
+function hello(overrides: Partial<PeerHello>): PeerHello {
+  const defaults = { bootstrapId: 'f', cluster: 'c', node: 2, uid: 'two', to: 1, knownUid: null };
+  return { ...toBuildInfo(BUILD), ...defaults, ...overrides } as PeerHello;
 }
 
 test('a node whose data was wiped reports its own identity mismatch, not that its peers were removed', () => {
-  const refusal = validateHello(view({}), hello({ knownUid: 'old' }), null);
-  assert.deepEqual([refusal?.code, refusal?.subjectNode], ['ERAFT_REPLICA_UNKNOWN', 1]);
-  assertGolden('emptied replica', refusal?.publicReason ?? '');
-  const removed = validateHello(view({}), hello({ knownUid: 'new', node: 1, uid: 'other' }), null);
-  assert.equal(removed?.code, 'ERAFT_CONFIG');
-  const gone = validateHello(view({ highestNodeId: 4 }), hello({ knownUid: 'new' }), null);
-  assertGolden('removed replica', gone?.publicReason ?? '');
+  const rejection = validateHello(localView({}), hello({ knownUid: 'old' }), null);
+  assert.deepEqual([rejection?.code, rejection?.subjectNode], ['ERAFT_REPLICA_UNKNOWN', 1]);
+  assertGolden('emptied replica', rejection?.publicReason ?? '');
+  const duplicateId = validateHello(localView({}), hello({ knownUid: 'new', node: 1, uid: 'other' }), null);
+  assert.equal(duplicateId?.code, 'ERAFT_CONFIG');
+  const removedPeer = validateHello(localView({ highestNodeId: 4 }), hello({ knownUid: 'new' }), null);
+  assertGolden('removed replica', removedPeer?.publicReason ?? '');
 });
 
 test('a node that is dialled under another node id suggests eraft node replace', () => {
-  const refusal = validateHello(view({}), hello({ to: 4 }), null);
-  assert.match(refusal?.publicReason ?? '', /eraft node replace 4 1\b/);
+  const rejection = validateHello(localView({}), hello({ to: 4 }), null);
+  assert.match(rejection?.publicReason ?? '', /eraft node replace 4 1\b/);
 });

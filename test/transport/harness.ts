@@ -10,32 +10,32 @@ import type { NetworkHandler } from '../../ts/transport/network.js';
 import { TcpNetwork } from '../../ts/transport/tcp-network.js';
 import type { Refusal, PeerError } from '../../ts/transport/trouble.js';
 
-const GIVE_UP_MS = 20_000;
+const WAIT_TIMEOUT_MS = 20_000;
 
-export const CLUSTER = 'c'.repeat(32);
-export const bootOf = (id: number): string => `b00000000000000${id}`;
-export const FOUNDERS = 'f'.repeat(32);
+export const CLUSTER_ID = 'c'.repeat(32);
+export const incarnationOf = (id: number): string => `b00000000000000${id}`;
+export const BOOTSTRAP_ID = 'f'.repeat(32);
 export const uidOf = (id: number): string => `00000000000000a${id}`;
 
-export interface Note {
-  readonly what: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
+export interface RecordedEvent {
+  readonly kind: 'hello' | 'connected' | 'peerError' | 'listening' | 'frame';
   readonly id: number;
   readonly value: unknown;
 }
 
 /** A handler that validates hellos as a real node does, and records every callback. */
-export class NotingHost implements NetworkHandler {
-  readonly notes: Note[] = [];
+export class RecordingHandler implements NetworkHandler {
+  readonly events: RecordedEvent[] = [];
   readonly members = new Map<number, string | null>();
-  readonly #news = new EventEmitter();
-  readonly own: PeerHello;
+  readonly #emitter = new EventEmitter();
+  readonly ownHello: PeerHello;
 
-  constructor(id: number, more: Partial<PeerHello> = {}) {
-    this.own = {
+  constructor(id: number, overrides: Partial<PeerHello> = {}) {
+    this.ownHello = {
       version: '1.2.3',
       levelMax: 1,
-      bootstrapId: FOUNDERS,
-      cluster: CLUSTER,
+      bootstrapId: BOOTSTRAP_ID,
+      cluster: CLUSTER_ID,
       node: id,
       uid: uidOf(id),
       to: 0,
@@ -43,7 +43,7 @@ export class NotingHost implements NetworkHandler {
       peerAddress: '',
       isUninitialized: false,
       knownUid: null,
-      incarnation: bootOf(id),
+      incarnation: incarnationOf(id),
       knownIncarnations: [],
       confirmedIncarnation: null,
       members: [],
@@ -52,7 +52,7 @@ export class NotingHost implements NetworkHandler {
       isLogDamaged: false,
       frameBytesMax: 1000,
       labels: {},
-      ...more,
+      ...overrides,
     };
     for (const member of [1, 2, 3]) this.members.set(member, null);
   }
@@ -62,75 +62,75 @@ export class NotingHost implements NetworkHandler {
   }
 
   hello(to: number): PeerHello {
-    return { ...this.own, to };
+    return { ...this.ownHello, to };
   }
 
-  validateHello(theirs: PeerHello, dialled: number | null): Refusal | null {
-    const { bootstrapId, cluster: clusterId, node, uid } = this.own;
+  validateHello(peerHello: PeerHello, dialled: number | null): Refusal | null {
+    const { bootstrapId, cluster: clusterId, node, uid } = this.ownHello;
     return validateHello(
       {
         ...{ bootstrapId, clusterId, nodeId: node, uid, highestNodeId: 0xffff_ffff, level: { number: 1, since: '1.0.0' } },
         memberUid: (id) => this.members.get(id),
       },
-      theirs,
+      peerHello,
       dialled,
     );
   }
 
-  onHello(theirs: PeerHello): void {
-    this.#note({ what: 'hello', id: theirs.node, value: theirs });
+  onHello(peerHello: PeerHello): void {
+    this.#record({ kind: 'hello', id: peerHello.node, value: peerHello });
   }
 
-  onConnected(id: number, connected: boolean): void {
-    this.#note({ what: 'connected', id, value: connected });
+  onConnected(id: number, isConnected: boolean): void {
+    this.#record({ kind: 'connected', id, value: isConnected });
   }
 
-  onPeerError(id: number, trouble: PeerError | null): void {
-    this.#note({ what: 'peerError', id, value: trouble });
+  onPeerError(id: number, error: PeerError | null): void {
+    this.#record({ kind: 'peerError', id, value: error });
   }
 
   onListenStatus(problem: string): void {
-    this.#note({ what: 'listening', id: this.own.node, value: problem });
+    this.#record({ kind: 'listening', id: this.ownHello.node, value: problem });
   }
 
   onFrame(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void {
-    this.#note({ what: 'frame', id: from, value: { kind, head: head.slice(), tail: Buffer.from(tail).toString() } });
+    this.#record({ kind: 'frame', id: from, value: { kind, head: head.slice(), tail: Buffer.from(tail).toString() } });
   }
 
   /** Resolves with the first past or future event that satisfies `predicate`. Rejects after `WAIT_TIMEOUT_MS`. */
-  async until(is: (note: Note) => boolean): Promise<Note> {
-    const signal = AbortSignal.timeout(GIVE_UP_MS);
+  async waitFor(predicate: (event: RecordedEvent) => boolean): Promise<RecordedEvent> {
+    const signal = AbortSignal.timeout(WAIT_TIMEOUT_MS);
     for (;;) {
-      const found = this.notes.find(is);
+      const found = this.events.find(predicate);
       if (found !== undefined) return found;
-      await once(this.#news, 'recorded', { signal });
+      await once(this.#emitter, 'recorded', { signal });
     }
   }
 
-  connected(id: number): Promise<Note> {
-    return this.until((n) => n.what === 'connected' && n.id === id && n.value === true);
+  waitForConnected(id: number): Promise<RecordedEvent> {
+    return this.waitFor((n) => n.kind === 'connected' && n.id === id && n.value === true);
   }
 
-  async trouble(code: string): Promise<PeerError> {
-    const fits = (t: PeerError | null): boolean => t?.code === code;
-    const note = await this.until((n) => n.what === 'peerError' && fits(n.value as PeerError | null));
-    return note.value as PeerError;
+  async waitForPeerError(code: string): Promise<PeerError> {
+    const hasCode = (t: PeerError | null): boolean => t?.code === code;
+    const event = await this.waitFor((n) => n.kind === 'peerError' && hasCode(n.value as PeerError | null));
+    return event.value as PeerError;
   }
 
-  #note(note: Note): void {
-    this.notes.push(note);
-    this.#news.emit('recorded');
+  #record(event: RecordedEvent): void {
+    this.events.push(event);
+    this.#emitter.emit('recorded');
   }
 }
 
-export class NotingLogger implements Logger {
+export class RecordingLogger implements Logger {
   readonly lines: string[] = [];
   /** The `event` fields of warnings. */
   readonly events: unknown[] = [];
   /** The logged delays before each new attempt to dial a peer. */
-  readonly retries: number[] = [];
+  readonly retryDelaysMs: number[] = [];
   debug(_: string, { retryMs }: Record<string, unknown> = {}): void {
-    if (typeof retryMs === 'number') this.retries.push(retryMs);
+    if (typeof retryMs === 'number') this.retryDelaysMs.push(retryMs);
   }
   info(): void {}
   warn(message: string, { event }: Record<string, unknown> = {}): void {
@@ -142,32 +142,32 @@ export class NotingLogger implements Logger {
   }
 }
 
-export interface Place {
+export interface TestNode {
   readonly network: TcpNetwork;
-  readonly host: NotingHost;
-  readonly logger: NotingLogger;
+  readonly handler: RecordingHandler;
+  readonly logger: RecordingLogger;
 }
 
 /** Creates a network for node `id`, without starting it. By default it listens on an ephemeral port. */
-export function place(id: number, host = new NotingHost(id), queueBytesMax = 1 << 20, listen = '127.0.0.1:0'): Place {
-  const logger = new NotingLogger();
+export function createTestNode(id: number, handler = new RecordingHandler(id), queueBytesMax = 1 << 20, listen = '127.0.0.1:0'): TestNode {
+  const logger = new RecordingLogger();
   // Connections to these placeholders are refused. Tests set the real addresses later.
-  const nobody = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));
+  const unreachablePeers = new Map([1, 2, 3].map((peer) => [peer, '127.0.0.1:1'] as const));
   const clock = systemClock({ keepAlive: true });
-  const options = { id, listen, peers: nobody, clock, random: () => 0.5, logger, queueBytesMax };
-  return { network: new TcpNetwork({ ...options, keepAlive: true, pingMs: 50 }), host, logger };
+  const options = { id, listen, peers: unreachablePeers, clock, random: () => 0.5, logger, queueBytesMax };
+  return { network: new TcpNetwork({ ...options, keepAlive: true, pingMs: 50 }), handler, logger };
 }
 
 /** Starts all nodes, and gives each one the addresses of the others. */
-export async function meet(...places: readonly Place[]): Promise<void> {
-  for (const { network, host } of places) await network.start(host);
-  for (const a of places) {
-    for (const b of places) if (a !== b) a.network.setAddress(b.host.own.node, `127.0.0.1:${b.network.port}`);
+export async function startAndConnect(...nodes: readonly TestNode[]): Promise<void> {
+  for (const { network, handler } of nodes) await network.start(handler);
+  for (const a of nodes) {
+    for (const b of nodes) if (a !== b) a.network.setAddress(b.handler.ownHello.node, `127.0.0.1:${b.network.port}`);
   }
 }
 
-export async function closeAll(...places: readonly Place[]): Promise<void> {
-  await Promise.all(places.map(({ network }) => network.close()));
+export async function closeAll(...nodes: readonly TestNode[]): Promise<void> {
+  await Promise.all(nodes.map(({ network }) => network.close()));
 }
 
 /** Opens a raw TCP connection to the peer port of a network. */
@@ -179,7 +179,7 @@ export async function dial(to: TcpNetwork): Promise<Socket> {
 }
 
 /** Starts a TCP server that stands in for a peer, and passes each connection to `onSocket`. */
-export async function impostor(onSocket: (socket: Socket) => void): Promise<{ server: Server; address: string }> {
+export async function startFakePeer(onSocket: (socket: Socket) => void): Promise<{ server: Server; address: string }> {
   const server = createServer((socket) => {
     socket.unref();
     socket.on('error', () => undefined);
@@ -196,7 +196,7 @@ export async function impostor(onSocket: (socket: Socket) => void): Promise<{ se
  * Returns the bytes of a new connection that carries `frames`, numbered from zero. Each frame must already include its
  * tail.
  */
-export function wire(...frames: readonly Uint8Array[]): Buffer {
+export function toWireBytes(...frames: readonly Uint8Array[]): Buffer {
   for (const [i, frame] of frames.entries()) stampPeerFrameSequence(frame, i);
   return Buffer.concat(frames);
 }

@@ -7,9 +7,9 @@ import { MemoryHub } from '../../ts/transport/memory-network.js';
 import type { NetworkHandler } from '../../ts/transport/network.js';
 
 /** A handler that sends its term in each hello, and records the terms in the hellos that it receives. */
-class Speaker implements NetworkHandler {
+class TermRecorder implements NetworkHandler {
   term = 0;
-  readonly heard: number[] = [];
+  readonly receivedTerms: number[] = [];
   readonly #id: number;
 
   constructor(id: number) {
@@ -17,15 +17,15 @@ class Speaker implements NetworkHandler {
   }
 
   hello(to: number): PeerHello {
-    const texts = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
-    const boots = { incarnation: '1'.repeat(16), knownIncarnations: [], confirmedIncarnation: null, members: [], nextId: 0 };
-    const who = { node: this.#id, uid: `${this.#id}`.padStart(16, '0'), to, isUninitialized: false, knownUid: null };
+    const names = { bootstrapId: 'f', cluster: 'c', clientAddress: '', peerAddress: '' };
+    const incarnations = { incarnation: '1'.repeat(16), knownIncarnations: [], confirmedIncarnation: null, members: [], nextId: 0 };
+    const identity = { node: this.#id, uid: `${this.#id}`.padStart(16, '0'), to, isUninitialized: false, knownUid: null };
     return {
       version: '1.2.3',
       levelMax: 1,
-      ...texts,
-      ...boots,
-      ...who,
+      ...names,
+      ...incarnations,
+      ...identity,
       frameBytesMax: 1,
       labels: {},
       term: this.term,
@@ -40,7 +40,7 @@ class Speaker implements NetworkHandler {
   onJoinRequest(): void {}
 
   onHello({ term }: PeerHello): void {
-    this.heard.push(term);
+    this.receivedTerms.push(term);
   }
 
   onConnected(): void {}
@@ -49,8 +49,8 @@ class Speaker implements NetworkHandler {
   onFrame(): void {}
 }
 
-for (const mendAll of [false, true]) {
-  test(`hellos that are sent during a partition arrive as one current hello after healing (${mendAll ? 'all' : 'one way'})`, async () => {
+for (const healAll of [false, true]) {
+  test(`hellos that are sent during a partition arrive as one current hello after healing (${healAll ? 'all' : 'one way'})`, async () => {
     const time = new VirtualTime();
     const hub = new MemoryHub({
       clock: new ProcessClock(time),
@@ -59,20 +59,20 @@ for (const mendAll of [false, true]) {
       jitterMs: 0,
       queueBytesMax: 1, // Hellos are exempt from the queue limit.
     });
-    const [one, two] = [new Speaker(1), new Speaker(2)];
+    const [one, two] = [new TermRecorder(1), new TermRecorder(2)];
     const network = hub.endpoint(1);
     await network.start(one);
     await hub.endpoint(2).start(two);
-    assert.deepEqual(two.heard, [0, 0], 'a second hello must follow the initial exchange');
+    assert.deepEqual(two.receivedTerms, [0, 0], 'a second hello must follow the initial exchange');
     hub.partitionOneWay(1, 2);
     for (one.term = 1; one.term < 3; one.term++) network.announce();
     time.runTo(10);
-    assert.deepEqual(two.heard, [0, 0], 'no hello may arrive during the partition');
-    if (mendAll) hub.heal();
+    assert.deepEqual(two.receivedTerms, [0, 0], 'no hello may arrive during the partition');
+    if (healAll) hub.heal();
     else hub.healOneWay(1, 2);
     hub.heal();
     time.runTo(20);
-    assert.deepEqual(two.heard, [0, 0, 3], 'the hello must carry the current term');
-    assert.deepEqual(one.heard, [0, 0]);
+    assert.deepEqual(two.receivedTerms, [0, 0, 3], 'the hello must carry the current term');
+    assert.deepEqual(one.receivedTerms, [0, 0]);
   });
 }

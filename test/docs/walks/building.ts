@@ -1,151 +1,151 @@
 // Doc tests of the pages for application developers.
 import assert from 'node:assert/strict';
-import { CONNECTED, OPENED, PEERS, READY, startOnEach, stopAll, voters, type Walks } from './walk.js';
+import { CONNECT_PRELUDE, OPEN_STORE_PRELUDE, PEER_LIST, READY_CHECK, startOnEach, stopAll, votersPattern, type DocTests } from './walk.js';
 
-export const BUILDING: Walks = {
-  async 'README.md'(lab, take) {
-    const machines = await lab.three();
-    const [one] = machines;
-    lab.write('try.mjs', take('const peers'));
-    await one.run(take('node try.mjs'), /^Ada\nuser\/1\n$/);
+export const DEVELOPMENT_DOC_TESTS: DocTests = {
+  async 'README.md'(sandbox, takeSnippet) {
+    const machines = await sandbox.addThreeMachines();
+    const [machine1] = machines;
+    sandbox.writeFile('try.mjs', takeSnippet('const peers'));
+    await machine1.run(takeSnippet('node try.mjs'), /^Ada\nuser\/1\n$/);
 
-    const local = await one.start(take('npx eraft cluster'));
-    await one.run(take('eraft put'));
-    await one.run(take('eraft get'), /^hello/);
-    await one.run(take('eraft status'), /leader/);
-    await stopAll([await one.start(lab.program(take('kv.append')), /Ada.*ready/s), local]);
+    const localCluster = await machine1.start(takeSnippet('npx eraft cluster'));
+    await machine1.run(takeSnippet('eraft put'));
+    await machine1.run(takeSnippet('eraft get'), /^hello/);
+    await machine1.run(takeSnippet('eraft status'), /leader/);
+    await stopAll([await machine1.start(sandbox.programCommand(takeSnippet('kv.append')), /Ada.*ready/s), localCluster]);
 
-    const servers = await startOnEach(machines, take('serve --id 1'));
-    await one.until('curl 10.0.0.1:2460/ready');
-    await one.run(lab.program(take('Client.connect')));
-    await one.run(take('curl -X PUT'), /revision/);
+    const servers = await startOnEach(machines, takeSnippet('serve --id 1'));
+    await machine1.retryUntil('curl 10.0.0.1:2460/ready');
+    await machine1.run(sandbox.programCommand(takeSnippet('Client.connect')));
+    await machine1.run(takeSnippet('curl -X PUT'), /revision/);
     await stopAll(servers);
 
-    const grown = [await one.start(take('./a')), await one.start(take('./b')), await one.start(take('./c'))];
-    await one.until(take('node list'), voters(3));
-    await stopAll(grown);
+    const joinedNodes = [await machine1.start(takeSnippet('./a')), await machine1.start(takeSnippet('./b')), await machine1.start(takeSnippet('./c'))];
+    await machine1.retryUntil(takeSnippet('node list'), votersPattern(3));
+    await stopAll(joinedNodes);
 
-    await one.start(take('eraft cluster --nodes 5'));
-    const bench = await one.start(take('eraft bench').replace('--duration 60', '--duration 3'), /^/);
-    await one.run(take('eraft status'), /shard/);
-    await one.run(take('shard move'));
-    await one.run(take('set replicas'));
-    await one.until(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[3(,5){7}\]/);
-    await bench.says(/p99/);
+    await machine1.start(takeSnippet('eraft cluster --nodes 5'));
+    const bench = await machine1.start(takeSnippet('eraft bench').replace('--duration 60', '--duration 3'), /^/);
+    await machine1.run(takeSnippet('eraft status'), /shard/);
+    await machine1.run(takeSnippet('shard move'));
+    await machine1.run(takeSnippet('set replicas'));
+    await machine1.retryUntil(`eraft shard list --json | jq -c '[.shards[].nodes | length]'`, /\[3(,5){7}\]/);
+    await bench.waitForOutput(/p99/);
   },
 
-  async 'docs/building.md'(lab, take) {
-    const one = await lab.machine();
-    await one.start(take('eraft cluster'));
-    lab.write('seats.mjs', ['Client.connect', 'transact', 'getEntry', 'EraftError'].map(take).join('\n'));
-    await one.run(take('node seats.mjs'), /^(concert\/seat\/a\d free\n){3}\[ true, false \]\n$/);
-    await one.run(take('eraft scan'), /Ada.*Edsger.*free.*sold\s+1.*Grace/s);
-    await one.run(take('curl'), /^Ada$/);
+  async 'docs/building.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start(takeSnippet('eraft cluster'));
+    sandbox.writeFile('seats.mjs', ['Client.connect', 'transact', 'getEntry', 'EraftError'].map(takeSnippet).join('\n'));
+    await machine1.run(takeSnippet('node seats.mjs'), /^(concert\/seat\/a\d free\n){3}\[ true, false \]\n$/);
+    await machine1.run(takeSnippet('eraft scan'), /Ada.*Edsger.*free.*sold\s+1.*Grace/s);
+    await machine1.run(takeSnippet('curl'), /^Ada$/);
   },
 
-  async 'docs/services.md'(lab, take) {
-    const one = await lab.machine();
-    await one.start('eraft serve');
+  async 'docs/services.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
     const writes = `setInterval(() => kv.put('config/a', 'changed'), 50);`;
-    await stopAll([await one.start(lab.program(CONNECTED, writes, take('is gone')), /config\/a changed \d/)]);
-    await one.start(lab.program(CONNECTED, take('indexer/cursor')), /ready/);
-    await one.until('curl 127.0.0.1:2460/v1/kv/indexer/cursor');
-    await one.start(take('eraft watch'), /changed/);
-    const report = take('report/lock').replace('https://example.com/figures', 'http://127.0.0.1:2460/health');
-    await one.run(lab.program(CONNECTED, take('kv.touch'), report), /^true\n$/);
-    await one.start(lab.program(CONNECTED, take('kv.holder')), /value: '10.0.0.7:8080', token: \d+.*ready/s);
+    await stopAll([await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, writes, takeSnippet('is gone')), /config\/a changed \d/)]);
+    await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('indexer/cursor')), /ready/);
+    await machine1.retryUntil('curl 127.0.0.1:2460/v1/kv/indexer/cursor');
+    await machine1.start(takeSnippet('eraft watch'), /changed/);
+    const report = takeSnippet('report/lock').replace('https://example.com/figures', 'http://127.0.0.1:2460/health');
+    await machine1.run(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.touch'), report), /^true\n$/);
+    await machine1.start(sandbox.programCommand(CONNECT_PRELUDE, takeSnippet('kv.holder')), /value: '10.0.0.7:8080', token: \d+.*ready/s);
   },
 
-  async 'docs/embedding.md'(lab, take) {
-    const one = await lab.machine();
-    const serving = await one.start(lab.program(take('store.serve')), /try: eraft status/);
-    await one.run('eraft status', /leader/);
+  async 'docs/embedding.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const serving = await machine1.start(sandbox.programCommand(takeSnippet('store.serve')), /try: eraft status/);
+    await machine1.run('eraft status', /leader/);
     await serving.stop();
-    await one.run(lab.program(OPENED, take('store.metrics')));
-    await one.run('eraft inspect eraft.backup');
-    await one.run(lab.program(take('pollMicros'), `await store.put('a', '1')`));
-    await one.run(lab.program(take('node:cluster')), /value: 4/);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('store.metrics')));
+    await machine1.run('eraft inspect eraft.backup');
+    await machine1.run(sandbox.programCommand(takeSnippet('pollMicros'), `await store.put('a', '1')`));
+    await machine1.run(sandbox.programCommand(takeSnippet('node:cluster')), /value: 4/);
   },
 
-  async 'docs/adapters.md'(lab, take) {
-    const one = await lab.machine();
-    await one.run(lab.program(take('EraftLevel')), /^ada 1815\n$/);
-    await one.run(lab.program(OPENED, take('KeyvEraft'), `console.log(await cache.get('/home'))`), /hello/);
-    await one.start('eraft serve');
-    await one.start(lab.program(take('createStorage')), /update session:1/);
+  async 'docs/adapters.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run(sandbox.programCommand(takeSnippet('EraftLevel')), /^ada 1815\n$/);
+    await machine1.run(sandbox.programCommand(OPEN_STORE_PRELUDE, takeSnippet('KeyvEraft'), `console.log(await cache.get('/home'))`), /hello/);
+    await machine1.start('eraft serve');
+    await machine1.start(sandbox.programCommand(takeSnippet('createStorage')), /update session:1/);
   },
 
-  async 'docs/engine.md'(lab, take) {
-    const one = await lab.machine();
-    const counter = take('class Counter');
-    await one.run(lab.program(counter), /^5\n5\n$/);
-    await one.run(lab.program(counter, take('simulate').replace('seed <= 20', 'seed <= 1')), /^10\n10\n$/);
+  async 'docs/engine.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    const counter = takeSnippet('class Counter');
+    await machine1.run(sandbox.programCommand(counter), /^5\n5\n$/);
+    await machine1.run(sandbox.programCommand(counter, takeSnippet('simulate').replace('seed <= 20', 'seed <= 1')), /^10\n10\n$/);
   },
 
-  async 'docs/api.md'(lab, take) {
-    const [one, two, three] = await lab.three();
+  async 'docs/api.md'(sandbox, takeSnippet) {
+    const [machine1, machine2, machine3] = await sandbox.addThreeMachines();
     const serve = (n: number) => `eraft serve --data-dir /var/lib/eraft --listen 10.0.0.${n}:2460 --insecure`;
-    const others = Promise.all([two, three].map((it, i) => it.start(`${serve(i + 2)} --id ${i + 2} --peers ${PEERS}`)));
-    const replica = lab.program(take('store.ready'), take(`on('failed'`), `console.log('ready')`);
-    const [first, servers] = await Promise.all([one.start(replica, /^ready/), others]);
-    await two.run(`cd /var/lib && ${lab.program(take('const remote'))}`, /^Ada\n$/);
-    await two.run(lab.program(take('billing'), 'await client.close()'), /closed/);
+    const others = Promise.all([machine2, machine3].map((machine, i) => machine.start(`${serve(i + 2)} --id ${i + 2} --peers ${PEER_LIST}`)));
+    const embeddedNode = sandbox.programCommand(takeSnippet('store.ready'), takeSnippet(`on('failed'`), `console.log('ready')`);
+    const [first, servers] = await Promise.all([machine1.start(embeddedNode, /^ready/), others]);
+    await machine2.run(`cd /var/lib && ${sandbox.programCommand(takeSnippet('const remote'))}`, /^Ada\n$/);
+    await machine2.run(sandbox.programCommand(takeSnippet('billing'), 'await client.close()'), /closed/);
 
     const calls = ['getMany', 'minRevision', 'kv.scan', 'deleteRange', 'Promise.all', 'compareAndSwap'];
-    const pieces = [...calls, 'AbortSignal'].map((part) => `{\n${take(part)}}`);
-    const all = lab.program(OPENED, ...pieces, take('EraftError'), take('store.backup'), take('kv.status'));
-    await one.run(all, /1 made.*1: leader/s);
+    const blocks = [...calls, 'AbortSignal'].map((fragment) => `{\n${takeSnippet(fragment)}}`);
+    const combinedProgram = sandbox.programCommand(OPEN_STORE_PRELUDE, ...blocks, takeSnippet('EraftError'), takeSnippet('store.backup'), takeSnippet('kv.status'));
+    await machine1.run(combinedProgram, /1 made.*1: leader/s);
     const writes = `setInterval(() => kv.put('session/8', 'changed'), 50);`;
-    await stopAll([await one.start(lab.program(OPENED, writes, take('kv.holder')), /'me'.*changed/s)]);
+    await stopAll([await machine1.start(sandbox.programCommand(OPEN_STORE_PRELUDE, writes, takeSnippet('kv.holder')), /'me'.*changed/s)]);
 
-    const remote = CONNECTED.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
+    const remote = CONNECT_PRELUDE.replace(`'127.0.0.1:2460'`, `'10.0.0.2:2460', { timeoutMs: 60_000 }`);
     for (const n of [4, 5])
       servers.push(
-        await (await lab.machine(n)).start(`${serve(n)} --peer-listen 10.0.0.${n}:2470 --join 10.0.0.2:2460`),
+        await (await sandbox.addMachine(n)).start(`${serve(n)} --peer-listen 10.0.0.${n}:2470 --join 10.0.0.2:2460`),
       );
-    await one.run(lab.program(remote, take('cluster.replace')), /1 voter true/);
+    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.replace')), /1 voter true/);
     await first.stop();
-    await one.run(lab.program(remote, take('cluster.split')), /^3 m /m);
+    await machine1.run(sandbox.programCommand(remote, takeSnippet('cluster.split')), /^3 m /m);
     await stopAll(servers);
-    await one.run(lab.program(take('Store.recover'), 'console.log(kept)'), /before-recovery/);
+    await machine1.run(sandbox.programCommand(takeSnippet('Store.recover'), 'console.log(kept)'), /before-recovery/);
   },
 
-  async 'docs/http.md'(lab, take) {
-    const one = await lab.machine();
-    await one.start('eraft cluster');
-    await one.run(take('-X PUT'), /^{"revision":\d+}/);
-    await one.run(take('kv/greeting'), /^hello$/);
-    await one.run(take('op=increment'), /^{"revision":\d+,"value":5}/);
-    await one.run(take('v1/scan'), /^{"key":"greeting","value":"hello","revision":\d+}/);
-    await one.run(take('kv?key='), /revision/);
-    await one.run('eraft get a/../b', /hello/);
-    await one.start(take('v1/watch'), /^id: .*\ndata: .*"ready"/m);
-    await one.run(take('v1/sessions'));
-    assert.equal(await one.run(take('$KEY'), /"value":10/), await one.run(take('$KEY')));
+  async 'docs/http.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft cluster');
+    await machine1.run(takeSnippet('-X PUT'), /^{"revision":\d+}/);
+    await machine1.run(takeSnippet('kv/greeting'), /^hello$/);
+    await machine1.run(takeSnippet('op=increment'), /^{"revision":\d+,"value":5}/);
+    await machine1.run(takeSnippet('v1/scan'), /^{"key":"greeting","value":"hello","revision":\d+}/);
+    await machine1.run(takeSnippet('kv?key='), /revision/);
+    await machine1.run('eraft get a/../b', /hello/);
+    await machine1.start(takeSnippet('v1/watch'), /^id: .*\ndata: .*"ready"/m);
+    await machine1.run(takeSnippet('v1/sessions'));
+    assert.equal(await machine1.run(takeSnippet('$KEY'), /"value":10/), await machine1.run(takeSnippet('$KEY')));
   },
 
-  async 'docs/redis.md'(lab, take) {
-    const [one, two] = await lab.three();
-    const set = take('redis-cli set');
-    await two.run('cd /var/lib');
-    await two.start(take('eraft serve'));
-    await two.until(READY);
-    await two.run(set, /^OK/);
-    await one.start(take('eraft cluster'));
-    await one.run(set, /^OK/);
+  async 'docs/redis.md'(sandbox, takeSnippet) {
+    const [machine1, machine2] = await sandbox.addThreeMachines();
+    const set = takeSnippet('redis-cli set');
+    await machine2.run('cd /var/lib');
+    await machine2.start(takeSnippet('eraft serve'));
+    await machine2.retryUntil(READY_CHECK);
+    await machine2.run(set, /^OK/);
+    await machine1.start(takeSnippet('eraft cluster'));
+    await machine1.run(set, /^OK/);
     const imports = `import { Redis } from 'ioredis'; import { createSentinel } from 'redis';`;
-    const clients = take('sentinels').replace('new Redis', 'const a = $&').replace('createSentinel', 'const b = $&');
+    const clients = takeSnippet('sentinels').replace('new Redis', 'const a = $&').replace('createSentinel', 'const b = $&');
     const reads = `await b.connect(); console.log(await a.get('greeting'), await b.get('greeting'));`;
-    await one.start(lab.program(imports, clients, reads), /hello hello/);
+    await machine1.start(sandbox.programCommand(imports, clients, reads), /hello hello/);
   },
 
-  async 'examples/ledger/README.md'(lab, take) {
-    const one = await lab.machine();
-    await one.run('cp -r node_modules/eraft/examples/ledger . && cd ledger');
-    await one.run(`SEED=1 ${take('node --test')}`, /pass 1/);
-    await one.start(`${take('for id in')}; wait`, /(http:.*){3}/s);
-    await one.run(take('to=ada'), /{"ok":true,"balance":100}/);
-    await one.run(take('to=bob'), /{"ok":true,"balance":70}/);
-    await one.run(take('account=bob'), /{"balance":30}/);
+  async 'examples/ledger/README.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run('cp -r node_modules/eraft/examples/ledger . && cd ledger');
+    await machine1.run(`SEED=1 ${takeSnippet('node --test')}`, /pass 1/);
+    await machine1.start(`${takeSnippet('for id in')}; wait`, /(http:.*){3}/s);
+    await machine1.run(takeSnippet('to=ada'), /{"ok":true,"balance":100}/);
+    await machine1.run(takeSnippet('to=bob'), /{"ok":true,"balance":70}/);
+    await machine1.run(takeSnippet('account=bob'), /{"balance":30}/);
   },
 };

@@ -1,27 +1,27 @@
 // Doc tests of the pages about the deploy/ directory.
-import { tryDocker } from './docker.js';
-import { tryKubernetes } from './kubernetes.js';
-import { tryPrometheus } from './prometheus.js';
-import { trySystemd } from './systemd.js';
-import type { Walks } from './walk.js';
+import { testDocker } from './docker.js';
+import { testKubernetes } from './kubernetes.js';
+import { testPrometheus } from './prometheus.js';
+import { testSystemd } from './systemd.js';
+import type { DocTests } from './walk.js';
 
-const SDK = `
+const TRACING_SETUP = `
   import { NodeTracerProvider, SimpleSpanProcessor, ConsoleSpanExporter } from '@opentelemetry/sdk-trace-node';
   new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(new ConsoleSpanExporter())] }).register();`;
 
-export const DEPLOYING: Walks = {
-  async 'docs/deployment.md'(lab, take) {
-    await trySystemd(lab, take);
-    await tryDocker(lab, take);
-    await tryKubernetes(lab, take);
+export const DEPLOYMENT_DOC_TESTS: DocTests = {
+  async 'docs/deployment.md'(sandbox, takeSnippet) {
+    await testSystemd(sandbox, takeSnippet);
+    await testDocker(sandbox, takeSnippet);
+    await testKubernetes(sandbox, takeSnippet);
   },
 
-  async 'docs/monitoring.md'(lab, take) {
-    await tryPrometheus(lab, take);
-    lab.write('tracing.mjs', SDK + take('instrument()'));
-    const machine = await lab.machine(4);
+  async 'docs/monitoring.md'(sandbox, takeSnippet) {
+    await testPrometheus(sandbox, takeSnippet);
+    sandbox.writeFile('tracing.mjs', TRACING_SETUP + takeSnippet('instrument()'));
+    const machine = await sandbox.addMachine(4);
     const server = await machine.start('NODE_OPTIONS="--import ./tracing.mjs" eraft serve');
-    await machine.until('curl -X PUT -d b 127.0.0.1:2460/v1/kv/a');
-    await server.says(/name: 'PUT \/v1\/kv\/\{key\}'/);
+    await machine.retryUntil('curl -X PUT -d b 127.0.0.1:2460/v1/kv/a');
+    await server.waitForOutput(/name: 'PUT \/v1\/kv\/\{key\}'/);
   },
 };

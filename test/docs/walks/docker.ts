@@ -3,47 +3,47 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
-import type { Lab } from '../lab.js';
-import { AS_ROOT, type Host, machineIn, quoted, tryCluster } from './hosts.js';
-import { stopAll, type Take } from './walk.js';
+import type { Sandbox } from '../lab.js';
+import { ROOT_AUTH_FLAGS, type DeployedNode, addDeployMachine, shellQuote, testDeployedCluster } from './hosts.js';
+import { stopAll, type TakeSnippet } from './walk.js';
 
 const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
-const after = (start: string): string[] => DOCKERFILE.match(new RegExp(`(?<=^${start} ).*`, 'gm')) ?? [];
-const words = (start: string): string[] => JSON.parse(after(start).join());
+const instructionArgs = (instruction: string): string[] => DOCKERFILE.match(new RegExp(`(?<=^${instruction} ).*`, 'gm')) ?? [];
+const execFormArgs = (instruction: string): string[] => JSON.parse(instructionArgs(instruction).join());
 
-export const IMAGE = { variables: after('ENV'), entrypoint: words('ENTRYPOINT') };
+export const IMAGE = { variables: instructionArgs('ENV'), entrypoint: execFormArgs('ENTRYPOINT') };
 
-export async function tryDocker(lab: Lab, take: Take): Promise<void> {
+export async function testDocker(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { services, secrets } = parse(readText('deploy/docker/compose.yaml'), { merge: true });
   const names = Object.keys(services);
-  const dns = names.map((name, i) => `10.0.0.${11 + i} ${name}`);
-  const operator = await machineIn(lab, 'docker', 19, dns);
+  const hostsEntries = names.map((name, i) => `10.0.0.${11 + i} ${name}`);
+  const operator = await addDeployMachine(sandbox, 'docker', 19, hostsEntries);
   await operator.run(
-    `! env ${quoted([...IMAGE.variables, ...IMAGE.entrypoint, ...words('CMD')])}`,
+    `! env ${shellQuote([...IMAGE.variables, ...IMAGE.entrypoint, ...execFormArgs('CMD')])}`,
     /--insecure.*ERAFT_CONFIG/s,
   );
-  await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(take).join(' && '));
-  const hosts: Host[] = [];
+  await operator.run(['cert init eraft-1', 'openssl', 'chmod'].map(takeSnippet).join(' && '));
+  const hosts: DeployedNode[] = [];
   for (const [i, name] of names.entries()) {
     const { environment, command, secrets: mounted } = services[name];
-    const machine = await machineIn(lab, 'docker', 11 + i, dns);
+    const machine = await addDeployMachine(sandbox, 'docker', 11 + i, hostsEntries);
     for (const { source, target } of mounted)
       await machine.run(`install -D ${secrets[source].file} /run/secrets/${target}`);
     await machine.run(
-      `export ${quoted([...IMAGE.variables, ...Object.entries(environment).map((pair) => pair.join('='))])}`,
+      `export ${shellQuote([...IMAGE.variables, ...Object.entries(environment).map((pair) => pair.join('='))])}`,
     );
     hosts.push({
       machine,
       name,
-      command: quoted([...IMAGE.entrypoint, ...command]),
-      probes: [quoted(words('HEALTHCHECK .* CMD'))],
+      command: shellQuote([...IMAGE.entrypoint, ...command]),
+      probes: [shellQuote(execFormArgs('HEALTHCHECK .* CMD'))],
     });
   }
-  const nodes = await tryCluster(operator, hosts);
+  const nodes = await testDeployedCluster(operator, hosts);
   assert.ok(hosts[0]);
   const { machine } = hosts[0];
-  await machine.run(take('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
+  await machine.run(takeSnippet('compose exec').replace('docker compose exec eraft-1', ''), /leader/);
   // Emulate a client on the Docker host: 127.0.0.1 reaches one node, and the other nodes' names do not resolve.
-  await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${AS_ROOT}'`);
+  await machine.run(`unshare -m sh -c 'mount --bind /dev/null /etc/hosts && eraft put a b ${ROOT_AUTH_FLAGS}'`);
   await stopAll(nodes);
 }

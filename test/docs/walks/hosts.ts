@@ -2,9 +2,9 @@
 // work.
 import assert from 'node:assert/strict';
 import { ROOT } from '../../support/sources.js';
-import type { Lab, Machine, Running } from '../lab.js';
+import type { Sandbox, Machine, BackgroundProcess } from '../lab.js';
 
-export interface Host {
+export interface DeployedNode {
   readonly machine: Machine;
   /** The host name that clients connect to. */
   readonly name: string;
@@ -13,9 +13,9 @@ export interface Host {
   readonly probes: readonly string[];
 }
 
-export const AS_ROOT = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
+export const ROOT_AUTH_FLAGS = '--tls-ca eraft-certs/ca.crt --token-file eraft-certs/root.token';
 
-export function quoted(words: readonly string[]): string {
+export function shellQuote(words: readonly string[]): string {
   return words.map((word) => `'${word.replaceAll("'", `'\\''`)}'`).join(' ');
 }
 
@@ -24,52 +24,52 @@ export function quoted(words: readonly string[]): string {
  *
  * @param hostsEntries - Lines for /etc/hosts.
  */
-export async function machineIn(
-  lab: Lab,
-  folder: string,
+export async function addDeployMachine(
+  sandbox: Sandbox,
+  workDir: string,
   number: number,
-  hosts: readonly string[] = [],
+  hostsEntries: readonly string[] = [],
 ): Promise<Machine> {
-  const machine = await lab.machine(number);
+  const machine = await sandbox.addMachine(number);
   await machine.run(
-    `mkdir -p ${folder} && cd ${folder} && ln -sfn '${ROOT}/deploy' deploy && mount -t tmpfs tmpfs /run`,
+    `mkdir -p ${workDir} && cd ${workDir} && ln -sfn '${ROOT}/deploy' deploy && mount -t tmpfs tmpfs /run`,
   );
   await machine.run(
-    `printf '%s\\n' ${quoted(['127.0.0.1 localhost', ...hosts])} > /etc/hosts.new && mv /etc/hosts{.new,}`,
+    `printf '%s\\n' ${shellQuote(['127.0.0.1 localhost', ...hostsEntries])} > /etc/hosts.new && mv /etc/hosts{.new,}`,
   );
   return machine;
 }
 
-export function start({ machine, command }: Host): Promise<Running> {
+export function startNode({ machine, command }: DeployedNode): Promise<BackgroundProcess> {
   return machine.start(`cd / && exec setpriv --no-new-privs --bounding-set=-all ${command}`);
 }
 
-export async function probe({ machine, probes }: Host): Promise<void> {
-  for (const command of probes) await machine.until(command);
+export async function waitUntilHealthy({ machine, probes }: DeployedNode): Promise<void> {
+  for (const command of probes) await machine.retryUntil(command);
 }
 
 /**
  * Starts the cluster, checks that it requires TLS and a token, and restarts its first node. Leaves the key `greeting`
  * in the store.
  */
-export async function tryCluster(operator: Machine, hosts: readonly Host[]): Promise<Running[]> {
-  const [first] = hosts;
-  assert.ok(first && hosts.length === 3);
-  const nodes = await Promise.all(hosts.map(start));
-  await Promise.all(hosts.map(probe));
-  await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${AS_ROOT}`);
+export async function testDeployedCluster(operator: Machine, deployed: readonly DeployedNode[]): Promise<BackgroundProcess[]> {
+  const [first] = deployed;
+  assert.ok(first && deployed.length === 3);
+  const nodes = await Promise.all(deployed.map(startNode));
+  await Promise.all(deployed.map(waitUntilHealthy));
+  await operator.run(`eraft put greeting hello --timeout 60000 --endpoints ${first.name}:2460 ${ROOT_AUTH_FLAGS}`);
   const curl = 'curl --cacert eraft-certs/ca.crt';
   const token = '--oauth2-bearer $(cat eraft-certs/root.token)';
-  for (const { name } of hosts) {
+  for (const { name } of deployed) {
     await operator.run(`! ${curl} https://${name}:2460/v1/kv/greeting`, /401/);
     await operator.run(`! ${curl} ${token} http://${name}:2460/v1/kv/greeting`);
   }
   await nodes[0]?.stop();
-  await nodes[0]?.says(/"event":"stopped"/);
+  await nodes[0]?.waitForOutput(/"event":"stopped"/);
   for (const command of first.probes) await first.machine.run(`! ${command}`);
-  nodes[0] = await start(first);
-  await nodes[0].says(/"event":"serving".*"isNew":false/);
-  await probe(first);
-  await operator.until(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
+  nodes[0] = await startNode(first);
+  await nodes[0].waitForOutput(/"event":"serving".*"isNew":false/);
+  await waitUntilHealthy(first);
+  await operator.retryUntil(`${curl} ${token} https://${first.name}:2460/v1/kv/greeting`, /^hello$/);
   return nodes;
 }

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
 import { readText } from '../../support/sources.js';
-import type { Lab, Machine } from '../lab.js';
+import type { Sandbox, Machine } from '../lab.js';
 import { IMAGE } from './docker.js';
-import { type Host, machineIn, probe, quoted, start, tryCluster } from './hosts.js';
-import type { Take } from './walk.js';
+import { type DeployedNode, addDeployMachine, waitUntilHealthy, shellQuote, startNode, testDeployedCluster } from './hosts.js';
+import type { TakeSnippet } from './walk.js';
 
 const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
   parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),
@@ -13,62 +13,62 @@ const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
 const [CONTAINER] = StatefulSet.spec.template.spec.containers;
 
 // biome-ignore lint/suspicious/noExplicitAny: parsed YAML
-const named = (list: any[], name: string): any => list.find((each) => each.name === name);
-const mountOf = (volume: string): string => named(CONTAINER.volumeMounts, volume).mountPath;
+const findByName = (list: any[], name: string): any => list.find((item) => item.name === name);
+const mountPathOf = (volume: string): string => findByName(CONTAINER.volumeMounts, volume).mountPath;
 
-async function configure(machine: Machine, files: Record<string, string>, secretFiles: string): Promise<void> {
-  await machine.run(`mkdir -p ${mountOf('nodes')} && install -D -m 440 -t ${mountOf('secrets')} ${secretFiles}`);
+async function installMounts(machine: Machine, files: Record<string, string>, secretFiles: string): Promise<void> {
+  await machine.run(`mkdir -p ${mountPathOf('nodes')} && install -D -m 440 -t ${mountPathOf('secrets')} ${secretFiles}`);
   for (const [name, text] of Object.entries(files))
-    await machine.run(`echo ${quoted([text])} > ${mountOf('nodes')}/${name}`);
+    await machine.run(`echo ${shellQuote([text])} > ${mountPathOf('nodes')}/${name}`);
 }
 
-async function podOn(machine: Machine, pod: string, address: string): Promise<Host> {
+async function setUpPod(machine: Machine, pod: string, address: string): Promise<DeployedNode> {
   const fields: Record<string, string> = { 'metadata.name': pod, 'metadata.namespace': 'default' };
-  await machine.run(`export ${quoted(IMAGE.variables)}`);
+  await machine.run(`export ${shellQuote(IMAGE.variables)}`);
   for (const { name, value, valueFrom } of CONTAINER.env)
     await machine.run(`export ${name}=${value ?? fields[valueFrom.fieldRef.fieldPath]}`);
-  const command = quoted([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
+  const command = shellQuote([...IMAGE.entrypoint, ...CONTAINER.args]).replaceAll(/\$\((\w+)\)/g, `'"$$$1"'`);
   // The kubelet connects to the pod's IP address and does not verify the certificate.
   const probes = [CONTAINER.livenessProbe, CONTAINER.readinessProbe].map(
     ({ httpGet: { scheme, port, path } }) =>
-      `curl -k ${scheme}://${address}:${named(CONTAINER.ports, port).containerPort}${path}`,
+      `curl -k ${scheme}://${address}:${findByName(CONTAINER.ports, port).containerPort}${path}`,
   );
   return { machine, name: `${pod}.${Service.metadata.name}.default.svc`, command, probes };
 }
 
-export async function tryKubernetes(lab: Lab, take: Take): Promise<void> {
+export async function testKubernetes(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
   const { replicas, ordinals, serviceName } = StatefulSet.spec;
   const pods = Array.from({ length: replicas }, (_, i) => `${StatefulSet.metadata.name}-${ordinals.start + i}`);
-  const dns = pods.flatMap((pod, i) =>
-    ['', '.default.svc', '.default.svc.cluster.local'].map((end) => `10.0.0.${21 + i} ${pod}.${serviceName}${end}`),
+  const hostsEntries = pods.flatMap((pod, i) =>
+    ['', '.default.svc', '.default.svc.cluster.local'].map((suffix) => `10.0.0.${21 + i} ${pod}.${serviceName}${suffix}`),
   );
-  const operator = await machineIn(lab, 'kubernetes', 29, dns);
-  await operator.run(`${take('cert init eraft-{')} && ${take('openssl')}`);
+  const operator = await addDeployMachine(sandbox, 'kubernetes', 29, hostsEntries);
+  await operator.run(`${takeSnippet('cert init eraft-{')} && ${takeSnippet('openssl')}`);
   const [, secretFiles = ''] = /--from-file=(.*)/.exec(readText('docs/deployment.md')) ?? [];
-  const hosts: Host[] = [];
+  const deployed: DeployedNode[] = [];
   for (const [i, pod] of pods.entries()) {
-    const machine = await machineIn(lab, 'kubernetes', 21 + i, dns);
-    await configure(machine, ConfigMap.data, secretFiles);
-    hosts.push(await podOn(machine, pod, `10.0.0.${21 + i}`));
+    const machine = await addDeployMachine(sandbox, 'kubernetes', 21 + i, hostsEntries);
+    await installMounts(machine, ConfigMap.data, secretFiles);
+    deployed.push(await setUpPod(machine, pod, `10.0.0.${21 + i}`));
   }
-  const nodes = await tryCluster(operator, hosts);
-  const [first, , third] = hosts;
+  const nodes = await testDeployedCluster(operator, deployed);
+  const [first, , third] = deployed;
   assert.ok(first && third);
-  const inPod = (part: string): string => take(part).replace('kubectl exec eraft-1 --', '');
-  await first.machine.run(inPod('-- eraft status'), /leader/);
+  const takePodCommand = (fragment: string): string => takeSnippet(fragment).replace('kubectl exec eraft-1 --', '');
+  await first.machine.run(takePodCommand('-- eraft status'), /leader/);
 
   await nodes[2]?.stop('KILL');
-  await third.machine.run(`rm -r ${mountOf('data')}`);
-  await operator.run(take('cert node 4'));
-  await configure(third.machine, { 'eraft-3.toml': take('join =') }, 'eraft-certs/node-4.*');
-  await start(third);
-  await probe(third);
-  await first.machine.run(inPod('node replace'));
+  await third.machine.run(`rm -r ${mountPathOf('data')}`);
+  await operator.run(takeSnippet('cert node 4'));
+  await installMounts(third.machine, { 'eraft-3.toml': takeSnippet('join =') }, 'eraft-certs/node-4.*');
+  await startNode(third);
+  await waitUntilHealthy(third);
+  await first.machine.run(takePodCommand('node replace'));
 
   // The replacement node is a voter. Without a quorum it fails its readiness probe, but still passes its liveness
   // probe.
   await nodes[0]?.stop();
-  await third.machine.until(`eraft get greeting --token-file ${mountOf('secrets')}/root.token`, /^hello/);
+  await third.machine.retryUntil(`eraft get greeting --token-file ${mountPathOf('secrets')}/root.token`, /^hello/);
   await nodes[1]?.stop('KILL');
-  await third.machine.until(`${third.probes[0]} && ! ${third.probes[1]}`, /503/);
+  await third.machine.retryUntil(`${third.probes[0]} && ! ${third.probes[1]}`, /503/);
 }

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
-import { until } from '../../support/until.js';
-import type { Lab, Machine, Running } from '../lab.js';
-import { machineIn, quoted } from './hosts.js';
-import { PEERS, type Take } from './walk.js';
+import { eventually } from '../../support/until.js';
+import type { Sandbox, Machine, BackgroundProcess } from '../lab.js';
+import { addDeployMachine, shellQuote } from './hosts.js';
+import { PEER_LIST, type TakeSnippet } from './walk.js';
 
 const API = 'http://127.0.0.1:9090/api/v1';
 const CURL = 'curl --cacert eraft-certs/ca.crt';
@@ -18,12 +18,12 @@ interface Sample {
 }
 
 async function query(machine: Machine, expr: string): Promise<Sample[]> {
-  const filled = expr.replaceAll('$job', 'eraft').replaceAll('$instance', '.*').replaceAll('$__rate_interval', '5m');
-  return JSON.parse(await machine.run(`curl ${API}/query --data-urlencode ${quoted([`query=${filled}`])}`)).data.result;
+  const expanded = expr.replaceAll('$job', 'eraft').replaceAll('$instance', '.*').replaceAll('$__rate_interval', '5m');
+  return JSON.parse(await machine.run(`curl ${API}/query --data-urlencode ${shellQuote([`query=${expanded}`])}`)).data.result;
 }
 
-function hasData(machine: Machine, expr: string): Promise<void> {
-  return until(async () =>
+function waitForData(machine: Machine, expr: string): Promise<void> {
+  return eventually(async () =>
     assert.ok(
       (await query(machine, expr)).some(({ value }) => Number.isFinite(Number(value[1]))),
       `no data: ${expr}`,
@@ -35,8 +35,8 @@ function hasData(machine: Machine, expr: string): Promise<void> {
  * Waits until exactly these alerts are pending or firing. Ignores alerts about latency and disk space, which depend on
  * the test machine.
  */
-function alertsAre(machine: Machine, expected: readonly string[]): Promise<void> {
-  return until(async () => {
+function waitForAlerts(machine: Machine, expected: readonly string[]): Promise<void> {
+  return eventually(async () => {
     const active = await query(machine, 'count by (alertname) (ALERTS{alertname!~".*(Slow|Often|FillsUp)"})');
     assert.deepEqual(
       active.map(({ metric }) => metric.alertname).sort(),
@@ -45,10 +45,10 @@ function alertsAre(machine: Machine, expected: readonly string[]): Promise<void>
   });
 }
 
-async function startNode(lab: Lab, id: number): Promise<Running> {
-  const machine = await lab.machine(id);
+async function startNode(sandbox: Sandbox, id: number): Promise<BackgroundProcess> {
+  const machine = await sandbox.addMachine(id);
   return await machine.start(
-    `cd prometheus/eraft-certs && exec eraft serve --id ${id} --data-dir /var/lib/eraft --listen 10.0.0.${id}:2460 --peers ${PEERS} ` +
+    `cd prometheus/eraft-certs && exec eraft serve --id ${id} --data-dir /var/lib/eraft --listen 10.0.0.${id}:2460 --peers ${PEER_LIST} ` +
       `--redis-listen 127.0.0.1:6379 --auth --root-token-file root.token --tls-ca ca.crt --tls-cert node-${id}.crt --tls-key node-${id}.key`,
   );
 }
@@ -57,7 +57,7 @@ async function checkQueries(machine: Machine): Promise<void> {
   const { panels, templating } = JSON.parse(readText('deploy/grafana/eraft.json'));
   for (const { title, targets = [] } of panels) {
     const isUnderLoad = ['Writes', 'Reads', 'Event loop'].includes(title);
-    for (const { expr } of targets) await hasData(machine, isUnderLoad ? `${expr} > 0` : expr);
+    for (const { expr } of targets) await waitForData(machine, isUnderLoad ? `${expr} > 0` : expr);
   }
   for (const { query: text } of templating.list.slice(1)) {
     const [, series = '', label = ''] = /^label_values\((.*), (\w+)\)$/.exec(text) ?? [];
@@ -65,25 +65,25 @@ async function checkQueries(machine: Machine): Promise<void> {
   }
   // An alert rule that refers to a missing series would never fire.
   for (const { expr } of RULES)
-    for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await hasData(machine, series);
+    for (const [series] of expr.matchAll(/\b(eraft|process)_\w+(\{.*?\})?/g)) await waitForData(machine, series);
 }
 
-export async function tryPrometheus(lab: Lab, take: Take): Promise<void> {
-  const machine = await machineIn(lab, 'prometheus', 9);
+export async function testPrometheus(sandbox: Sandbox, takeSnippet: TakeSnippet): Promise<void> {
+  const machine = await addDeployMachine(sandbox, 'prometheus', 9);
   await machine.run('eraft cert init 10.0.0.{1,2,3} && openssl rand -hex 32 > eraft-certs/root.token');
-  const nodes = await Promise.all([1, 2, 3].map((id) => startNode(lab, id)));
+  const nodes = await Promise.all([1, 2, 3].map((id) => startNode(sandbox, id)));
   await machine.run('export ERAFT_TIMEOUT_MS=60000');
   await machine.run(
-    ['install', 'cp deploy', 'cp eraft-certs', 'export', 'user add', 'promtool'].map(take).join(' && '),
+    ['install', 'cp deploy', 'cp eraft-certs', 'export', 'user add', 'promtool'].map(takeSnippet).join(' && '),
   );
   await machine.run('export ERAFT_ENDPOINTS=10.0.0.1:2460');
   await machine.run(`sed -i 's/15s/1s/' monitoring/prometheus.yml`);
-  await machine.start(take('--config.file'), /ready to receive/);
+  await machine.start(takeSnippet('--config.file'), /ready to receive/);
   await machine.run('eraft shard split m');
-  await hasData(machine, 'sum(up) == 3');
+  await waitForData(machine, 'sum(up) == 3');
 
   const asRoot = `${CURL} --oauth2-bearer $(cat $ERAFT_TOKEN_FILE) https://10.0.0.1:2460/v1`;
-  await machine.until(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
+  await machine.retryUntil(`${asRoot}/kv/[a-z] -X PUT -d value && ${asRoot}/kv/[a-z] && ${asRoot}/scan`);
   const text = await machine.run(
     `${CURL} --oauth2-bearer $(cat monitoring/eraft.token) https://10.0.0.1:2460/metrics | tee metrics`,
   );
@@ -93,11 +93,11 @@ export async function tryPrometheus(lab: Lab, take: Take): Promise<void> {
       assert.ok(text.includes(`# TYPE ${name} `), name);
   }
   await checkQueries(machine);
-  await alertsAre(machine, []);
+  await waitForAlerts(machine, []);
 
   await machine.run('eraft cert node 1 10.0.0.1 --force --days 7');
   for (const node of nodes.slice(1)) await node.stop('KILL');
-  await alertsAre(machine, [
+  await waitForAlerts(machine, [
     'CertificateExpiresSoon',
     'NoLeader',
     'NodeBehind',

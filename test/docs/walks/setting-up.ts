@@ -1,60 +1,60 @@
 // Doc tests of the pages about setting up a production cluster.
 import assert from 'node:assert/strict';
-import { on, READY, startOnEach, voters, type Walks } from './walk.js';
+import { forMachine, READY_CHECK, startOnEach, votersPattern, type DocTests } from './walk.js';
 
-export const SETTING_UP: Walks = {
-  async 'docs/encryption.md'(lab, take) {
-    const machines = await lab.three();
-    const [one] = machines;
-    await one.run(take('cert init'));
-    await one.run(take('root.token'));
-    const serve = take('eraft serve');
+export const PRODUCTION_SETUP_DOC_TESTS: DocTests = {
+  async 'docs/encryption.md'(sandbox, takeSnippet) {
+    const machines = await sandbox.addThreeMachines();
+    const [machine1] = machines;
+    await machine1.run(takeSnippet('cert init'));
+    await machine1.run(takeSnippet('root.token'));
+    const serve = takeSnippet('eraft serve');
     await startOnEach(machines, serve);
-    await one.run(take('export'));
-    await one.until('eraft node list', voters(3));
-    await one.run(take('eraft status'), /leader/);
+    await machine1.run(takeSnippet('export'));
+    await machine1.retryUntil('eraft node list', votersPattern(3));
+    await machine1.run(takeSnippet('eraft status'), /leader/);
 
-    await one.run(take('cert node 4'));
-    const join = on(4, serve)
+    await machine1.run(takeSnippet('cert node 4'));
+    const join = forMachine(4, serve)
       .replace('--id 4', '')
       .replace(/--peers \S+/, '--peer-listen 10.0.0.4:2470 --join 10.0.0.1:2470');
-    await (await lab.machine(4)).start(join);
+    await (await sandbox.addMachine(4)).start(join);
 
-    await one.run(take('cert client'));
-    await one.run(take('user add'));
-    await one.run('unset ERAFT_TOKEN_FILE');
+    await machine1.run(takeSnippet('cert client'));
+    await machine1.run(takeSnippet('user add'));
+    await machine1.run('unset ERAFT_TOKEN_FILE');
     const alice = '--tls-cert eraft-certs/client-alice.crt --tls-key eraft-certs/client-alice.key';
-    await one.until(`eraft node list ${alice}`, /^4 +learner +yes/m);
+    await machine1.retryUntil(`eraft node list ${alice}`, /^4 +learner +yes/m);
 
-    await one.run(take('--force'));
-    const serial = await one.run('openssl x509 -noout -serial -in eraft-certs/node-1.crt');
-    await one.until('openssl s_client -connect 10.0.0.1:2460 | openssl x509 -noout -serial', new RegExp(serial));
+    await machine1.run(takeSnippet('--force'));
+    const serial = await machine1.run('openssl x509 -noout -serial -in eraft-certs/node-1.crt');
+    await machine1.retryUntil('openssl s_client -connect 10.0.0.1:2460 | openssl x509 -noout -serial', new RegExp(serial));
   },
 
-  async 'docs/security.md'(lab, take) {
-    const one = await lab.machine();
-    await one.run(take('root.token'));
-    await one.start(take('eraft serve'));
-    for (const part of ['umask', 'add ada', 'export', 'add shop', 'add prometheus']) await one.run(take(part));
-    await one.run(take('user list'), /ada.*prometheus.*shop/s);
-    await one.run(take('eraft put'));
-    const read = take('curl');
-    await one.run(read, /^yes$/);
-    await one.run(take('user token'));
-    await one.run(take('user set'));
-    await one.run(read, /^yes$/);
-    await one.run(take('user revoke'));
-    await one.run(`! ${read}`, /401/);
-    await one.run(take('user remove'));
+  async 'docs/security.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.run(takeSnippet('root.token'));
+    await machine1.start(takeSnippet('eraft serve'));
+    for (const fragment of ['umask', 'add ada', 'export', 'add shop', 'add prometheus']) await machine1.run(takeSnippet(fragment));
+    await machine1.run(takeSnippet('user list'), /ada.*prometheus.*shop/s);
+    await machine1.run(takeSnippet('eraft put'));
+    const read = takeSnippet('curl');
+    await machine1.run(read, /^yes$/);
+    await machine1.run(takeSnippet('user token'));
+    await machine1.run(takeSnippet('user set'));
+    await machine1.run(read, /^yes$/);
+    await machine1.run(takeSnippet('user revoke'));
+    await machine1.run(`! ${read}`, /401/);
+    await machine1.run(takeSnippet('user remove'));
   },
 
-  async 'docs/doctor.md'(lab, take) {
-    const one = await lab.machine();
-    await one.start('eraft serve');
-    await one.until(READY);
+  async 'docs/doctor.md'(sandbox, takeSnippet) {
+    const machine1 = await sandbox.addMachine();
+    await machine1.start('eraft serve');
+    await machine1.retryUntil(READY_CHECK);
     // The command may fail: its warnings depend on this machine's disk and resource limits.
-    assert.match((await one.attempt(take('eraft doctor'))).output, /disks.*clocks/s);
-    const { code, output } = await one.attempt(take('--json'));
+    assert.match((await machine1.tryRun(takeSnippet('eraft doctor'))).output, /disks.*clocks/s);
+    const { code, output } = await machine1.tryRun(takeSnippet('--json'));
     assert.equal(code, JSON.parse(output).state === 'ok' ? 0 : 1);
     assert.match(output, /few-voters/);
   },

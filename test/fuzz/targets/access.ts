@@ -7,24 +7,24 @@ import { decodeJoinToken } from '../../../ts/proto/members.js';
 import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from '../../../ts/proto/users.js';
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
-import { bufferOf, decoder, type Target, withCode } from '../decoder.js';
-import { ID, inTable, jsonOf, textOf, UID } from './forms.js';
+import { bufferOf, decoder, type Target, hasErrorCode } from '../decoder.js';
+import { ID, jsonInTable, jsonOf, textOf, UID } from './forms.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
 const TABLE: UserTable = {
   users: [{ name: 'ann', rights: NO_RIGHTS, tokens: [{ hash: ID + ID, createdAt: 1, expiresAt: 9 }] }],
   changes: [],
 };
-const ABOUT = { name: 'ann', change: UID };
+const REQUEST_BASE = { name: 'ann', change: UID };
 
 export const ACCESS: Target = {
   'users-request': decoder<UsersRequest>({
-    ...inTable(
+    ...jsonInTable(
       decodeUsersRequest,
-      { ...ABOUT, type: 'update', rights: RIGHTS },
-      { ...ABOUT, type: 'add', name: 'bob', rights: {} },
-      { ...ABOUT, type: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
-      { ...ABOUT, type: 'revoke', id: ID.slice(0, 12) },
+      { ...REQUEST_BASE, type: 'update', rights: RIGHTS },
+      { ...REQUEST_BASE, type: 'add', name: 'bob', rights: {} },
+      { ...REQUEST_BASE, type: 'issue', hash: 'f'.repeat(64), ttlMs: 5, retireMs: 0 },
+      { ...REQUEST_BASE, type: 'revoke', id: ID.slice(0, 12) },
     ),
     encode: jsonOf,
     // A user table that cannot be decoded again would lock out all users.
@@ -33,18 +33,18 @@ export const ACCESS: Target = {
         const table = 'change' in request ? applyUserChange(TABLE, request, 2) : TABLE;
         assert.deepEqual(decodeUserTable(bufferOf(jsonOf(table))), table);
       } catch (error) {
-        if (!withCode('ERAFT_BAD_REQUEST')(error)) throw error;
+        if (!hasErrorCode('ERAFT_BAD_REQUEST')(error)) throw error;
       }
     },
   }),
   'user-table': decoder({
     samples: [jsonOf(TABLE)],
     decode: decodeUserTable,
-    isRefusal: () => false,
+    isExpectedError: () => false,
     // A token with an expiry time of NaN would never expire.
     check: ({ users }) =>
       assert.ok(users.every(({ tokens }) => tokens.every(({ expiresAt }) => !Number.isNaN(expiresAt)))),
-    anyNumbers: true,
+    allowsUnsafeNumbers: true,
   }),
   rights: decoder({
     samples: [jsonOf(RIGHTS)],
@@ -56,12 +56,12 @@ export const ACCESS: Target = {
         assert.equal(prefixToBytes(prefix).length === 0, ['""', '{"base64":""}'].includes(jsonOf(prefix)));
     },
   }),
-  'join-token': { ...inTable(decodeJoinToken), samples: ['{"token":"secret"}'] },
+  'join-token': { ...jsonInTable(decodeJoinToken), samples: ['{"token":"secret"}'] },
   token: decoder({
     samples: ['eraft_a-1'],
     decode: (text) => validateToken(textOf(text), 'token'),
     check: (token) => assert.doesNotMatch(token, /\s/),
-    isRefusal: withCode('ERAFT_CONFIG'),
+    isExpectedError: hasErrorCode('ERAFT_CONFIG'),
   }),
   'node-name': decoder({
     samples: [nodeCommonName(12)],

@@ -27,40 +27,40 @@ import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, shardIndexOf, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import { readResult, resultBatch, scanPage } from '../../support/read-results.js';
-import { bufferOf, decoder, stream, type Target } from '../decoder.js';
-import { A, clientFrame, ID, inTable, jsonOf, M, textOf, UID, Z } from './forms.js';
+import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/read-results.js';
+import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
+import { A, clientFrame, ID, jsonInTable, jsonOf, M, textOf, UID, Z } from './forms.js';
 
 const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
 const isViolation = (error: unknown): boolean => error instanceof WebSocketProtocolError;
 
-function all<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
-  const found = [];
-  while (reader.next()) found.push(fields(reader));
-  return found;
+function readAll<R extends { next(): boolean }>(reader: R, fields: (reader: R) => unknown): unknown[] {
+  const results = [];
+  while (reader.next()) results.push(fields(reader));
+  return results;
 }
 
-const entries = (reader: EntryReader) => all(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
+const entries = (reader: EntryReader) => readAll(reader, (e) => [e.revision, e.copyKey(), e.copyValue()]);
 
 function changePage(): Uint8Array {
   const change = Buffer.concat([Buffer.concat([Buffer.of(1, 0, 1, 0, 1)], 24), A, Z]);
-  const b = new Builder(128);
-  const changes = ChangePage.createChangesVector(b, Buffer.concat([change, change]));
-  b.finish(ChangePage.createChangePage(b, 52n, 99n, ChangePage.createUnsentVector(b, M), changes));
-  return b.asUint8Array();
+  const builder = new Builder(128);
+  const changes = ChangePage.createChangesVector(builder, Buffer.concat([change, change]));
+  builder.finish(ChangePage.createChangePage(builder, 52n, 99n, ChangePage.createUnsentVector(builder, M), changes));
+  return builder.asUint8Array();
 }
 
-function messages(chunks: readonly Buffer[]): unknown[] {
-  const found: unknown[] = [];
+function readMessages(chunks: readonly Buffer[]): unknown[] {
+  const results: unknown[] = [];
   const reader = new MessageReader(256, {
-    onMessage: (payload, isBinary) => found.push([isBinary, Buffer.from(payload)]),
-    onControlFrame: (opcode, payload) => found.push([opcode, Buffer.from(payload)]),
-    onCloseFrame: (code) => found.push(code),
+    onMessage: (payload, isBinary) => results.push([isBinary, Buffer.from(payload)]),
+    onControlFrame: (opcode, payload) => results.push([opcode, Buffer.from(payload)]),
+    onCloseFrame: (code) => results.push(code),
   });
-  const room = reader.freeSpace().length;
+  const initialBufferBytes = reader.freeSpace().length;
   for (const chunk of chunks) reader.push(chunk);
-  assert.ok(reader.freeSpace().length <= room, 'the receive buffer grew for a message that exceeds the limit');
-  return found;
+  assert.ok(reader.freeSpace().length <= initialBufferBytes, 'the receive buffer grew for a message that exceeds the limit');
+  return results;
 }
 
 export const ANSWERS: Target = {
@@ -70,14 +70,14 @@ export const ANSWERS: Target = {
       'HTTP/1.1 101 OK\r\nUpgrade: websocket\r\nConnection: x, Upgrade\r\nContent-Length: 0\r\nSec-WebSocket-Accept: s3pPLMBiTxaQ9kYGzzhZRbK+xOo=',
     ],
     decode: (head) => [rejectionBodyBytes(textOf(head)), validateUpgradeResponse(textOf(head), 'why', 'dGhlIHNhbXBsZSBub25jZQ==')],
-    isRefusal: isViolation,
+    isExpectedError: isViolation,
   },
   'web-socket': {
     samples: ['\x02\x01a\x89\x01p\x80\x7e\0\x02bc\x88\x04\x03\xe8ok', '\x82\x7f\0\0\0\0\0\0\0\x03abc\x81\0'].map(
       bufferOf,
     ),
-    ...stream(messages),
-    isRefusal: isViolation,
+    ...streamDecoder(readMessages),
+    isExpectedError: isViolation,
   },
   welcome: clientFrame(decodeWelcome, encodeWelcome, {
     ...{ version: 1, features: 1n, cluster: ID, node: 2, server: 'eraft' },
@@ -110,31 +110,31 @@ export const ANSWERS: Target = {
   }),
   results: {
     samples: [
-      resultBatch({
+      buildResultBatch({
         firstRevision: 4,
         count: 2,
         results: [{ status: 1, count: 1 }, { status: 1, flags: 3, value: A, revision: 1 }, { number: -5 }],
       }),
     ],
-    decode: (body) => all(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
+    decode: (body) => readAll(new ResultReader(body), (r) => [r.commandStatus, r.revision, r.number, r.copyValue()]),
   },
   'read-result': {
-    samples: [readResult(8, [ENTRY, { present: false }, { present: true, leftOut: true, valueLength: 9 }])],
+    samples: [buildReadResult(8, [ENTRY, { present: false }, { present: true, valueOmitted: true, valueLength: 9 }])],
     decode: (body) => entries(decodeReadResult(body).entries),
   },
   'scan-page': {
-    samples: [scanPage({ revision: 8, more: true, snapshot: 9, entries: [A, M].map((key) => ({ ...ENTRY, key })) })],
+    samples: [buildScanPage({ revision: 8, more: true, snapshot: 9, entries: [A, M].map((key) => ({ ...ENTRY, key })) })],
     decode: (body) => entries(decodeScanPage(body).entries),
   },
   'change-page': {
     samples: [changePage()],
     decode: (body) =>
-      all(new ChangeReader(body), (c) => {
+      readAll(new ChangeReader(body), (c) => {
         assert.ok(c.keyStart <= c.valueStart && c.valueStart <= c.valueEnd && c.valueEnd <= body.length);
         return [c.kind, c.cause, c.revision, c.position];
       }),
   },
-  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (told) => decodeChangeLogEnd(1, told) },
+  'history-end': { samples: [Buffer.alloc(24, 1)], decode: (body) => decodeChangeLogEnd(1, body) },
   'shard-map': {
     ...clientFrame(decodeShardMap, (map) => encodeShardMap(map, 1, 1), {
       version: 3,
@@ -143,17 +143,17 @@ export const ANSWERS: Target = {
     check: (map: ShardMap) => assert.ok(map.shards.every(({ start }, i) => shardIndexOf(map, start) === i)),
   },
   'backup-reply': clientFrame(decodeBackupReply, (reply) => encodeBackupReply(reply, 1, 1), { node: 1, data: M }),
-  'compact-reply': { ...inTable(decodeCompactReply, [{ node: 1, state: 'made', index: 2 }]), anyNumbers: true },
+  'compact-reply': { ...jsonInTable(decodeCompactReply, [{ node: 1, state: 'made', index: 2 }]), allowsUnsafeNumbers: true },
   'status-reply': clientFrame(decodeStatusReply, (json) => encodeStatusReply(json, 1, 1), '{"é":1}'),
   status: {
     samples: [
       jsonOf({ clusterId: ID, leader: 1, replicas: [{ id: 1, address: 'a:1', reachable: true, role: 'leader' }] }),
     ],
     decode: (json) => parseClusterStatus(json.toString()),
-    anyNumbers: true,
+    allowsUnsafeNumbers: true,
   },
   'members-reply': decoder({
-    ...inTable(decodeMembersReply, {
+    ...jsonInTable(decodeMembersReply, {
       cluster: 'c',
       bootstrapId: ID,
       index: 1,
@@ -166,10 +166,10 @@ export const ANSWERS: Target = {
       level.since.length,
       nodes.map(({ id, uid }) => [BigInt(id), BigInt(`0x${uid ?? 0}`)]),
     ],
-    anyNumbers: true,
+    allowsUnsafeNumbers: true,
   }),
   configuration: decoder({
-    ...inTable(decodeConfiguration, {
+    ...jsonInTable(decodeConfiguration, {
       number: 1,
       shards: [
         {
@@ -186,6 +186,6 @@ export const ANSWERS: Target = {
       ],
     }),
     check: configurationFromWire,
-    anyNumbers: true,
+    allowsUnsafeNumbers: true,
   }),
 };

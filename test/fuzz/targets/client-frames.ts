@@ -35,7 +35,7 @@ import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-fra
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
 import { readI64, readU64, TableReader } from '../../../ts/proto/table.js';
 import { decoder, type Target } from '../decoder.js';
-import { A, clientFrame, ID, inTable, jsonOf, M, UID, Z } from './forms.js';
+import { A, clientFrame, ID, jsonInTable, jsonOf, M, UID, Z } from './forms.js';
 
 const RANGE = { first: A, end: Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };
@@ -64,9 +64,9 @@ export const CLIENT_FRAMES: Target = {
       encodeSystemScan('a', 'b', 1),
     ],
     decode: framePermissions,
-    check(needs, frame) {
+    check(permissions, frame) {
       if (isSystemRequest(readFrameHeader(frame).kind, frameBody(frame)))
-        assert.ok(needs.some(({ right }) => right === 'admin'));
+        assert.ok(permissions.some(({ right }) => right === 'admin'));
     },
   }),
   table: decoder({
@@ -102,9 +102,9 @@ export const CLIENT_FRAMES: Target = {
   'close-view': clientFrame(decodeCloseReadSnapshot, (view) => encodeCloseReadSnapshot(view, 1, 1), 7),
   'backup-request': clientFrame(decodeBackupRequest, encodeBackupRequest, { backup: 1, node: 2, chunkIndex: 3, crossShardSnapshotId: 4 }),
   'compact-request': clientFrame(decodeCompactRequest, encodeCompactRequest, 7),
-  'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), anyNumbers: true },
+  'json-frame': { samples: [frameBody(LIST)], decode: (body) => decodeJson(body, 64), allowsUnsafeNumbers: true },
   'cut-request': {
-    ...inTable(
+    ...jsonInTable(
       decodeCrossShardSnapshotRequest,
       { type: 'open', ranges: [{ first: '', end: '61' }], isShortLived: true },
       { type: 'drain', id: 2, shards: [{ group: 2, node: 1, first: '61', end: '' }] },
@@ -112,9 +112,9 @@ export const CLIENT_FRAMES: Target = {
     ),
     encode: jsonOf,
   },
-  cut: { ...inTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
+  cut: { ...jsonInTable(decodeCrossShardSnapshot, { id: 2, shards: [{ group: 2, node: 1, first: '', end: '61' }] }), encode: jsonOf },
   'members-request': {
-    ...inTable(
+    ...jsonInTable(
       decodeMembersRequest,
       {
         type: 'join',
@@ -134,7 +134,7 @@ export const CLIENT_FRAMES: Target = {
     encode: jsonOf,
   },
   'placement-request': {
-    ...inTable(
+    ...jsonInTable(
       decodePlacementRequest,
       { type: 'shards', at: 1 },
       { type: 'split', key: 'a2V5' },

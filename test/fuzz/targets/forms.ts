@@ -7,7 +7,7 @@ import { type Decoder, decoder } from '../decoder.js';
 export const ID = '0123456789abcdef'.repeat(2);
 export const UID = ID.slice(16);
 export const [A, M, Z] = [Buffer.from('a'), Buffer.from('m'), Buffer.from('z')];
-export const NONE = Buffer.alloc(0);
+export const EMPTY = Buffer.alloc(0);
 
 export const textOf = (input: Buffer): string => input.toString('latin1');
 export const jsonOf = (value: unknown): string => textOf(Buffer.from(JSON.stringify(value)));
@@ -16,32 +16,32 @@ export const jsonOf = (value: unknown): string => textOf(Buffer.from(JSON.string
  * Returns a wrapper for decoders whose encoder prepends a header of `headerBytes` bytes. The samples are the encoded
  * `values` without that header.
  */
-export function behind(headerBytes: number) {
+export function afterHeader(headerBytes: number) {
   return <T>(decode: (body: Uint8Array) => T, frameOf: (value: T) => Uint8Array, ...values: NoInfer<T>[]): Decoder => {
     const encode = (value: T): Uint8Array => frameOf(value).subarray(headerBytes);
     return decoder({ samples: values.map(encode), decode, encode });
   };
 }
 
-export const clientFrame = behind(FRAME_HEADER_BYTES);
+export const clientFrame = afterHeader(FRAME_HEADER_BYTES);
 
 /** The bytes of a FlatBuffers table up to the start of its only string. */
-const TABLE = (() => {
-  const b = new Builder(32);
-  b.finish(Members.createMembers(b, b.createString('')));
-  return b.asUint8Array().subarray(0, -4);
+const TABLE_PREFIX = (() => {
+  const builder = new Builder(32);
+  builder.finish(Members.createMembers(builder, builder.createString('')));
+  return builder.asUint8Array().subarray(0, -4);
 })();
 
 /**
  * Wraps a decoder whose body is a FlatBuffers table with one JSON string. Only the JSON is fuzzed, and the table around
  * it is always valid.
  */
-export function inTable<T>(decode: (body: Uint8Array) => T, ...values: NoInfer<T>[]): Decoder<T> {
+export function jsonInTable<T>(decode: (body: Uint8Array) => T, ...values: NoInfer<T>[]): Decoder<T> {
   return {
     samples: values.map(jsonOf),
     decode(json) {
-      const body = Buffer.concat([TABLE, json]);
-      body.writeUInt32LE(json.length, TABLE.length - 4);
+      const body = Buffer.concat([TABLE_PREFIX, json]);
+      body.writeUInt32LE(json.length, TABLE_PREFIX.length - 4);
       return decode(body);
     },
   };

@@ -10,15 +10,15 @@ import { requiredHttpPermissions } from '../../../ts/server/http/needs.js';
 import { checkOrigin } from '../../../ts/server/http/origin.js';
 import { percentDecode, Query, parseEtagRevision, splitOnce } from '../../../ts/server/http/text.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
-import { decoder, type Target, withCode } from '../decoder.js';
-import { A, ID, jsonOf, M, NONE, textOf, UID, Z } from './forms.js';
+import { decoder, type Target, hasErrorCode } from '../decoder.js';
+import { A, ID, jsonOf, M, EMPTY, textOf, UID, Z } from './forms.js';
 
-const TRAIL = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: NONE };
+const SHARD_CURSOR = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: EMPTY };
 
 /** The two errors that `decodeCursor` throws on purpose. Any other TypeError or RangeError is a defect. */
-const CURSOR_REFUSALS = ['', encodeCursor([{ ...TRAIL, end: M }])].map((cursor) => {
+const EXPECTED_CURSOR_ERRORS = ['', encodeCursor([{ ...SHARD_CURSOR, end: M }])].map((cursor) => {
   try {
-    decodeCursor(cursor, TRAIL);
+    decodeCursor(cursor, SHARD_CURSOR);
   } catch (error) {
     return String(error);
   }
@@ -57,7 +57,7 @@ export const HTTP: Target = {
       const [path, query] = splitOnce(url, '?');
       return requiredHttpPermissions({ request: { method, path, query } as BackendRequest, body: Buffer.from(body, 'latin1') });
     },
-    isRefusal: withCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
+    isExpectedError: hasErrorCode('ERAFT_BAD_REQUEST', 'ERAFT_KEY_TOO_LARGE'),
   },
   transaction: decoder({
     samples: [
@@ -91,19 +91,19 @@ export const HTTP: Target = {
   }),
   cursor: decoder({
     samples: [
-      [TRAIL],
+      [SHARD_CURSOR],
       [
-        { ...TRAIL, end: M, nextUnsentKey: A },
-        { ...TRAIL, group: 3, first: M },
+        { ...SHARD_CURSOR, end: M, nextUnsentKey: A },
+        { ...SHARD_CURSOR, group: 3, first: M },
       ],
     ].map(encodeCursor),
-    decode: (text) => decodeCursor(textOf(text), TRAIL),
-    isRefusal: (error) => CURSOR_REFUSALS.includes(String(error)),
+    decode: (text) => decodeCursor(textOf(text), SHARD_CURSOR),
+    isExpectedError: (error) => EXPECTED_CURSOR_ERRORS.includes(String(error)),
     encode: encodeCursor,
-    check(trails, text) {
-      assert.equal(countCursorShards(textOf(text)), trails.length);
+    check(shardCursors, text) {
+      assert.equal(countCursorShards(textOf(text)), shardCursors.length);
       // Access is checked for the watched range, so a cursor must not contain keys outside it.
-      const keys = trails.flatMap(({ first, end, nextUnsentKey }) =>
+      const keys = shardCursors.flatMap(({ first, end, nextUnsentKey }) =>
         nextUnsentKey.length > 0 ? [first, end, nextUnsentKey] : [first, end],
       );
       assert.ok(keys.every((key) => A.compare(key) <= 0 && Z.compare(key) >= 0));

@@ -36,22 +36,22 @@ import {
 import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
-import { bufferOf, decoder, stream, type Target, withCode } from '../decoder.js';
-import { A, behind, ID, jsonOf, M, NONE, UID } from './forms.js';
+import { bufferOf, decoder, streamDecoder, type Target, hasErrorCode } from '../decoder.js';
+import { A, afterHeader, ID, jsonOf, M, EMPTY, UID } from './forms.js';
 
-const peerFrame = behind(PEER_PREFIX_BYTES);
-const payload = behind(0);
+const peerFrame = afterHeader(PEER_PREFIX_BYTES);
+const payload = afterHeader(0);
 const FRAME_BYTES_MAX = 40;
 const TAIL_BYTES = 64;
 const FORWARD = { request: 1, deadlineMs: 2 };
 const OFFER = { transfer: 1, group: 2, term: 4, index: 5, logTerm: 3, id: ID, chunks: 6, bytes: 7 };
-const SAID = { from: 1, to: 2, term: 3, session: 4, commit: 5, compactionLimit: 1, round: 6, index: 7, logTerm: 2 };
-const APPEND: Message = { ...SAID, type: 'append', entries: [], last: 8 };
-const OTHERS: Message[] = [
-  { ...SAID, type: 'vote', isTransfer: true },
-  { ...SAID, type: 'snapshot' },
+const MESSAGE_FIELDS = { from: 1, to: 2, term: 3, session: 4, commit: 5, compactionLimit: 1, round: 6, index: 7, logTerm: 2 };
+const APPEND: Message = { ...MESSAGE_FIELDS, type: 'append', entries: [], last: 8 };
+const NON_APPEND_MESSAGES: Message[] = [
+  { ...MESSAGE_FIELDS, type: 'vote', isTransfer: true },
+  { ...MESSAGE_FIELDS, type: 'snapshot' },
 ];
-const WORDS: ControlMessage[] = [
+const CONTROL_MESSAGES: ControlMessage[] = [
   { type: 'summons', group: 2, replica: 3, isVoter: true, index: 4, confIndex: 'AA==', start: 'é' },
   { type: 'place', group: 2, nodes: [1, 2], confIndex: 3 },
   { type: 'known', group: 1, sums: [5] },
@@ -61,24 +61,24 @@ const WORDS: ControlMessage[] = [
 ];
 
 /** Rewrites the sequence number and checksum of every frame in place, so that mutated frames get past those checks. */
-function repaired(bytes: Buffer): Buffer {
-  for (let at = 0, number = 0; at + PEER_PREFIX_BYTES <= bytes.length; number++) {
-    const end = at + PEER_PREFIX_BYTES + bytes.readUInt32LE(at);
-    bytes.writeUInt32LE(crc32(bytes.subarray(at + PEER_PREFIX_BYTES, end)), at + 8);
-    stampPeerFrameSequence(bytes.subarray(at), number);
-    at = end;
+function repairFrames(bytes: Buffer): Buffer {
+  for (let offset = 0, number = 0; offset + PEER_PREFIX_BYTES <= bytes.length; number++) {
+    const end = offset + PEER_PREFIX_BYTES + bytes.readUInt32LE(offset);
+    bytes.writeUInt32LE(crc32(bytes.subarray(offset + PEER_PREFIX_BYTES, end)), offset + 8);
+    stampPeerFrameSequence(bytes.subarray(offset), number);
+    offset = end;
   }
   return bytes;
 }
 
-function frames(chunks: readonly Buffer[]): unknown[] {
-  const [reader, found] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
-  for (const chunk of chunks) reader.push(chunk, (kind, head, tail) => found.push([kind, head.slice(), tail.slice()]));
+function readFrames(chunks: readonly Buffer[]): unknown[] {
+  const [reader, results] = [new FrameReader(FRAME_BYTES_MAX), [] as unknown[]];
+  for (const chunk of chunks) reader.push(chunk, (kind, head, tail) => results.push([kind, head.slice(), tail.slice()]));
   assert.ok(reader.freeSpace().buffer.byteLength <= PEER_PREFIX_BYTES + FRAME_BYTES_MAX);
-  return found;
+  return results;
 }
 
-function piped(chunks: readonly Buffer[]): unknown[] | undefined {
+function readIpcMessages(chunks: readonly Buffer[]): unknown[] | undefined {
   const listeners = new Map<string, (chunk: Buffer) => void>();
   const socket = {
     destroyed: false,
@@ -88,21 +88,21 @@ function piped(chunks: readonly Buffer[]): unknown[] | undefined {
       socket.destroyed = true;
     },
   };
-  const found: unknown[] = [];
-  const take = (message: unknown): void => void found.push(message);
-  new IpcChannel(socket as unknown as Socket, { onFrame: take, onControlMessage: take, onClose: () => undefined });
+  const results: unknown[] = [];
+  const collect = (message: unknown): void => void results.push(message);
+  new IpcChannel(socket as unknown as Socket, { onFrame: collect, onControlMessage: collect, onClose: () => undefined });
   for (const chunk of chunks) listeners.get('data')?.(chunk);
-  return socket.destroyed ? undefined : found;
+  return socket.destroyed ? undefined : results;
 }
 
-async function pieces(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
-  async function* coming(): AsyncGenerator<Buffer> {
+async function readSnapshotParts(chunks: readonly Buffer[]): Promise<Uint8Array[]> {
+  async function* source(): AsyncGenerator<Buffer> {
     yield* chunks;
   }
-  const [found, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
-  for await (const piece of unpackPieces(coming(), bytes)) found.push(piece);
-  assert.equal(4 * found.length + Buffer.concat(found).length, bytes, 'the decoded parts must account for all input bytes');
-  return found;
+  const [results, bytes] = [[] as Uint8Array[], Buffer.concat(chunks).length];
+  for await (const part of unpackPieces(source(), bytes)) results.push(part);
+  assert.equal(4 * results.length + Buffer.concat(results).length, bytes, 'the decoded parts must account for all input bytes');
+  return results;
 }
 
 const writer = new BatchWriter();
@@ -117,12 +117,12 @@ export const PEERS: Target = {
     samples: [
       Buffer.concat([encodeForward(PEER_FRAME.forwardRequest, FORWARD, A), A, encodeJoinFrame(PEER_FRAME.joinRequest, M)]),
     ],
-    ...stream(frames),
-    decode: (input) => frames([repaired(input)]),
+    ...streamDecoder(readFrames),
+    decode: (input) => readFrames([repairFrames(input)]),
   }),
   'peer-prefix': decoder({
     samples: [encodeJoinFrame(PEER_FRAME.joinRequest, M)],
-    decode: (input) => readPeerPrefix(repaired(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
+    decode: (input) => readPeerPrefix(repairFrames(Buffer.concat([input], PEER_PREFIX_BYTES)), 0, FRAME_BYTES_MAX),
     check: ({ headLength, length }) => assert.ok(headLength <= length && length <= FRAME_BYTES_MAX),
   }),
   'peer-hello': peerFrame(decodePeerHello, encodePeerHello, {
@@ -139,12 +139,12 @@ export const PEERS: Target = {
         recordBytes: end - start,
       })),
     encodeRaftFrame,
-    ...OTHERS.map((message) => [
+    ...NON_APPEND_MESSAGES.map((message) => [
       { group: 1, message, recordBytes: 0 },
       { group: 2, message: APPEND, recordBytes: TAIL_BYTES },
     ]),
   ),
-  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, NONE), FORWARD),
+  forward: peerFrame(decodeForward, (head) => encodeForward(PEER_FRAME.forwardRequest, head, EMPTY), FORWARD),
   'snapshot-offer': peerFrame(decodeSnapshotOffer, encodeSnapshotOffer, OFFER),
   'snapshot-want': peerFrame(decodeSnapshotAck, encodeSnapshotAck, {
     group: 1,
@@ -161,7 +161,7 @@ export const PEERS: Target = {
     samples: [encodeSnapshotOffer(OFFER)],
     decode: (frame) => decodeSnapshotFrame(frame[12] ?? 0, frame.subarray(PEER_PREFIX_BYTES)),
   },
-  'group-words': { samples: WORDS.map((word) => jsonOf([word])), decode: decodeControlMessages, anyNumbers: true },
+  'group-words': { samples: CONTROL_MESSAGES.map((message) => jsonOf([message])), decode: decodeControlMessages, allowsUnsafeNumbers: true },
   'group-conf': payload(decodeGroupConf, encodeGroupConf, initialConf([1, 2]), {
     ...initialConf([1]),
     members: new Map([[2 ** 32 + 1, { uid: UID, role: ROLE.voter, address: 'a:1' }]]),
@@ -169,15 +169,15 @@ export const PEERS: Target = {
     parent: 2,
   }),
   'split-record': payload(decodeSplit, encodeSplit, { group: 2, key: M, conf: Buffer.from(UID) }),
-  pipe: { samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')], ...stream(piped), anyNumbers: true },
+  pipe: { samples: [bufferOf('\x03\0\0\0abc\x13\0\0\0\0{"what":"measure"}')], ...streamDecoder(readIpcMessages), allowsUnsafeNumbers: true },
   'engine-batch': {
-    ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, NONE, Buffer.from(UID)] }),
-    isRefusal: withCode('ERAFT_DATA_DAMAGED'),
-    anyNumbers: true,
+    ...payload(decodeBatch, encodeBatch, { proposerId: 1, sequence: 2, commands: [A, EMPTY, Buffer.from(UID)] }),
+    isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
+    allowsUnsafeNumbers: true,
   },
   'engine-pieces': {
     samples: [bufferOf('\x05\0\0\0first\0\0\0\0\x05\0\0\0third')],
-    ...stream(pieces),
-    isRefusal: withCode('ERAFT_DATA_DAMAGED'),
+    ...streamDecoder(readSnapshotParts),
+    isExpectedError: hasErrorCode('ERAFT_DATA_DAMAGED'),
   },
 };

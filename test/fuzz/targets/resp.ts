@@ -3,44 +3,44 @@ import assert from 'node:assert/strict';
 import { validatePattern, matchesGlob, literalPrefix } from '../../../ts/redis/glob.js';
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
 import { RequestReader } from '../../../ts/redis/request-reader.js';
-import { decoder, stream, type Target } from '../decoder.js';
+import { decoder, streamDecoder, type Target } from '../decoder.js';
 import { textOf } from './forms.js';
 
 /** A rejection must be a single-line error reply, so that quoted input cannot inject a second reply. */
-const isRefusal = (error: unknown): boolean =>
+const isExpectedError = (error: unknown): boolean =>
   error instanceof RedisError && /^-ERR [^\r\n]*\r\n$/.test(errorReply(error) ?? '');
 
-function requests(chunks: readonly Buffer[]): string[][] | undefined {
+function readRequests(chunks: readonly Buffer[]): string[][] | undefined {
   const reader = new RequestReader();
-  const found = [];
+  const results = [];
   let bytes = 0;
   for (const chunk of chunks) {
     reader.append(chunk);
     bytes += chunk.length;
-    for (let words = reader.next(); words !== undefined; words = reader.next()) found.push(words);
+    for (let args = reader.next(); args !== undefined; args = reader.next()) results.push(args);
     assert.ok(reader.memoryBytes <= 2 * bytes, 'the reader allocated memory for bytes that have not arrived');
   }
-  return found.length === 0 ? undefined : found.map((words) => words.map(textOf));
+  return results.length === 0 ? undefined : results.map((args) => args.map(textOf));
 }
 
-const encode = (all: readonly string[][]): string => all.map((words) => array(words.map(bulk))).join('');
+const encode = (commands: readonly string[][]): string => commands.map((args) => array(args.map(bulk))).join('');
 
 export const RESP: Target = {
   'resp-arrays': decoder({
     samples: [encode([['SET', '', 'a\r\nb']]), `*-1\r\n${encode([['PING'], ['GET', 'key']])}`],
-    ...stream(requests),
+    ...streamDecoder(readRequests),
     // Accepts only arrays. Otherwise most mutation sequences would end up as inline commands.
-    decode: (input) => (input.indexOf('*') === 0 ? requests([input]) : undefined),
+    decode: (input) => (input.indexOf('*') === 0 ? readRequests([input]) : undefined),
     encode,
-    isRefusal,
+    isExpectedError,
   }),
   'resp-inline': decoder({
     samples: [`set "a\\x41\\n" 'b\\''\r\n`, '\nping\n'],
-    ...stream(requests),
+    ...streamDecoder(readRequests),
     encode,
-    isRefusal,
+    isExpectedError,
   }),
-  'resp-integer': { samples: ['0', '-42'], decode: parseInteger, isRefusal, anyNumbers: true },
+  'resp-integer': { samples: ['0', '-42'], decode: parseInteger, isExpectedError, allowsUnsafeNumbers: true },
   'resp-glob': decoder({
     samples: ['user:*:[a-c]? user:12:bx', '\\*[^x\\]]* *ab'],
     decode(input) {
@@ -49,6 +49,6 @@ export const RESP: Target = {
     },
     // Only keys with this prefix are scanned and access-checked, so every match must have it.
     check: ({ pattern, text }) => assert.ok(text.startsWith(literalPrefix(pattern))),
-    isRefusal,
+    isExpectedError,
   }),
 };

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { bytes, integer, type OptionType, labels, peers } from '../../../ts/cli/config/kinds.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/network/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
-import { type Decoder, decoder, type Target, withCode } from '../decoder.js';
+import { type Decoder, decoder, type Target, hasErrorCode } from '../decoder.js';
 import { textOf } from './forms.js';
 
 /**
@@ -15,7 +15,7 @@ function option(kind: OptionType, ...samples: string[]): Decoder {
     samples,
     decode: (text) => kind.parse(textOf(text)),
     encode: kind.format,
-    isRefusal: (error) => error?.constructor === Error,
+    isExpectedError: (error) => error?.constructor === Error,
   });
 }
 
@@ -24,13 +24,13 @@ export const SETTINGS: Target = {
     samples: ['example.org:2470', '[::1]:0'],
     decode: (text) => parseHostPort(textOf(text)),
     encode: ({ host, port }) => `[${host}]:${port}`,
-    isRefusal: withCode('ERAFT_CONFIG'),
+    isExpectedError: hasErrorCode('ERAFT_CONFIG'),
   }),
   endpoints: decoder({
     samples: ['a.b:1, [::1]:2460'],
     decode: (text) => parseEndpoints(textOf(text)),
-    check: (all) => assert.ok(all.every((each) => isEndpoint(each) && parseHostPort(each).port > 0)),
-    isRefusal: withCode('ERAFT_CONFIG'),
+    check: (endpoints) => assert.ok(endpoints.every((endpoint) => isEndpoint(endpoint) && parseHostPort(endpoint).port > 0)),
+    isExpectedError: hasErrorCode('ERAFT_CONFIG'),
   }),
   'option-integer': option(integer(0), '1000'),
   'option-bytes': option(bytes(0), '64MiB', '4096'),

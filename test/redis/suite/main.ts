@@ -19,10 +19,10 @@ import { DIFFERENCES } from './differences.js';
 
 const UNITS = ['type/string', 'type/incr', 'expire', 'keyspace', 'scan', 'multi', 'pubsub', 'scripting', 'protocol'];
 const KEYRING = '/usr/share/keyrings/debian-archive-keyring.gpg';
-const NOT_TAGGED = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
+const EXCLUDED_TAGS = '-needs:debug -needs:repl -needs:save -needs:config-maxmemory -needs:config-resetstat';
 
 /** Returns the URL of the Debian 12 mirror that apt is configured to use. */
-function mirror(): string {
+function debianMirror(): string {
   const args = ['indextargets', '--no-release-info', '--format', '$(REPO_URI) $(RELEASE) $(COMPONENT)'];
   const [, found] = /^(\S+) bookworm main$/m.exec(execFileSync('apt-get', args, { encoding: 'utf8' })) ?? [];
   if (found === undefined) throw new Error('apt has no Debian 12 mirror configured. Pass --source with a directory of Redis 7.0 sources');
@@ -30,54 +30,54 @@ function mirror(): string {
 }
 
 /** Downloads the Redis sources. Uses a private package index, so the system's apt state is not changed. */
-function fetchSources(place: Workspace): Promise<string> {
-  return cachedBuild('redis-sources', 'bookworm', async (folder) => {
-    const cwd = join(place.dir, 'apt');
+function fetchSources(workspace: Workspace): Promise<string> {
+  return cachedBuild('redis-sources', 'bookworm', async (directory) => {
+    const cwd = join(workspace.dir, 'apt');
     mkdirSync(join(cwd, 'partial'), { recursive: true });
-    const list = join(place.dir, 'sources.list');
-    writeFileSync(list, `deb-src [signed-by=${KEYRING}] ${mirror()} bookworm main\n`);
-    const options = [`Etc::SourceList=${list}`, 'Etc::SourceParts=-', `State::Lists=${cwd}`, `Cache=${cwd}`].map(
-      (each) => `-oDir::${each}`,
+    const sourcesList = join(workspace.dir, 'sources.list');
+    writeFileSync(sourcesList, `deb-src [signed-by=${KEYRING}] ${debianMirror()} bookworm main\n`);
+    const options = [`Etc::SourceList=${sourcesList}`, 'Etc::SourceParts=-', `State::Lists=${cwd}`, `Cache=${cwd}`].map(
+      (option) => `-oDir::${option}`,
     );
-    await place.run('apt-get', [...options, 'update']);
-    await place.run('apt-get', [...options, 'source', '--download-only', 'redis'], { cwd });
+    await workspace.run('apt-get', [...options, 'update']);
+    await workspace.run('apt-get', [...options, 'source', '--download-only', 'redis'], { cwd });
     const archive = readdirSync(cwd).find((name) => name.includes('.orig.')) ?? '';
-    await place.run('tar', ['-xf', archive, '--strip-components=1', '-C', folder], { cwd });
+    await workspace.run('tar', ['-xf', archive, '--strip-components=1', '-C', directory], { cwd });
   });
 }
 
 /** Copies the Redis tests to `directory` and adds the test filter to their runner. The test bodies are not changed. */
-function prepare(source: string, folder: string): void {
-  cpSync(join(source, 'tests'), join(folder, 'tests'), { recursive: true });
+function prepare(source: string, directory: string): void {
+  cpSync(join(source, 'tests'), join(directory, 'tests'), { recursive: true });
   const edit = (file: string, from: string, to: string): void => {
-    const path = join(folder, 'tests', file);
+    const path = join(directory, 'tests', file);
     writeFileSync(path, readFileSync(path, 'latin1').replace(from, to), 'latin1');
   };
   edit('support/server.tcl', 'r function flush', '');
   edit('unit/scripting.tcl', 'is_eval {0 1}', 'is_eval {1}'); // Skip the second pass, which uses FUNCTION.
-  const ours = new Set([...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]));
-  const theirs = readdirSync(join(source, 'src/commands')).map((file) => file.replace('.json', '').replace('-', ' '));
+  const supportedCommands = new Set([...COMMANDS.keys()].flatMap((name) => [name.replace('|', ' '), name.split('|')[0]]));
+  const redisCommands = readdirSync(join(source, 'src/commands')).map((file) => file.replace('.json', '').replace('-', ' '));
   const differences = Object.values(DIFFERENCES)
     .flat()
     .map((name) => `{${name}}`);
-  const lists = `set ::absent {${theirs.filter((name) => !ours.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
-  appendFileSync(join(folder, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/choose.tcl')}`);
+  const lists = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
+  appendFileSync(join(directory, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/choose.tcl')}`);
 }
 
 const { values } = parseArgs({
   options: { source: { type: 'string' }, verbose: { type: 'boolean' } },
   allowPositionals: false,
 });
-const place = new Workspace('suite');
+const workspace = new Workspace('suite');
 try {
-  prepare(values.source ?? (await fetchSources(place)), place.dir);
-  await using store = await Store.open({ dir: join(place.dir, 'data') });
+  prepare(values.source ?? (await fetchSources(workspace)), workspace.dir);
+  await using store = await Store.open({ dir: join(workspace.dir, 'data') });
   const port = await freePort();
   await store.serve({ listen: '127.0.0.1:0', redis: `127.0.0.1:${port}` });
   for (const unit of UNITS) {
     const flags = `--host 127.0.0.1 --port ${port} --single unit/${unit} --singledb --ignore-encoding --ignore-digest --durable --timeout 60`;
-    const options = { cwd: place.dir, env: { ...process.env, TERM: 'dumb' } };
-    const runner = place.start('tclsh', ['tests/test_helper.tcl', ...flags.split(' '), '--tags', NOT_TAGGED], options);
+    const options = { cwd: workspace.dir, env: { ...process.env, TERM: 'dumb' } };
+    const runner = workspace.start('tclsh', ['tests/test_helper.tcl', ...flags.split(' '), '--tags', EXCLUDED_TAGS], options);
     const hasFailed = (await runner.exited) !== 0;
     const [ok, err, skip, ignore] = ['ok', 'err', 'skip', 'ignore'].map(
       (kind) => runner.stdout.split(`\n[${kind}]`).length - 1,
@@ -89,5 +89,5 @@ try {
     );
   }
 } finally {
-  await place.close();
+  await workspace.close();
 }

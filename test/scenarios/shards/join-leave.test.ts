@@ -5,56 +5,56 @@ import { toBuildInfo } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
-import { KEYS, ShardedStore } from '../../support/simulated/sharded-store.js';
-import { CUT } from './cut.js';
-import { Ledger } from './ledger.js';
+import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-store.js';
+import { SMALL_LOG } from './cut.js';
+import { AppendChecker } from './ledger.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 
 test('JoinLeave: no data is lost when three nodes join and the original three leave', async () => {
-  await using store = await ShardedStore.open({ seed: 4211, nodes: 3 });
-  const ledger = new Ledger(store);
-  await ledger.append();
-  for (let i = 0; i < 3; i++) await store.join();
-  await store.settled();
-  await ledger.checkAndAppend();
-  await store.leave(1, 2, 3);
-  await ledger.checkAndAppend();
-  await ledger.check();
-  for (const { nodes } of (await store.settled()).shards) assert.deepEqual(nodes, [4, 5, 6]);
+  await using store = await ShardedHarness.open({ seed: 4211, nodes: 3 });
+  const checker = new AppendChecker(store);
+  await checker.append();
+  for (let i = 0; i < 3; i++) await store.addNode();
+  await store.waitForStablePlacement();
+  await checker.checkAndAppend();
+  await store.removeNodes(1, 2, 3);
+  await checker.checkAndAppend();
+  await checker.check();
+  for (const { nodes } of (await store.waitForStablePlacement()).shards) assert.deepEqual(nodes, [4, 5, 6]);
 });
 
 test('Snapshot: no data is lost when nodes join and leave with log compaction, and all nodes then crash', async () => {
-  await using store = await ShardedStore.open({ seed: 4212, nodes: 3, options: CUT });
-  const ledger = new Ledger(
+  await using store = await ShardedHarness.open({ seed: 4212, nodes: 3, options: SMALL_LOG });
+  const checker = new AppendChecker(
     store,
-    KEYS.flatMap((key) => [key, `${key}a`, `${key}b`]),
+    DIGIT_KEYS.flatMap((key) => [key, `${key}a`, `${key}b`]),
   );
-  for (let i = 0; i < 10; i++) await ledger.append(1_000);
-  for (let i = 0; i < 3; i++) await store.join();
-  await store.settled();
-  await ledger.checkAndAppend();
-  await store.leave(1, 2);
-  await ledger.checkAndAppend();
-  await store.pass(1_000);
-  const left = [3, 4, 5, 6];
-  const cut = left.flatMap((id) => store.sim.process(id).host?.groups ?? []).filter(({ raft }) => raft.firstIndex > 1);
-  assert.ok(cut.length > 10, `only ${cut.length} logs were compacted`);
-  await store.crash(...left);
-  await store.start(...left);
-  await ledger.checkAndAppend();
-  await ledger.check();
+  for (let i = 0; i < 10; i++) await checker.append(1_000);
+  for (let i = 0; i < 3; i++) await store.addNode();
+  await store.waitForStablePlacement();
+  await checker.checkAndAppend();
+  await store.removeNodes(1, 2);
+  await checker.checkAndAppend();
+  await store.runFor(1_000);
+  const remaining = [3, 4, 5, 6];
+  const compacted = remaining.flatMap((id) => store.sim.node(id).multiRaft?.groups ?? []).filter(({ raft }) => raft.firstIndex > 1);
+  assert.ok(compacted.length > 10, `only ${compacted.length} logs were compacted`);
+  await store.crash(...remaining);
+  await store.start(...remaining);
+  await checker.checkAndAppend();
+  await checker.check();
 });
 
 test('a node that joins at the address of a crashed learner does not evict it while the learner has replicas', async () => {
-  await using store = await ShardedStore.open({ seed: 4213, nodes: 3 });
-  const learner = await store.join();
-  assert.ok((await store.settled()).shards.some(({ nodes }) => nodes.includes(learner)));
-  const { peerAddress: address = '' } = (await store.wait(store.cluster.nodes())).at(-1) ?? {};
+  await using store = await ShardedHarness.open({ seed: 4213, nodes: 3 });
+  const learner = await store.addNode();
+  assert.ok((await store.waitForStablePlacement()).shards.some(({ nodes }) => nodes.includes(learner)));
+  const { peerAddress: address = '' } = (await store.runUntilDone(store.cluster.nodes())).at(-1) ?? {};
   await store.crash(learner);
-  await store.pass(2_000);
+  await store.runFor(2_000);
   const joinAs = async (uid: string): Promise<number[]> => {
-    const { nodes } = await store.wait(store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }));
+    const { nodes } = await store.runUntilDone(store.cluster.join({ uid: uid.repeat(16), address, ...toBuildInfo(BUILD) }));
     return nodes.map(({ id }) => id);
   };
   assert.deepEqual(await joinAs('a'), [1, 2, 3, 4, 5]);
@@ -62,29 +62,29 @@ test('a node that joins at the address of a crashed learner does not evict it wh
 });
 
 test('a node removal that would leave no quorum fails and moves no replica', async () => {
-  await using store = await ShardedStore.open({ seed: 4214, nodes: 5 });
+  await using store = await ShardedHarness.open({ seed: 4214, nodes: 5 });
   await store.crash(4, 5);
-  await store.pass(5_000);
-  const onThree = async (): Promise<number> =>
-    (await store.query()).shards.filter(({ nodes }) => nodes.includes(3)).length;
-  const before = await onThree();
+  await store.runFor(5_000);
+  const replicasOnNode3 = async (): Promise<number> =>
+    (await store.fetchShards()).shards.filter(({ nodes }) => nodes.includes(3)).length;
+  const before = await replicasOnNode3();
   await assert.rejects(
-    store.wait(store.cluster.remove(3, { timeoutMs: 6_000 })),
+    store.runUntilDone(store.cluster.remove(3, { timeoutMs: 6_000 })),
     goldenError('removal without a majority', 'ERAFT_TIMEOUT', { mentions: [4, 5], mask: maskNumbers }),
   );
-  assert.equal(await onThree(), before);
+  assert.equal(await replicasOnNode3(), before);
 });
 
 test('releasing a placement override cancels a move to a crashed node', async () => {
-  await using store = await ShardedStore.open({ seed: 4215, nodes: 4, splits: '5' });
-  const { id, nodes } = (await store.query()).shards[0] ?? assert.fail();
-  const dead = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
-  const moving = store.cluster.move(id, [dead, ...nodes.slice(1)], { timeoutMs: 4_000 });
-  await store.until(() => store.sim.process(dead).host?.shardMap.find(id)?.learners.length === 1, 'the move to start');
-  await store.crash(dead);
-  await assert.rejects(store.wait(moving));
-  assert.deepEqual((await store.query()).shards[0]?.learners, [dead]);
-  await store.wait(store.cluster.release(id));
-  await store.pass(3_000);
-  assert.deepEqual((await store.query()).shards[0]?.learners, []);
+  await using store = await ShardedHarness.open({ seed: 4215, nodes: 4, splits: '5' });
+  const { id, nodes } = (await store.fetchShards()).shards[0] ?? assert.fail();
+  const crashedNode = store.sim.ids.find((node) => !nodes.includes(node)) ?? 0;
+  const moving = store.cluster.move(id, [crashedNode, ...nodes.slice(1)], { timeoutMs: 4_000 });
+  await store.runUntil(() => store.sim.node(crashedNode).multiRaft?.shardMap.find(id)?.learners.length === 1, 'the move to start');
+  await store.crash(crashedNode);
+  await assert.rejects(store.runUntilDone(moving));
+  assert.deepEqual((await store.fetchShards()).shards[0]?.learners, [crashedNode]);
+  await store.runUntilDone(store.cluster.release(id));
+  await store.runFor(3_000);
+  assert.deepEqual((await store.fetchShards()).shards[0]?.learners, []);
 });

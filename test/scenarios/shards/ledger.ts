@@ -1,24 +1,24 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import type { Store } from '../../simulation/workload.js';
-import { KEYS, PATIENCE_MS, type ShardedStore } from '../../support/simulated/sharded-store.js';
+import { DIGIT_KEYS, LONG_TIMEOUT_MS, type ShardedHarness } from '../../support/simulated/sharded-store.js';
 
-const OPTIONS = { timeoutMs: PATIENCE_MS };
-const THINK_MS = 100;
+const OPTIONS = { timeoutMs: LONG_TIMEOUT_MS };
+const THINK_TIME_MS = 100;
 
 /** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
-export class Ledger {
-  readonly #store: ShardedStore;
-  readonly #text: Store;
+export class AppendChecker {
+  readonly #store: ShardedHarness;
+  readonly #client: Store;
   readonly #expected: Map<string, string>;
   #appends = 0;
   #writers: Promise<void> | null = null;
   #isStopped = false;
 
   /** @param client - The client that sends the reads and appends. */
-  constructor(store: ShardedStore, keys = KEYS, text = store.text) {
+  constructor(store: ShardedHarness, keys = DIGIT_KEYS, client = store.textKv) {
     this.#store = store;
-    this.#text = text;
+    this.#client = client;
     this.#expected = new Map(keys.map((key) => [key, '']));
   }
 
@@ -28,12 +28,12 @@ export class Ledger {
 
   /** Appends once to each key. */
   async append(bytes = 20): Promise<void> {
-    await this.#store.wait(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
+    await this.#store.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
   }
 
   /** Asserts that each key has its expected value. */
   async check(keys: readonly string[] = [...this.#expected.keys()]): Promise<void> {
-    await this.#store.wait(Promise.all(keys.map((key) => this.#check(key))));
+    await this.#store.runUntilDone(Promise.all(keys.map((key) => this.#check(key))));
   }
 
   async checkAndAppend(): Promise<void> {
@@ -44,33 +44,33 @@ export class Ledger {
   /** Starts one background writer per key, which appends sequentially and occasionally checks the value. */
   start(): void {
     this.#isStopped = false;
-    this.#writers = Promise.all([...this.#expected.keys()].map((key) => this.#write(key))).then(() => undefined);
+    this.#writers = Promise.all([...this.#expected.keys()].map((key) => this.#writeLoop(key))).then(() => undefined);
   }
 
   /** Stops the background writers and checks every key. */
   async stop(): Promise<void> {
     this.#isStopped = true;
-    await this.#store.wait(this.#writers ?? Promise.resolve(), 'responses to all appends');
+    await this.#store.runUntilDone(this.#writers ?? Promise.resolve(), 'responses to all appends');
     await this.check();
   }
 
-  async #write(key: string): Promise<void> {
+  async #writeLoop(key: string): Promise<void> {
     while (!this.#isStopped) {
       await this.#append(key, 10);
-      if (this.#store.below(4) === 0) await this.#check(key);
-      await this.#store.later(this.#store.below(THINK_MS));
+      if (this.#store.randomInt(4) === 0) await this.#check(key);
+      await this.#store.sleep(this.#store.randomInt(THINK_TIME_MS));
     }
   }
 
   async #append(key: string, bytes: number): Promise<void> {
-    const name = `x ${key} ${this.#appends++} `;
-    const filling = createHash('shake256', { outputLength: bytes }).update(name).digest('base64').slice(0, bytes);
-    const value = `${name}${filling} y`;
-    await this.#text.append(key, value, OPTIONS);
+    const prefix = `x ${key} ${this.#appends++} `;
+    const padding = createHash('shake256', { outputLength: bytes }).update(prefix).digest('base64').slice(0, bytes);
+    const value = `${prefix}${padding} y`;
+    await this.#client.append(key, value, OPTIONS);
     this.#expected.set(key, this.#expected.get(key) + value);
   }
 
   async #check(key: string): Promise<void> {
-    assert.equal((await this.#text.get(key, OPTIONS)) ?? '', this.#expected.get(key), `key ${key}`);
+    assert.equal((await this.#client.get(key, OPTIONS)) ?? '', this.#expected.get(key), `key ${key}`);
   }
 }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Store } from '../../simulation/workload.js';
-import { ShardedStore } from '../../support/simulated/sharded-store.js';
+import { ShardedHarness } from '../../support/simulated/sharded-store.js';
 
 async function keysFrom(kv: Store, gte: string): Promise<string[]> {
   const keys = [];
@@ -14,7 +14,7 @@ const reads = (kv: Store) => kv.get('4');
 const writes = (kv: Store) => kv.put('4', 'four');
 
 /** Each case has a client's operation before the split, its operation after the split, and the expected result. */
-const CLIENTS: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: Store) => Promise<unknown>, unknown][] = [
+const CASES: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: Store) => Promise<unknown>, unknown][] = [
   [reads, reads, 'four'],
   [reads, (kv) => keysFrom(kv, '3'), ['4']],
   [reads, async (kv) => (await kv.increment('3')).value, 1],
@@ -22,43 +22,43 @@ const CLIENTS: readonly [before: (kv: Store) => Promise<unknown>, after: (kv: St
   [writes, async (kv) => (await kv.deleteRange({ gte: '3', lt: '5' })).count, 2],
 ];
 
-for (const lost of [
+for (const crashedNodes of [
   [1, 2],
   [1, 2, 3],
 ]) {
-  test(`clients with a stale shard map reach the child shard when nodes ${lost} of the parent shard are down`, async () => {
-    await using store = await ShardedStore.open({ seed: 4601, nodes: 6, splits: '5' });
+  test(`clients with a stale shard map reach the child shard when nodes ${crashedNodes} of the parent shard are down`, async () => {
+    await using store = await ShardedHarness.open({ seed: 4601, nodes: 6, splits: '5' });
     const clients: Store[] = [];
-    for (const [before] of CLIENTS) {
+    for (const [before] of CASES) {
       const kv = (await store.connect({ timeoutMs: 5_000 })).as('utf8', 'utf8');
-      await store.wait(before(kv));
+      await store.runUntilDone(before(kv));
       clients.push(kv);
     }
-    const [parent, fresh] = (await store.wait(store.cluster.split('2'))).shards;
-    assert.ok(parent !== undefined && fresh !== undefined);
-    await store.wait(store.cluster.move(parent.id, [1, 2, 3]));
-    await store.wait(store.cluster.move(fresh.id, [4, 5, 6]));
-    await store.crash(...lost);
-    await store.pass(3_000);
-    for (const [i, [, after, expected]] of CLIENTS.entries()) {
+    const [parent, child] = (await store.runUntilDone(store.cluster.split('2'))).shards;
+    assert.ok(parent !== undefined && child !== undefined);
+    await store.runUntilDone(store.cluster.move(parent.id, [1, 2, 3]));
+    await store.runUntilDone(store.cluster.move(child.id, [4, 5, 6]));
+    await store.crash(...crashedNodes);
+    await store.runFor(3_000);
+    for (const [i, [, after, expected]] of CASES.entries()) {
       const kv = clients[i];
       assert.ok(kv !== undefined);
-      assert.deepEqual(await store.wait(after(kv)), expected);
+      assert.deepEqual(await store.runUntilDone(after(kv)), expected);
     }
   });
 }
 
 test('after a power failure, shards whose nodes have restarted serve old and new clients while the other shards are down', async () => {
-  await using store = await ShardedStore.open({ seed: 4602, nodes: 6, splits: '16789' });
+  await using store = await ShardedHarness.open({ seed: 4602, nodes: 6, splits: '16789' });
   const oldClient = await store.connect({ timeoutMs: 10_000 });
-  await store.wait(oldClient.put('2', '1'));
-  const { shards } = await store.wait(store.cluster.split('3'));
+  await store.runUntilDone(oldClient.put('2', '1'));
+  const { shards } = await store.runUntilDone(store.cluster.split('3'));
   for (const [i, { id }] of shards.entries())
-    await store.wait(store.cluster.move(id, i >= 1 && i <= 3 ? [4, 5, 6] : [1, 2, 3]));
+    await store.runUntilDone(store.cluster.move(id, i >= 1 && i <= 3 ? [4, 5, 6] : [1, 2, 3]));
   await store.crash(...store.sim.ids);
   await store.start(4, 5, 6);
   for (const [i, client] of [oldClient, await store.connect({ timeoutMs: 10_000 })].entries()) {
-    assert.equal((await store.wait(client.increment('2'))).value, 2 + i);
-    assert.equal((await store.wait(client.increment('4'))).value, 1 + i);
+    assert.equal((await store.runUntilDone(client.increment('2'))).value, 2 + i);
+    assert.equal((await store.runUntilDone(client.increment('4'))).value, 1 + i);
   }
 });

@@ -3,65 +3,65 @@
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
 import { seededTest, seeds } from '../../support/seeds.js';
-import { PATIENCE_MS, ShardedStore } from '../../support/simulated/sharded-store.js';
-import { Ledger } from './ledger.js';
-import { RandomKeys } from './random-keys.js';
+import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-store.js';
+import { AppendChecker } from './ledger.js';
+import { RandomKeyWorkload } from './random-keys.js';
 
-const EXACT = 'each append is applied once and in order, and each read returns the current value';
-const o = { timeoutMs: PATIENCE_MS };
+const EXPECTED_RESULT = 'each append is applied once and in order, and each read returns the current value';
+const options = { timeoutMs: LONG_TIMEOUT_MS };
 
 for (const seed of seeds(4401)) {
   const title = 'Unreliable1: reads and appends between membership changes, with message loss';
-  seededTest(`${title}: ${EXACT}`, seed, async () => {
-    await using store = await ShardedStore.open({ seed, nodes: 3 });
+  seededTest(`${title}: ${EXPECTED_RESULT}`, seed, async () => {
+    await using store = await ShardedHarness.open({ seed, nodes: 3 });
     store.unreliable = true;
-    const ledger = new Ledger(store);
-    await ledger.append();
-    for (let i = 0; i < 3; i++) await store.join();
-    await store.leave(1);
-    for (let i = 0; i < 10; i++) await ledger.checkAndAppend();
-    await store.leave(2);
-    for (let i = 0; i < 10; i++) await ledger.check();
+    const checker = new AppendChecker(store);
+    await checker.append();
+    for (let i = 0; i < 3; i++) await store.addNode();
+    await store.removeNodes(1);
+    for (let i = 0; i < 10; i++) await checker.checkAndAppend();
+    await store.removeNodes(2);
+    for (let i = 0; i < 10; i++) await checker.check();
     store.unreliable = false;
   });
 }
 
 for (const seed of seeds(4411)) {
   const title = 'Unreliable2: appends during membership changes, with message loss';
-  seededTest(`${title}: ${EXACT}`, seed, async () => {
-    await using store = await ShardedStore.open({ seed, nodes: 3 });
+  seededTest(`${title}: ${EXPECTED_RESULT}`, seed, async () => {
+    await using store = await ShardedHarness.open({ seed, nodes: 3 });
     store.unreliable = true;
-    const ledger = new Ledger(store);
-    ledger.start();
-    await change(store);
+    const checker = new AppendChecker(store);
+    checker.start();
+    await changeMembership(store);
     store.unreliable = false;
-    await ledger.stop();
+    await checker.stop();
   });
 }
 
 for (const seed of seeds(4421)) {
   const title = 'Unreliable3: ten clients on random keys see a linearizable history under membership changes and message loss';
   seededTest(title, seed, async () => {
-    await using store = await ShardedStore.open({ seed, nodes: 3 });
-    const clients = [store.text];
+    await using store = await ShardedHarness.open({ seed, nodes: 3 });
+    const clients = [store.textKv];
     while (clients.length < 10) clients.push((await store.connect()).as('utf8', 'utf8'));
     store.unreliable = true;
-    const callers = new RandomKeys(store, clients);
-    await change(store);
+    const workload = new RandomKeyWorkload(store, clients);
+    await changeMembership(store);
     store.unreliable = false;
-    const history = await callers.stop();
+    const history = await workload.stop();
     assert.ok(history.length > 200, `only ${history.length} operations completed`);
     const verdict = checkHistory(history);
     assert.ok(verdict.ok, explain(verdict));
   });
 }
 
-async function change(store: ShardedStore): Promise<void> {
-  await store.pass(150);
-  for (let i = 0; i < 3; i++) await store.join();
-  await store.pass(500);
-  const leaving = [1, 2].map((id) => store.cluster.remove(id, o));
-  await store.pass(500);
-  await store.join();
-  await store.wait(Promise.all(leaving));
+async function changeMembership(store: ShardedHarness): Promise<void> {
+  await store.runFor(150);
+  for (let i = 0; i < 3; i++) await store.addNode();
+  await store.runFor(500);
+  const removals = [1, 2].map((id) => store.cluster.remove(id, options));
+  await store.runFor(500);
+  await store.addNode();
+  await store.runUntilDone(Promise.all(removals));
 }

@@ -1,90 +1,90 @@
 // Faults of a node's disk.
 import type { DiskFault } from '../../../ts/storage/index.js';
-import type { Replica } from '../replica.js';
-import { type Fault, pickImportant, pickRunning, type Stage, span } from './stage.js';
+import type { SimulatedNode } from '../replica.js';
+import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './stage.js';
 
 /**
  * A fault hits one of this many upcoming disk operations. A WAL frame takes two operations, and a new segment dozens.
  */
-const OPERATIONS = 60;
+const FAULT_WINDOW_OPERATIONS = 60;
 /** A full disk lasts longer than other faults, because the node notices it only when the WAL needs a new file. */
-const FULL_TIMES = 5;
+const FULL_DISK_DURATION_FACTOR = 5;
 
 /** Picks one node, or several whose disks fail together: often all but the leader. */
-function pickDisks(stage: Stage): readonly Replica[] {
-  const { chance, replicas } = stage;
-  const one = pickImportant(stage);
-  if (one === null || chance.chance(0.6)) return one === null ? [] : [one];
-  const leader = stage.cluster.leader();
-  return chance.chance(0.5) ? replicas.filter(({ id }) => id !== leader) : chance.subset(replicas, 0.7);
+function pickVictims(sim: SimulationContext): readonly SimulatedNode[] {
+  const { prng, nodes } = sim;
+  const victim = pickPreferringLeader(sim);
+  if (victim === null || prng.chance(0.6)) return victim === null ? [] : [victim];
+  const leader = sim.cluster.leader();
+  return prng.chance(0.5) ? nodes.filter(({ id }) => id !== leader) : prng.subset(nodes, 0.7);
 }
 
-function idsOf(replicas: readonly Replica[]): string {
-  return replicas.map(({ id }) => id).join(', ');
+function idsOf(nodes: readonly SimulatedNode[]): string {
+  return nodes.map(({ id }) => id).join(', ');
 }
 
-export const slowDisk: Fault = (stage) => {
-  const victims = pickDisks(stage);
+export const slowDisk: Fault = (sim) => {
+  const victims = pickVictims(sim);
   if (victims.length === 0) return null;
-  const slowness = stage.chance.pick([5, 20, 100]);
-  for (const victim of victims) victim.slowness = slowness;
-  stage.later(span(stage), () => {
-    for (const victim of victims) victim.slowness = 1;
+  const slowness = sim.prng.pick([5, 20, 100]);
+  for (const victim of victims) victim.diskSlowdown = slowness;
+  sim.schedule(drawFaultDuration(sim), () => {
+    for (const victim of victims) victim.diskSlowdown = 1;
   });
   return `disk latency is multiplied by ${slowness} on nodes ${idsOf(victims)}`;
 };
 
-export const hungDisk: Fault = (stage) => {
-  const victims = pickDisks(stage);
+export const hungDisk: Fault = (sim) => {
+  const victims = pickVictims(sim);
   if (victims.length === 0) return null;
-  const ms = span(stage);
-  for (const victim of victims) victim.stalled = true;
-  stage.later(ms, () => {
-    for (const victim of victims) victim.stalled = false;
+  const ms = drawFaultDuration(sim);
+  for (const victim of victims) victim.isDiskStalled = true;
+  sim.schedule(ms, () => {
+    for (const victim of victims) victim.isDiskStalled = false;
   });
   return `the disk hangs for ${ms.toFixed(0)} ms on nodes ${idsOf(victims)}`;
 };
 
-function faultAt(stage: Stage, fault: DiskFault): string | null {
-  const victim = pickRunning(stage);
+function failUpcomingOperation(sim: SimulationContext, fault: DiskFault): string | null {
+  const victim = pickRunning(sim);
   if (victim?.storage == null) return null;
-  const n = 1 + stage.chance.below(OPERATIONS);
-  stage.expectFailure(victim, fault);
+  const n = 1 + sim.prng.below(FAULT_WINDOW_OPERATIONS);
+  sim.expectFailure(victim, fault);
   victim.storage.failOperation(n, fault);
   return `disk operation ${n} from now fails on node ${victim.id}: ${fault}`;
 }
 
-export const failedWrite: Fault = (stage) => faultAt(stage, 'error');
-export const shortWrite: Fault = (stage) => faultAt(stage, 'short');
+export const failedWrite: Fault = (sim) => failUpcomingOperation(sim, 'error');
+export const shortWrite: Fault = (sim) => failUpcomingOperation(sim, 'short');
 
 /** Stops all files from growing for a while, or fails a single operation for lack of space. */
-export const fullDisk: Fault = (stage) => {
-  const victim = pickImportant(stage);
+export const fullDisk: Fault = (sim) => {
+  const victim = pickPreferringLeader(sim);
   if (victim === null) return null;
-  if (stage.chance.chance(0.2)) return faultAt(stage, 'full');
-  const ms = FULL_TIMES * span(stage);
-  stage.expectFailure(victim, 'full');
-  victim.limit(1);
-  stage.later(ms, () => victim.limit(-1));
+  if (sim.prng.chance(0.2)) return failUpcomingOperation(sim, 'full');
+  const ms = FULL_DISK_DURATION_FACTOR * drawFaultDuration(sim);
+  sim.expectFailure(victim, 'full');
+  victim.limitCapacity(1);
+  sim.schedule(ms, () => victim.limitCapacity(-1));
   return `the disk of node ${victim.id} is full for ${ms.toFixed(0)} ms`;
 };
 
-export const powerLoss: Fault = (stage) => faultAt(stage, 'power-loss');
+export const powerLoss: Fault = (sim) => failUpcomingOperation(sim, 'power-loss');
 
-function pickToLose(stage: Stage, mayLose = (replica: Replica) => stage.atlas.mayLose(replica)): Replica | null {
-  const sound = stage.replicas.filter(mayLose);
-  return sound.length === 0 || stage.chance.chance(0.7) ? null : stage.chance.pick(sound);
+function pickDiskToLose(sim: SimulationContext, isEligible = (node: SimulatedNode) => sim.faultBudget.canLoseDisk(node)): SimulatedNode | null {
+  const candidates = sim.nodes.filter(isEligible);
+  return candidates.length === 0 || sim.prng.chance(0.7) ? null : sim.prng.pick(candidates);
 }
 
 /** Crashes a node and flips bits in log data that it had acknowledged. The node must detect the corruption. */
-export const bitRot: Fault = (stage) => {
-  const victim = pickToLose(stage);
+export const bitRot: Fault = (sim) => {
+  const victim = pickDiskToLose(sim);
   if (victim === null) return null;
-  stage.atlas.lose(victim);
-  const seed = stage.chance.seed();
-  stage.fell(victim, 'power', span(stage));
-  stage.task(async () => {
-    if (victim.rot(seed) === '') stage.atlas.regain(victim);
+  sim.faultBudget.markLost(victim);
+  const seed = sim.prng.seed();
+  sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
+  sim.enqueueTask(async () => {
+    if (victim.injectBitRot(seed) === '') sim.faultBudget.markRepaired(victim);
   });
   return `bits flip in the log of node ${victim.id}`;
 };
@@ -92,39 +92,39 @@ export const bitRot: Fault = (stage) => {
 /**
  * Restarts a node with an empty disk. It has lost its votes and entries, so it must never vote or acknowledge again.
  */
-export const emptiedDisk: Fault = (stage) => {
-  const { atlas, chance, options } = stage;
-  const isCruel = options.placeEveryMs > 0 && chance.chance(0.3);
-  const victim = pickToLose(stage, (replica) => (isCruel ? atlas.mayEmpty(replica) : atlas.mayLose(replica)));
+export const wipeDisk: Fault = (sim) => {
+  const { faultBudget, prng, options } = sim;
+  const mayLoseShards = options.placeEveryMs > 0 && prng.chance(0.3);
+  const victim = pickDiskToLose(sim, (node) => (mayLoseShards ? faultBudget.canWipeDisk(node) : faultBudget.canLoseDisk(node)));
   if (victim === null) return null;
-  const shards = atlas.empty(victim);
-  stage.fell(victim, 'power', span(stage));
+  const lostShards = faultBudget.markWiped(victim);
+  sim.killAndRestart(victim, 'power', drawFaultDuration(sim));
   victim.wipe();
-  stage.report({ event: 'disk-emptied', lostShards: shards.length });
-  return `the disk of node ${victim.id} is wiped${shards.length === 0 ? '' : `; shards ${shards} are lost`}`;
+  sim.report({ event: 'disk-emptied', lostShards: lostShards.length });
+  return `the disk of node ${victim.id} is wiped${lostShards.length === 0 ? '' : `; shards ${lostShards} are lost`}`;
 };
 
 /**
  * Works in two steps. First it stops a node and copies its data directory. A later injection restores the copy, once
  * all peers have recorded a newer incarnation of the node.
  */
-export const oldFolder: Fault = (stage) => {
-  const { atlas, chance } = stage;
-  const sound = stage.replicas.filter((replica) => replica.node !== null && atlas.mayLose(replica));
-  const members = atlas.agreed === null ? [] : atlas.membersOf(atlas.agreed);
-  const othersOf = (one: Replica) => members.filter((other) => other !== one && !other.emptied);
-  const missed = sound.filter((replica) => replica.isMissedBy(othersOf(replica)));
-  const fresh = sound.filter((replica) => !replica.hasCopy);
-  const [old] = missed;
-  const victim = old ?? (fresh.length === 0 ? null : chance.pick(fresh));
+export const rollBackDirectory: Fault = (sim) => {
+  const { faultBudget, prng } = sim;
+  const candidates = sim.nodes.filter((node) => node.kvNode !== null && faultBudget.canLoseDisk(node));
+  const members = faultBudget.stableConf === null ? [] : faultBudget.membersOf(faultBudget.stableConf);
+  const peersOf = (node: SimulatedNode) => members.filter((other) => other !== node && !other.wiped);
+  const readyToRollBack = candidates.filter((node) => node.isRollbackDetectableBy(peersOf(node)));
+  const withoutCopy = candidates.filter((node) => !node.hasCopy);
+  const [rollbackVictim] = readyToRollBack;
+  const victim = rollbackVictim ?? (withoutCopy.length === 0 ? null : prng.pick(withoutCopy));
   if (victim === null) return null;
-  stage.fell(victim, chance.pick(['power', 'process']), span(stage));
-  if (old === undefined) {
-    stage.task(async () => victim.copyFolder());
+  sim.killAndRestart(victim, prng.pick(['power', 'process']), drawFaultDuration(sim));
+  if (rollbackVictim === undefined) {
+    sim.enqueueTask(async () => victim.copyDirectory());
     return `the data directory of node ${victim.id} is copied`;
   }
-  atlas.lose(old);
-  stage.task(async () => old.putBack());
-  stage.report({ event: 'old-copy-restored' });
-  return `the data directory of node ${old.id} is rolled back to an older copy`;
+  faultBudget.markLost(rollbackVictim);
+  sim.enqueueTask(async () => rollbackVictim.rollBack());
+  sim.report({ event: 'old-copy-restored' });
+  return `the data directory of node ${rollbackVictim.id} is rolled back to an older copy`;
 };

@@ -1,42 +1,42 @@
 // Maps each fault's name to the function that injects it. names.ts describes the faults.
 import {
   bitRot,
-  emptiedDisk,
+  wipeDisk,
   failedWrite,
   fullDisk,
   hungDisk,
-  oldFolder,
+  rollBackDirectory,
   powerLoss,
   shortWrite,
   slowDisk,
 } from './disk.js';
-import { handOver, overthrow, strand } from './leaders.js';
+import { transferLeadership, isolateSuccessiveLeaders, strandLeader } from './leaders.js';
 import type { FaultName } from './names.js';
-import { clientCut, clientReset, clog, cut, flip, halves, isolate, reset } from './network.js';
-import { ambush, crash, jump, outrun, pause } from './process.js';
-import { relive } from './relive.js';
+import { clientPartition, clientReset, clog, oneWayPartition, flipBits, partitionInTwo, isolate, resetPeerConnection } from './network.js';
+import { crashWhenBusy, crash, clockJump, lagPastCompaction, pause } from './process.js';
+import { restartForwarder } from './relive.js';
 import type { Fault } from './stage.js';
 import { failedFlush, failedStoreWrite } from './store.js';
-import { guess } from './strangers.js';
+import { guessSession } from './strangers.js';
 
-export const FAULT: Readonly<Record<FaultName, Fault>> = {
+export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   crash,
-  ambush,
-  relive,
-  outrun,
-  cut,
+  ambush: crashWhenBusy,
+  relive: restartForwarder,
+  outrun: lagPastCompaction,
+  cut: oneWayPartition,
   isolate,
-  halves,
+  halves: partitionInTwo,
   clog,
-  overthrow,
-  strand,
-  'hand-over': handOver,
-  flip,
-  reset,
-  'client-cut': clientCut,
+  overthrow: isolateSuccessiveLeaders,
+  strand: strandLeader,
+  'hand-over': transferLeadership,
+  flip: flipBits,
+  reset: resetPeerConnection,
+  'client-cut': clientPartition,
   'client-reset': clientReset,
   pause,
-  jump,
+  jump: clockJump,
   'slow-disk': slowDisk,
   'hung-disk': hungDisk,
   'failed-write': failedWrite,
@@ -45,8 +45,8 @@ export const FAULT: Readonly<Record<FaultName, Fault>> = {
   'store-write': failedStoreWrite,
   'store-flush': failedFlush,
   'power-loss': powerLoss,
-  'emptied-disk': emptiedDisk,
+  'emptied-disk': wipeDisk,
   'bit-rot': bitRot,
-  'old-folder': oldFolder,
-  guess,
+  'old-folder': rollBackDirectory,
+  guess: guessSession,
 };

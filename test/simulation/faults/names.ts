@@ -31,8 +31,8 @@ export const FAULTS = [
 ] as const;
 
 /** Deliberate attacks, which are never drawn. Enable them with `--set faults=…`. */
-export const ASKED_FAULTS = [
+export const OPT_IN_FAULTS = [
   'guess', // an attacker guesses a client's session id and writes into the session
 ] as const;
 
-export type FaultName = (typeof FAULTS)[number] | (typeof ASKED_FAULTS)[number];
+export type FaultName = (typeof FAULTS)[number] | (typeof OPT_IN_FAULTS)[number];

@@ -1,32 +1,32 @@
 // Faults of the network between nodes, and between clients and nodes.
-import { type Fault, pickImportant, pickRunning, type Stage, span } from './stage.js';
+import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './stage.js';
 
 /** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
-const SILENCE_MS = 2_000;
+const CONNECTION_TIMEOUT_MS = 2_000;
 
 /** A directed link: the ids of the sending and the receiving node. */
-export type Way = readonly [number, number];
+export type Link = readonly [number, number];
 
-export function cutWays(stage: Stage, ways: readonly Way[]): void {
-  for (const [from, to] of ways) stage.cluster.hub.partitionOneWay(from, to);
+export function partitionLinks(sim: SimulationContext, links: readonly Link[]): void {
+  for (const [from, to] of links) sim.cluster.hub.partitionOneWay(from, to);
 }
 
-export function mendWays(stage: Stage, ways: readonly Way[]): void {
-  for (const [from, to] of ways) stage.cluster.hub.healOneWay(from, to);
+export function healLinks(sim: SimulationContext, links: readonly Link[]): void {
+  for (const [from, to] of links) sim.cluster.hub.healOneWay(from, to);
 }
 
-function cutFor(stage: Stage, ways: readonly Way[], ms: number): void {
-  const { hub } = stage.cluster;
-  cutWays(stage, ways);
-  if (ms > SILENCE_MS)
-    stage.later(SILENCE_MS, () => {
-      for (const [from, to] of ways) hub.disconnect(from, to);
+function partitionFor(sim: SimulationContext, links: readonly Link[], ms: number): void {
+  const { hub } = sim.cluster;
+  partitionLinks(sim, links);
+  if (ms > CONNECTION_TIMEOUT_MS)
+    sim.schedule(CONNECTION_TIMEOUT_MS, () => {
+      for (const [from, to] of links) hub.disconnect(from, to);
     });
-  stage.later(ms, () => mendWays(stage, ways));
+  sim.schedule(ms, () => healLinks(sim, links));
 }
 
-export function others(stage: Stage, id: number): number[] {
-  return stage.cluster.ids.filter((other) => other !== id);
+export function peersOf(sim: SimulationContext, id: number): number[] {
+  return sim.cluster.ids.filter((other) => other !== id);
 }
 
 /**
@@ -34,92 +34,92 @@ export function others(stage: Stage, id: number): number[] {
  *
  * @returns A function that heals the clients' partition.
  */
-export function splitClients(stage: Stage, here: readonly number[]): () => void {
-  if (stage.chance.chance(0.5)) return () => undefined;
-  const clientsHere = stage.chance.subset(stage.clientIds, 0.5);
-  const clientsThere = stage.clientIds.filter((client) => !clientsHere.includes(client));
-  for (const id of stage.cluster.ids) stage.clients.cut(id, here.includes(id) ? clientsThere : clientsHere);
+export function partitionClients(sim: SimulationContext, side: readonly number[]): () => void {
+  if (sim.prng.chance(0.5)) return () => undefined;
+  const sameSideClients = sim.prng.subset(sim.clientIds, 0.5);
+  const otherSideClients = sim.clientIds.filter((client) => !sameSideClients.includes(client));
+  for (const id of sim.cluster.ids) sim.clientNetwork.partition(id, side.includes(id) ? otherSideClients : sameSideClients);
   return () => {
-    for (const id of stage.cluster.ids) stage.clients.mend(id);
+    for (const id of sim.cluster.ids) sim.clientNetwork.heal(id);
   };
 }
 
-export const cut: Fault = (stage) => {
-  const from = stage.chance.pick(stage.cluster.ids);
-  const rest = others(stage, from);
-  if (rest.length === 0) return null;
-  const to = stage.chance.pick(rest);
-  cutFor(stage, [[from, to]], span(stage));
+export const oneWayPartition: Fault = (sim) => {
+  const from = sim.prng.pick(sim.cluster.ids);
+  const peers = peersOf(sim, from);
+  if (peers.length === 0) return null;
+  const to = sim.prng.pick(peers);
+  partitionFor(sim, [[from, to]], drawFaultDuration(sim));
   return `node ${from} cannot reach node ${to}`;
 };
 
 /** Drops a node's inbound messages, its outbound messages, or both. */
-export const isolate: Fault = (stage) => {
-  const victim = pickImportant(stage);
-  const rest = victim === null ? [] : others(stage, victim.id);
-  if (victim === null || rest.length === 0) return null;
-  const how = stage.chance.pick(['both', 'out', 'in']);
-  const out = rest.map((id) => [victim.id, id] as const);
-  const back = rest.map((id) => [id, victim.id] as const);
-  cutFor(stage, how === 'both' ? [...out, ...back] : how === 'out' ? out : back, span(stage));
-  return `node ${victim.id} is isolated (direction: ${how})`;
+export const isolate: Fault = (sim) => {
+  const victim = pickPreferringLeader(sim);
+  const peers = victim === null ? [] : peersOf(sim, victim.id);
+  if (victim === null || peers.length === 0) return null;
+  const direction = sim.prng.pick(['both', 'out', 'in']);
+  const outbound = peers.map((id) => [victim.id, id] as const);
+  const inbound = peers.map((id) => [id, victim.id] as const);
+  partitionFor(sim, direction === 'both' ? [...outbound, ...inbound] : direction === 'out' ? outbound : inbound, drawFaultDuration(sim));
+  return `node ${victim.id} is isolated (direction: ${direction})`;
 };
 
-export const halves: Fault = (stage) => {
-  const ids = stage.chance.shuffled(stage.cluster.ids);
+export const partitionInTwo: Fault = (sim) => {
+  const ids = sim.prng.shuffled(sim.cluster.ids);
   if (ids.length < 2) return null;
-  const here = ids.splice(0, 1 + stage.chance.below(ids.length - 1));
-  const oneWay = stage.chance.chance(0.3);
-  const ways = here.flatMap((a) =>
+  const side = ids.splice(0, 1 + sim.prng.below(ids.length - 1));
+  const oneWay = sim.prng.chance(0.3);
+  const links = side.flatMap((a) =>
     ids.flatMap((b) => (oneWay ? [[a, b] as const] : [[a, b] as const, [b, a] as const])),
   );
-  const ms = span(stage);
-  cutFor(stage, ways, ms);
-  stage.later(ms, splitClients(stage, here));
-  return `nodes ${here} are partitioned from nodes ${ids}${oneWay ? ', one way' : ''}`;
+  const ms = drawFaultDuration(sim);
+  partitionFor(sim, links, ms);
+  sim.schedule(ms, partitionClients(sim, side));
+  return `nodes ${side} are partitioned from nodes ${ids}${oneWay ? ', one way' : ''}`;
 };
 
-export const clog: Fault = (stage) => {
-  const from = stage.chance.pick(stage.cluster.ids);
-  const rest = others(stage, from);
-  if (rest.length === 0) return null;
-  const to = stage.chance.pick(rest);
-  const ms = stage.chance.exponential(stage.options.electionTimeoutMs);
-  stage.weather.clog(from, to, ms);
-  stage.later(span(stage), () => stage.weather.unclog(from, to));
+export const clog: Fault = (sim) => {
+  const from = sim.prng.pick(sim.cluster.ids);
+  const peers = peersOf(sim, from);
+  if (peers.length === 0) return null;
+  const to = sim.prng.pick(peers);
+  const ms = sim.prng.exponential(sim.options.electionTimeoutMs);
+  sim.networkFaults.clog(from, to, ms);
+  sim.schedule(drawFaultDuration(sim), () => sim.networkFaults.unclog(from, to));
   return `the link from node ${from} to node ${to} is delayed by ${ms.toFixed(0)} ms`;
 };
 
-export const reset: Fault = (stage) => {
-  const victim = pickRunning(stage);
-  const rest = victim === null ? [] : others(stage, victim.id);
-  if (victim === null || rest.length === 0) return null;
-  const other = stage.chance.pick(rest);
+export const resetPeerConnection: Fault = (sim) => {
+  const victim = pickRunning(sim);
+  const peers = victim === null ? [] : peersOf(sim, victim.id);
+  if (victim === null || peers.length === 0) return null;
+  const other = sim.prng.pick(peers);
   victim.endpoint?.disconnect(other);
   return `the connection between nodes ${victim.id} and ${other} breaks`;
 };
 
 /** Flips bits in frames, like faulty memory in a switch that recomputes the link checksum afterwards. */
-export const flip: Fault = (stage) => {
-  const from = stage.chance.pick(stage.cluster.ids);
-  const rest = others(stage, from);
-  if (rest.length === 0) return null;
-  const to = stage.chance.pick(rest);
-  const frames = 1 + stage.chance.below(5);
-  stage.weather.scheduleBitFlips(from, to, frames);
+export const flipBits: Fault = (sim) => {
+  const from = sim.prng.pick(sim.cluster.ids);
+  const peers = peersOf(sim, from);
+  if (peers.length === 0) return null;
+  const to = sim.prng.pick(peers);
+  const frames = 1 + sim.prng.below(5);
+  sim.networkFaults.scheduleBitFlips(from, to, frames);
   return `one bit flips in each of ${frames} frames from node ${from} to node ${to}`;
 };
 
-export const clientCut: Fault = (stage) => {
-  const victim = stage.chance.pick(stage.replicas);
-  const clients = stage.chance.chance(0.5) ? stage.clientIds : stage.chance.subset(stage.clientIds, 0.5);
-  stage.clients.cut(victim.id, clients);
-  stage.later(span(stage), () => stage.clients.mend(victim.id));
+export const clientPartition: Fault = (sim) => {
+  const victim = sim.prng.pick(sim.nodes);
+  const clients = sim.prng.chance(0.5) ? sim.clientIds : sim.prng.subset(sim.clientIds, 0.5);
+  sim.clientNetwork.partition(victim.id, clients);
+  sim.schedule(drawFaultDuration(sim), () => sim.clientNetwork.heal(victim.id));
   return `clients ${clients} cannot reach node ${victim.id}`;
 };
 
-export const clientReset: Fault = (stage) => {
-  const client = stage.chance.pick(stage.clientIds);
-  stage.clients.reset(client);
+export const clientReset: Fault = (sim) => {
+  const client = sim.prng.pick(sim.clientIds);
+  sim.clientNetwork.resetClient(client);
   return `the connections of client ${client} break`;
 };

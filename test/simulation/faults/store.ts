@@ -1,22 +1,22 @@
-import { type Fault, pickImportant, type Stage, span } from './stage.js';
+import { type Fault, pickPreferringLeader, type SimulationContext, drawFaultDuration } from './stage.js';
 
 /**
  * The engine retries a failed store write several times. The small counts are hidden by that; the large one stops the
  * node.
  */
-const REFUSALS = [1, 3, 1_000] as const;
+const FAILED_WRITE_COUNTS = [1, 3, 1_000] as const;
 
-function refuse(stage: Stage, writes: number, flushes: number): string | null {
-  const victim = pickImportant(stage);
+function failStoreOperations(sim: SimulationContext, writes: number, flushes: number): string | null {
+  const victim = pickPreferringLeader(sim);
   if (victim === null) return null;
-  const { memory } = victim;
-  stage.expectFailure(victim, 'store');
+  const { memoryName } = victim;
+  sim.expectFailure(victim, 'store');
   victim.failStore(writes, flushes);
-  stage.later(span(stage), () => {
-    if (victim.memory === memory) victim.failStore(0, 0);
+  sim.schedule(drawFaultDuration(sim), () => {
+    if (victim.memoryName === memoryName) victim.failStore(0, 0);
   });
   return `the store of node ${victim.id} fails the next ${writes} writes and ${flushes} flushes`;
 }
 
-export const failedStoreWrite: Fault = (stage) => refuse(stage, stage.chance.pick(REFUSALS), 0);
-export const failedFlush: Fault = (stage) => refuse(stage, 0, 1);
+export const failedStoreWrite: Fault = (sim) => failStoreOperations(sim, sim.prng.pick(FAILED_WRITE_COUNTS), 0);
+export const failedFlush: Fault = (sim) => failStoreOperations(sim, 0, 1);

@@ -1,5 +1,5 @@
 import { FRAME, readFrameHeader } from '../../../ts/proto/frame.js';
-import type { Invariant, World } from '../world.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A response is sent only once, and only on the connection of its request. Otherwise a client that waits with the same
@@ -8,25 +8,25 @@ import type { Invariant, World } from '../world.js';
  * Source: docs/protocol.md, "Frames".
  */
 export class AnsweredAsAsked implements Invariant {
-  readonly #world: Pick<World, 'fail'>;
-  readonly #open = new WeakMap<object, Set<number>>(); // request ids, by connection
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #pendingRequests = new WeakMap<object, Set<number>>(); // request ids, by connection
 
-  constructor(world: Pick<World, 'fail'>) {
-    this.#world = world;
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
   }
 
-  asked(connection: object, frame: Uint8Array): void {
+  onRequest(connection: object, frame: Uint8Array): void {
     const { request } = readFrameHeader(frame);
-    const open = this.#open.get(connection);
-    if (open === undefined) this.#open.set(connection, new Set([request]));
-    else open.add(request);
+    const pending = this.#pendingRequests.get(connection);
+    if (pending === undefined) this.#pendingRequests.set(connection, new Set([request]));
+    else pending.add(request);
   }
 
-  answered(connection: object, frame: Uint8Array): void {
+  onResponse(connection: object, frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
     if (kind === FRAME.leader || request === 0) return; // a notification, not a response
-    if (this.#open.get(connection)?.delete(request) === true) return;
-    this.#world.fail(
+    if (this.#pendingRequests.get(connection)?.delete(request) === true) return;
+    this.#context.fail(
       'AnsweredAsAsked',
       `a client receives a response to request ${request} (frame kind ${kind}), which is not pending on this connection`,
     );

@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * Replicas with the same applied index have the same state: data, sessions, cached results and revision. This also
@@ -8,19 +8,19 @@ import type { Invariant, World } from '../world.js';
  * Source: Schneider 1990, state machine replication; openraft `state_machine_safety`, dragonboat's "SMs in sync".
  */
 export class AppliedAlike implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
   readonly #states = new Map<number, { readonly id: number; readonly digest: string }>(); // by applied index
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  deepCheck({ id, group, node: { storage }, raft }: Holding): void {
+  deepCheck({ id, group, node: { storage }, raft }: TrackedReplica): void {
     if (storage === null || raft?.installing) return; // the state is incomplete during an install
     const { applied, digest } = storage.digest(group);
-    const known = this.#states.get(applied);
-    if (known === undefined) this.#states.set(applied, { id, digest });
-    else if (known.digest !== digest)
-      this.#world.fail('AppliedAlike', `replicas ${known.id} and ${id} have different states at applied index ${applied}`);
+    const expected = this.#states.get(applied);
+    if (expected === undefined) this.#states.set(applied, { id, digest });
+    else if (expected.digest !== digest)
+      this.#context.fail('AppliedAlike', `replicas ${expected.id} and ${id} have different states at applied index ${applied}`);
   }
 }

@@ -1,10 +1,10 @@
 import type { Configuration } from '../../../ts/raft/index.js';
-import type { Head } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { EntryHeader } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /** How many of the most recent configurations may define the quorum. */
-const CONFS_MAX = 8;
+const RECENT_CONFS_MAX = 8;
 
 /**
  * When an entry is first committed, it is durable on a quorum. No replica ever commits a different entry at its index.
@@ -13,59 +13,59 @@ const CONFS_MAX = 8;
  *         `committed_immutable`.
  */
 export class CommittedOnQuorum implements Invariant {
-  readonly #world: World;
-  readonly #seen = new WeakMap<object, number>(); // the highest checked commit index, by Raft core
+  readonly #context: GroupContext;
+  readonly #checkedIndex = new WeakMap<object, number>(); // the highest checked commit index, by Raft core
 
   readonly #confs: Configuration[] = [];
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  afterEvent(holding: Holding): void {
-    const { raft } = holding;
+  afterEvent(replica: TrackedReplica): void {
+    const { raft } = replica;
     if (raft === null) return;
-    let seen = this.#seen.get(raft) ?? 0;
-    if (raft.commit <= seen) return;
-    while (seen < raft.commit) {
-      const entry = holding.image.log[seen];
-      const term = raft.termAt(seen + 1); // 0 if compacted, and hence already written
+    let checked = this.#checkedIndex.get(raft) ?? 0;
+    if (raft.commit <= checked) return;
+    while (checked < raft.commit) {
+      const entry = replica.image.log[checked];
+      const term = raft.termAt(checked + 1); // 0 if compacted, and hence already written
       if (entry === undefined || (term !== 0 && entry.term !== term)) break; // it is submitted later in this turn
-      this.#check(holding, entry);
-      seen++;
+      this.#check(replica, entry);
+      checked++;
     }
-    this.#seen.set(raft, seen);
+    this.#checkedIndex.set(raft, checked);
   }
 
-  #check(holding: Holding, entry: Head): void {
+  #check(replica: TrackedReplica, entry: EntryHeader): void {
     const { index, term, crc } = entry;
-    const { committed } = this.#world;
-    const known = committed[index - 1];
-    if (known === undefined) this.#checkNew(holding, entry);
-    else if (known.term !== term || known.crc !== crc) {
-      const told = `replica ${holding.id} commits entry ${index} of term ${term}, but a different entry of term ${known.term} was committed there`;
-      this.#world.fail('CommittedImmutable', told);
+    const { committed } = this.#context;
+    const expected = committed[index - 1];
+    if (expected === undefined) this.#checkNew(replica, entry);
+    else if (expected.term !== term || expected.crc !== crc) {
+      const message = `replica ${replica.id} commits entry ${index} of term ${term}, but a different entry of term ${expected.term} was committed there`;
+      this.#context.fail('CommittedImmutable', message);
     }
   }
 
   /** Also accepts a quorum of a recent configuration, because the configuration may have changed since the commit. */
-  #isEnough({ raft }: Holding, holders: readonly number[]): boolean {
+  #isQuorum({ raft }: TrackedReplica, holders: readonly number[]): boolean {
     const conf = raft?.conf;
     if (conf !== undefined && conf !== this.#confs.at(-1)) this.#confs.push(conf);
-    return this.#confs.slice(-CONFS_MAX).some((each) => each.voteResult((id) => holders.includes(id)) === 'won');
+    return this.#confs.slice(-RECENT_CONFS_MAX).some((recent) => recent.voteResult((id) => holders.includes(id)) === 'won');
   }
 
-  #checkNew(holding: Holding, entry: Head): void {
-    const { holdings } = this.#world;
+  #checkNew(replica: TrackedReplica, entry: EntryHeader): void {
+    const { replicas } = this.#context;
     const { index, term } = entry;
     // A disk that was lost after its acknowledgement still counts. A leader needs the votes of a quorum of intact
     // replicas, and one of those has the entry as long as only a minority of disks is lost.
-    const holds = ({ image, lost }: Holding): boolean => image.holds(index, term) || lost?.holds(index, term) === true;
-    const holders = holdings.filter(holds).map(({ id }) => id);
-    if (!this.#isEnough(holding, holders)) {
-      const where = holders.length === 0 ? 'no replica' : holders.join(', ');
-      this.#world.fail('CommittedOnQuorum', `replica ${holding.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${where}`);
+    const hasDurable = ({ image, lostImage }: TrackedReplica): boolean => image.hasDurable(index, term) || lostImage?.hasDurable(index, term) === true;
+    const holders = replicas.filter(hasDurable).map(({ id }) => id);
+    if (!this.#isQuorum(replica, holders)) {
+      const holderList = holders.length === 0 ? 'no replica' : holders.join(', ');
+      this.#context.fail('CommittedOnQuorum', `replica ${replica.id} commits entry ${index} of term ${term} without a quorum; it is durable on: ${holderList}`);
     }
-    this.#world.commit(entry);
+    this.#context.commit(entry);
   }
 }

@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * Everything that the storage engine reports as durable has been synced, so it would survive a crash now.
@@ -8,16 +8,16 @@ import type { Invariant, World } from '../world.js';
  *         etcd#14370.
  */
 export class DurableAsTold implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  deepCheck({ id, group, node: { storage }, image }: Holding): void {
+  deepCheck({ id, group, node: { storage }, image }: TrackedReplica): void {
     if (storage === null) return;
     const { term, vote, last, lastTerm } = storage.durableLog(group);
-    const wrong = image.differs(term, vote, last, lastTerm);
-    if (wrong !== '') this.#world.fail('DurableAsTold', `if replica ${id} crashed now: ${wrong}`);
+    const error = image.checkDurableState(term, vote, last, lastTerm);
+    if (error !== '') this.#context.fail('DurableAsTold', `if replica ${id} crashed now: ${error}`);
   }
 }

@@ -1,6 +1,6 @@
-import type { Holding } from '../holding.js';
-import { described, hex } from '../scope.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import { formatRange, hex } from '../scope.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * Each replica's key range is the one that follows from the committed splits. A split moves keys from one group to
@@ -9,19 +9,19 @@ import type { Invariant, World } from '../world.js';
  * Source: native/core/src/store/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
  */
 export class EachKeyOnce implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  deepCheck({ id, group, raft, node: { storage } }: Holding): void {
-    const place = storage?.stateMachine.keyRange(group) ?? null;
-    if (storage === null || place === null || raft?.installing) return;
+  deepCheck({ id, group, raft, node: { storage } }: TrackedReplica): void {
+    const descriptor = storage?.stateMachine.keyRange(group) ?? null;
+    if (storage === null || descriptor === null || raft?.installing) return;
     const applied = storage.stateMachine.appliedIndex(group);
-    const there = described({ start: hex(place.start), end: hex(place.end), system: place.system });
-    const wanted = described(this.#world.scopeAt(applied));
-    if (there === wanted) return;
-    this.#world.fail('EachKeyOnce', `replica ${id} has ${there} at applied index ${applied}; expected ${wanted}`);
+    const actual = formatRange({ start: hex(descriptor.start), end: hex(descriptor.end), system: descriptor.system });
+    const expected = formatRange(this.#context.rangeAt(applied));
+    if (actual === expected) return;
+    this.#context.fail('EachKeyOnce', `replica ${id} has ${actual} at applied index ${applied}; expected ${expected}`);
   }
 }

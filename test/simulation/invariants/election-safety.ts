@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A term has at most one leader.
@@ -7,17 +7,17 @@ import type { Invariant, World } from '../world.js';
  * Source: Ongaro & Ousterhout 2014, figure 3 and §5.2.
  */
 export class ElectionSafety implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
   readonly #leaders = new Map<number, number>(); // term to leader id
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  afterEvent({ id, raft }: Holding): void {
+  afterEvent({ id, raft }: TrackedReplica): void {
     if (raft?.role !== 'leader') return;
-    const known = this.#leaders.get(raft.term);
-    if (known === undefined) this.#leaders.set(raft.term, id);
-    else if (known !== id) this.#world.fail('ElectionSafety', `replicas ${known} and ${id} are both leader in term ${raft.term}`);
+    const existingLeader = this.#leaders.get(raft.term);
+    if (existingLeader === undefined) this.#leaders.set(raft.term, id);
+    else if (existingLeader !== id) this.#context.fail('ElectionSafety', `replicas ${existingLeader} and ${id} are both leader in term ${raft.term}`);
   }
 }

@@ -1,6 +1,6 @@
 import type { Message } from '../../../ts/raft/messages.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A node whose disk was wiped sends no Raft messages, because it has lost its votes and acknowledged entries.
@@ -8,14 +8,14 @@ import type { Invariant, World } from '../world.js';
  * Source: ts/host/members/membership.ts; for such a bug see the 2016 Jepsen analysis of RethinkDB.
  */
 export class EmptiedStaysOut implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  onSend(from: Holding, m: Message): void {
-    if (!from.node.emptied) return;
-    this.#world.fail('EmptiedStaysOut', `replica ${from.id} sends ${m.type} to ${m.to} after its disk was wiped`);
+  onSend(from: TrackedReplica, message: Message): void {
+    if (!from.node.wiped) return;
+    this.#context.fail('EmptiedStaysOut', `replica ${from.id} sends ${message.type} to ${message.to} after its disk was wiped`);
   }
 }

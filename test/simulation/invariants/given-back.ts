@@ -1,6 +1,6 @@
-import type { Recovered } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { RecoveredLog } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * Log repair ends only when the replica again has every entry that it had acknowledged and that was committed when it
@@ -10,28 +10,28 @@ import type { Invariant, World } from '../world.js';
  *         Recovery".
  */
 export class GivenBack implements Invariant {
-  readonly #world: World;
-  readonly #owed = new Map<Holding, number>(); // the commit index when the repair began
+  readonly #context: GroupContext;
+  readonly #requiredIndex = new Map<TrackedReplica, number>(); // the commit index when the repair began
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  started(holding: Holding, _: Recovered | null): void {
-    if (!holding.node.repairing) this.#owed.delete(holding);
-    else if (!this.#owed.has(holding)) this.#owed.set(holding, this.#world.committed.length);
+  onRecovered(replica: TrackedReplica, _: RecoveredLog | null): void {
+    if (!replica.node.repairing) this.#requiredIndex.delete(replica);
+    else if (!this.#requiredIndex.has(replica)) this.#requiredIndex.set(replica, this.#context.committed.length);
   }
 
-  afterEvent(holding: Holding): void {
-    const owed = this.#owed.get(holding);
-    const { image, lost, id, node } = holding;
-    const { host, unaware } = node;
-    if (owed === undefined || lost === null || host === null || host.isRepairingLog || unaware) return;
-    this.#owed.delete(holding);
-    for (let index = 1; index <= owed; index++) {
-      const term = this.#world.committed[index - 1]?.term ?? 0;
-      if (!lost.holds(index, term) || image.holds(index, term)) continue;
-      this.#world.fail(
+  afterEvent(replica: TrackedReplica): void {
+    const requiredIndex = this.#requiredIndex.get(replica);
+    const { image, lostImage, id, node } = replica;
+    const { multiRaft, hasUndetectedRollback } = node;
+    if (requiredIndex === undefined || lostImage === null || multiRaft === null || multiRaft.isRepairingLog || hasUndetectedRollback) return;
+    this.#requiredIndex.delete(replica);
+    for (let index = 1; index <= requiredIndex; index++) {
+      const term = this.#context.committed[index - 1]?.term ?? 0;
+      if (!lostImage.hasDurable(index, term) || image.hasDurable(index, term)) continue;
+      this.#context.fail(
         'GivenBack',
         `replica ${id} finished log repair without entry ${index} of term ${term}, which it had acknowledged`,
       );

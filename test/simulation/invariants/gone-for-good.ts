@@ -1,7 +1,7 @@
 import type { Message } from '../../../ts/raft/messages.js';
-import type { Submission } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { WalSubmission } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A removed replica sends and writes nothing, and its id is never reused. Its votes and entries are deleted, but its
@@ -10,24 +10,24 @@ import type { Invariant, World } from '../world.js';
  * Source: ts/host/shards/residents.ts; for such a bug see tikv/tikv#5852.
  */
 export class GoneForGood implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  came({ id, node }: Holding): void {
-    if (node.unaware || node.repairing) return; // a rolled-back data directory restores removed replicas
-    if (this.#world.holdings.some((other) => other.id === id && (other.hasLeft || other.node.emptied)))
-      this.#world.fail('GoneForGood', `replica ${id} was created again after its state was deleted`);
+  onReplicaCreated({ id, node }: TrackedReplica): void {
+    if (node.hasUndetectedRollback || node.repairing) return; // a rolled-back data directory restores removed replicas
+    if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
+      this.#context.fail('GoneForGood', `replica ${id} was created again after its state was deleted`);
   }
 
-  onSend(from: Holding, m: Message): void {
-    if (from.isGone || m.from !== from.id)
-      this.#world.fail('GoneForGood', `removed replica ${m.from} sends ${m.type} to ${m.to}`);
+  onSend(from: TrackedReplica, message: Message): void {
+    if (from.isRemoved || message.from !== from.id)
+      this.#context.fail('GoneForGood', `removed replica ${message.from} sends ${message.type} to ${message.to}`);
   }
 
-  onSubmit({ id, isGone }: Holding, _: Submission): void {
-    if (isGone) this.#world.fail('GoneForGood', `removed replica ${id} writes to its log`);
+  onSubmit({ id, isRemoved }: TrackedReplica, _: WalSubmission): void {
+    if (isRemoved) this.#context.fail('GoneForGood', `removed replica ${id} writes to its log`);
   }
 }

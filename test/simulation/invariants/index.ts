@@ -1,7 +1,7 @@
 // The list of invariants. Each is in its own file, which cites its source.
 //
 // Where possible, they rely on disk contents (DiskImage) and messages rather than on the state that a replica reports.
-import type { Invariant, World } from '../world.js';
+import type { Invariant, GroupContext } from '../world.js';
 import { AnsweredAsAsked } from './answered-as-asked.js';
 import { AppliedAlike } from './applied-alike.js';
 import { CommittedOnQuorum } from './committed-on-quorum.js';
@@ -32,34 +32,34 @@ import { StateMachineSafety } from './state-machine-safety.js';
  * The invariants of each group, in checking order. CommittedOnQuorum records the committed entries, so it precedes
  * their users.
  */
-export const OF_EACH_GROUP: readonly ((world: World) => Invariant)[] = [
-  (world) => new RecoveredAsWritten(world),
-  (world) => new CommittedOnQuorum(world),
-  (world) => new GivenBack(world),
-  (world) => new DurableAsTold(world),
-  (world) => new ElectionSafety(world),
-  (world) => new LeaderCompleteness(world),
-  (world) => new OneVote(world),
-  (world) => new GoneForGood(world),
-  (world) => new EmptiedStaysOut(world),
-  (world) => new OldCopyNoticed(world),
-  (world) => new LogMatching(world),
-  (world) => new NoTruncationOfCommitted(world),
-  (world) => new OwnTermCounting(world),
-  (world) => new StateMachineSafety(world),
-  (world) => new AppliedAlike(world),
-  (world) => new EachKeyOnce(world),
-  (world) => new Monotone(world),
-  (world) => new OrderOfMarks(world),
-  (world) => new PromisesKept(world),
-  (world) => new ReadsCurrent(world),
+export const GROUP_INVARIANTS: readonly ((context: GroupContext) => Invariant)[] = [
+  (context) => new RecoveredAsWritten(context),
+  (context) => new CommittedOnQuorum(context),
+  (context) => new GivenBack(context),
+  (context) => new DurableAsTold(context),
+  (context) => new ElectionSafety(context),
+  (context) => new LeaderCompleteness(context),
+  (context) => new OneVote(context),
+  (context) => new GoneForGood(context),
+  (context) => new EmptiedStaysOut(context),
+  (context) => new OldCopyNoticed(context),
+  (context) => new LogMatching(context),
+  (context) => new NoTruncationOfCommitted(context),
+  (context) => new OwnTermCounting(context),
+  (context) => new StateMachineSafety(context),
+  (context) => new AppliedAlike(context),
+  (context) => new EachKeyOnce(context),
+  (context) => new Monotone(context),
+  (context) => new OrderOfMarks(context),
+  (context) => new PromisesKept(context),
+  (context) => new ReadsCurrent(context),
 ];
 
 /** The invariants that span all groups or concern clients. */
-export const OF_THE_CLUSTER: readonly ((world: Pick<World, 'fail'>) => Invariant)[] = [
-  (world) => new OneCluster(world),
-  (world) => new SplitAlike(world),
-  (world) => new RefusalsKept(world),
-  (world) => new AnsweredAsAsked(world),
-  (world) => new QueuesBounded(world),
+export const CLUSTER_INVARIANTS: readonly ((context: Pick<GroupContext, 'fail'>) => Invariant)[] = [
+  (context) => new OneCluster(context),
+  (context) => new SplitAlike(context),
+  (context) => new RefusalsKept(context),
+  (context) => new AnsweredAsAsked(context),
+  (context) => new QueuesBounded(context),
 ];

@@ -1,11 +1,11 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
-interface Marks {
+interface Counters {
   term: number;
   commit: number;
   applied: number;
-  first: number;
+  firstIndex: number;
 }
 
 /**
@@ -14,34 +14,34 @@ interface Marks {
  * Source: Ongaro & Ousterhout 2014, figure 2; openraft `monotonic_*`; for such a bug see NATS#5975.
  */
 export class Monotone implements Invariant {
-  readonly #world: World;
-  readonly #marks = new WeakMap<object, Marks>();
+  readonly #context: GroupContext;
+  readonly #previous = new WeakMap<object, Counters>();
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  afterEvent({ id, core }: Holding): void {
-    if (core === null) return;
-    const { raft } = core;
+  afterEvent({ id, driver }: TrackedReplica): void {
+    if (driver === null) return;
+    const { raft } = driver;
     const { term, commit, firstIndex } = raft;
-    const { applied } = core.applier;
-    const before = this.#marks.get(raft);
-    if (before === undefined) {
-      this.#marks.set(raft, { term, commit, applied, first: firstIndex });
+    const { applied } = driver.applier;
+    const previous = this.#previous.get(raft);
+    if (previous === undefined) {
+      this.#previous.set(raft, { term, commit, applied, firstIndex });
       return;
     }
-    if (term < before.term) this.#tell(id, 'term', before.term, term);
-    if (commit < before.commit) this.#tell(id, 'commit index', before.commit, commit);
-    if (applied < before.applied) this.#tell(id, 'applied index', before.applied, applied);
-    if (firstIndex < before.first) this.#tell(id, 'first index', before.first, firstIndex);
-    before.term = term;
-    before.commit = commit;
-    before.applied = applied;
-    before.first = firstIndex;
+    if (term < previous.term) this.#reportDecrease(id, 'term', previous.term, term);
+    if (commit < previous.commit) this.#reportDecrease(id, 'commit index', previous.commit, commit);
+    if (applied < previous.applied) this.#reportDecrease(id, 'applied index', previous.applied, applied);
+    if (firstIndex < previous.firstIndex) this.#reportDecrease(id, 'first index', previous.firstIndex, firstIndex);
+    previous.term = term;
+    previous.commit = commit;
+    previous.applied = applied;
+    previous.firstIndex = firstIndex;
   }
 
-  #tell(id: number, what: string, before: number, now: number): void {
-    this.#world.fail('Monotone', `the ${what} of replica ${id} decreased from ${before} to ${now}`);
+  #reportDecrease(id: number, name: string, previous: number, current: number): void {
+    this.#context.fail('Monotone', `the ${name} of replica ${id} decreased from ${previous} to ${current}`);
   }
 }

@@ -1,9 +1,9 @@
 import type { Message } from '../../../ts/raft/messages.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /** The messages on which peers rely for safety. A vote request counts, because it implies the sender's own vote. */
-const PROMISES: ReadonlySet<string> = new Set([
+const BINDING_MESSAGES: ReadonlySet<string> = new Set([
   'vote',
   'voteReply',
   'append',
@@ -19,14 +19,14 @@ const PROMISES: ReadonlySet<string> = new Set([
  * Source: the safety argument in ts/host/members/openings.ts; docs/operations.md, "Backup and restore".
  */
 export class OldCopyNoticed implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  onSend(from: Holding, m: Message): void {
-    if (!from.node.unaware || from.node.host?.isRepairingLog === true || !PROMISES.has(m.type)) return;
-    this.#world.fail('OldCopyNoticed', `replica ${from.id} sends ${m.type} to ${m.to} before it has detected the rollback of its data directory`);
+  onSend(from: TrackedReplica, message: Message): void {
+    if (!from.node.hasUndetectedRollback || from.node.multiRaft?.isRepairingLog === true || !BINDING_MESSAGES.has(message.type)) return;
+    this.#context.fail('OldCopyNoticed', `replica ${from.id} sends ${message.type} to ${message.to} before it has detected the rollback of its data directory`);
   }
 }

@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes.
@@ -8,17 +8,17 @@ import type { Invariant, World } from '../world.js';
  *         writes.
  */
 export class OneCluster implements Invariant {
-  readonly #world: Pick<World, 'fail'>;
-  #cluster = '';
+  readonly #context: Pick<GroupContext, 'fail'>;
+  #clusterId = '';
 
-  constructor(world: Pick<World, 'fail'>) {
-    this.#world = world;
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
   }
 
-  afterEvent({ id, node: { host } }: Holding): void {
-    const cluster = host?.membership.clusterId ?? '';
-    if (cluster === '' || cluster === this.#cluster) return;
-    if (this.#cluster !== '') this.#world.fail('OneCluster', `replica ${id} has cluster id ${cluster}, but others have ${this.#cluster}`);
-    this.#cluster = cluster;
+  afterEvent({ id, node: { multiRaft } }: TrackedReplica): void {
+    const clusterId = multiRaft?.membership.clusterId ?? '';
+    if (clusterId === '' || clusterId === this.#clusterId) return;
+    if (this.#clusterId !== '') this.#context.fail('OneCluster', `replica ${id} has cluster id ${clusterId}, but others have ${this.#clusterId}`);
+    this.#clusterId = clusterId;
   }
 }

@@ -1,7 +1,7 @@
 import type { Message } from '../../../ts/raft/messages.js';
-import type { Submission } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { WalSubmission } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A replica votes for at most one candidate per term, including itself, across all restarts and disks. A vote, a vote
@@ -11,33 +11,33 @@ import type { Invariant, World } from '../world.js';
  *         is asserted only once it is durable) in docs/design-safety.md.
  */
 export class OneVote implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
   readonly #votes = new Map<string, number>(); // `voter/term` to candidate
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  onSubmit(holding: Holding, { hard }: Submission): void {
-    const before = holding.image.durableHard;
-    if (hard === null || hard.term >= before.term) return;
-    this.#world.fail('OneVote', `replica ${holding.id} writes term ${hard.term} after term ${before.term} was durable`);
+  onSubmit(replica: TrackedReplica, { hardState }: WalSubmission): void {
+    const durable = replica.image.durableHardState;
+    if (hardState === null || hardState.term >= durable.term) return;
+    this.#context.fail('OneVote', `replica ${replica.id} writes term ${hardState.term} after term ${durable.term} was durable`);
   }
 
-  onSend(from: Holding, m: Message): void {
-    if (m.type === 'preVote' || (m.type === 'preVoteReply' && m.granted)) return;
-    const { term, vote } = from.image.durableHard;
-    if (term < m.term)
-      this.#world.fail('OneVote', `replica ${from.id} sends ${m.type} in term ${m.term}, but its durable term is ${term}`);
-    const grants = m.type === 'voteReply' && m.granted;
-    if (!grants && m.type !== 'vote' && m.type !== 'append' && m.type !== 'heartbeat') return;
-    const candidate = grants ? m.to : from.id;
-    if (term === m.term && vote !== candidate)
-      this.#world.fail('OneVote', `replica ${from.id} sends ${m.type} in term ${m.term}, but its durable vote is for ${vote}`);
-    const key = `${from.id}/${m.term}`;
-    const known = this.#votes.get(key);
-    if (known === undefined) this.#votes.set(key, candidate);
-    else if (known !== candidate)
-      this.#world.fail('OneVote', `replica ${from.id} votes for both ${known} and ${candidate} in term ${m.term}`);
+  onSend(from: TrackedReplica, message: Message): void {
+    if (message.type === 'preVote' || (message.type === 'preVoteReply' && message.granted)) return;
+    const { term, vote } = from.image.durableHardState;
+    if (term < message.term)
+      this.#context.fail('OneVote', `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable term is ${term}`);
+    const grants = message.type === 'voteReply' && message.granted;
+    if (!grants && message.type !== 'vote' && message.type !== 'append' && message.type !== 'heartbeat') return;
+    const candidate = grants ? message.to : from.id;
+    if (term === message.term && vote !== candidate)
+      this.#context.fail('OneVote', `replica ${from.id} sends ${message.type} in term ${message.term}, but its durable vote is for ${vote}`);
+    const key = `${from.id}/${message.term}`;
+    const earlierVote = this.#votes.get(key);
+    if (earlierVote === undefined) this.#votes.set(key, candidate);
+    else if (earlierVote !== candidate)
+      this.#context.fail('OneVote', `replica ${from.id} votes for both ${earlierVote} and ${candidate} in term ${message.term}`);
   }
 }

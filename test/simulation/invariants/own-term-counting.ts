@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A leader advances the commit index only to an entry of its own term. Older entries are committed indirectly.
@@ -7,25 +7,25 @@ import type { Invariant, World } from '../world.js';
  * Source: Ongaro & Ousterhout 2014, §5.4.2 and figure 8; LogCabin#44.
  */
 export class OwnTermCounting implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
   readonly #commits = new WeakMap<object, { term: number; commit: number }>();
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  afterEvent({ id, raft }: Holding): void {
+  afterEvent({ id, raft }: TrackedReplica): void {
     if (raft === null) return;
-    const before = this.#commits.get(raft);
+    const previous = this.#commits.get(raft);
     const { role, term, commit } = raft;
-    if (before === undefined) {
+    if (previous === undefined) {
       this.#commits.set(raft, { term: role === 'leader' ? term : 0, commit });
       return;
     }
     // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
-    if (role === 'leader' && before.term === term && commit > before.commit && raft.termAt(commit) !== term)
-      this.#world.fail('OwnTermCounting', `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`);
-    before.commit = commit;
-    before.term = role === 'leader' ? term : 0;
+    if (role === 'leader' && previous.term === term && commit > previous.commit && raft.termAt(commit) !== term)
+      this.#context.fail('OwnTermCounting', `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`);
+    previous.commit = commit;
+    previous.term = role === 'leader' ? term : 0;
   }
 }

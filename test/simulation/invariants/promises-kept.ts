@@ -1,6 +1,6 @@
 import type { Message } from '../../../ts/raft/messages.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader.
@@ -9,25 +9,25 @@ import type { Invariant, World } from '../world.js';
  *         safety rule 2 (acknowledge only durable, matching entries) in docs/design-safety.md.
  */
 export class PromisesKept implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  onSend(from: Holding, m: Message): void {
-    if (m.type !== 'heartbeatReply' && !(m.type === 'appendReply' && m.granted)) return;
-    if (m.index === 0) return;
-    const held = from.image.durable[m.index - 1];
-    const told = `${m.type} from ${from.id} to ${m.to} in term ${m.term} acknowledges entry ${m.index}`;
-    if (held === undefined) {
-      this.#world.fail('PromisesKept', `${told}, but the durable log ends at ${from.image.durable.length}`);
+  onSend(from: TrackedReplica, message: Message): void {
+    if (message.type !== 'heartbeatReply' && !(message.type === 'appendReply' && message.granted)) return;
+    if (message.index === 0) return;
+    const durableEntry = from.image.durable[message.index - 1];
+    const description = `${message.type} from ${from.id} to ${message.to} in term ${message.term} acknowledges entry ${message.index}`;
+    if (durableEntry === undefined) {
+      this.#context.fail('PromisesKept', `${description}, but the durable log ends at ${from.image.durable.length}`);
       return;
     }
-    const leader = this.#world.holdings.find(({ id, isGone }) => id === m.to && !isGone);
-    if (leader?.raft?.role !== 'leader' || leader.raft.term !== m.term) return;
-    const theirs = leader.raft.termAt(m.index) || leader.image.log[m.index - 1]?.term;
-    if (theirs !== held.term)
-      this.#world.fail('PromisesKept', `${told} of term ${held.term}, but the leader's entry has term ${theirs ?? 'none'}`);
+    const leader = this.#context.replicas.find(({ id, isRemoved }) => id === message.to && !isRemoved);
+    if (leader?.raft?.role !== 'leader' || leader.raft.term !== message.term) return;
+    const leaderTerm = leader.raft.termAt(message.index) || leader.image.log[message.index - 1]?.term;
+    if (leaderTerm !== durableEntry.term)
+      this.#context.fail('PromisesKept', `${description} of term ${durableEntry.term}, but the leader's entry has term ${leaderTerm ?? 'none'}`);
   }
 }

@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 
@@ -10,32 +10,32 @@ const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte
  * Source: docs/limits.md; etcd-io/raft `MaxInflightMsgs`, `MaxUncommittedEntriesSize`.
  */
 export class QueuesBounded implements Invariant {
-  readonly #world: Pick<World, 'fail'>;
+  readonly #context: Pick<GroupContext, 'fail'>;
 
-  constructor(world: Pick<World, 'fail'>) {
-    this.#world = world;
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
   }
 
-  deepCheck({ id, raft, node: { node, host, bounds } }: Holding): void {
-    if (node === null || raft === null || host === null) return;
-    const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = node.service.gauges;
-    const { queuedBytes, resultsBytes, responsesBytes } = host.progress;
+  deepCheck({ id, raft, node: { kvNode, multiRaft, limits } }: TrackedReplica): void {
+    if (kvNode === null || raft === null || multiRaft === null) return;
+    const { proposalsInFlight, readsWaiting, framesWaitingForLeader, forwardsPending } = kvNode.service.gauges;
+    const { queuedBytes, resultsBytes, responsesBytes } = multiRaft.progress;
     const measured = [
-      ['proposals in flight', proposalsInFlight, bounds.proposalFramesMax],
+      ['proposals in flight', proposalsInFlight, limits.proposalFramesMax],
       // Twice the limit, because as many reads again may wait for a revision or for send capacity.
-      ['reads waiting', readsWaiting, 2 * bounds.readFramesMax],
-      ['frames waiting for a leader', framesWaitingForLeader, bounds.waitingFramesMax],
-      ['forwards', forwardsPending, bounds.forwardFramesMax],
-      ['bytes queued for the disk', queuedBytes, bounds.queueBytesMax + SLACK_BYTES],
-      ['bytes of results', resultsBytes, bounds.resultsBytesMax + SLACK_BYTES],
-      ['bytes of responses', responsesBytes, bounds.answersBytesMax + SLACK_BYTES],
+      ['reads waiting', readsWaiting, 2 * limits.readFramesMax],
+      ['frames waiting for a leader', framesWaitingForLeader, limits.waitingFramesMax],
+      ['forwards', forwardsPending, limits.forwardFramesMax],
+      ['bytes queued for the disk', queuedBytes, limits.queueBytesMax + SLACK_BYTES],
+      ['bytes of results', resultsBytes, limits.resultsBytesMax + SLACK_BYTES],
+      ['bytes of responses', responsesBytes, limits.answersBytesMax + SLACK_BYTES],
     ] as const;
-    for (const [what, value, most] of measured) {
-      if (value > most) this.#world.fail('QueuesBounded', `replica ${id} has ${value} ${what}; the limit is ${most}`);
+    for (const [name, value, limit] of measured) {
+      if (value > limit) this.#context.fail('QueuesBounded', `replica ${id} has ${value} ${name}; the limit is ${limit}`);
     }
     for (const { id: to, inflightMessages } of raft.progress()) {
-      if (inflightMessages > bounds.inflightMessagesMax)
-        this.#world.fail('QueuesBounded', `replica ${id} has ${inflightMessages} messages in flight to ${to}; the limit is ${bounds.inflightMessagesMax}`);
+      if (inflightMessages > limits.inflightMessagesMax)
+        this.#context.fail('QueuesBounded', `replica ${id} has ${inflightMessages} messages in flight to ${to}; the limit is ${limits.inflightMessagesMax}`);
     }
   }
 }

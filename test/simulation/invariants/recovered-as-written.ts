@@ -1,6 +1,6 @@
-import type { Recovered } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { RecoveredLog } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * After a crash, a replica recovers its durable state plus a prefix of its pending writes, and nothing else. Its peers
@@ -9,15 +9,15 @@ import type { Invariant, World } from '../world.js';
  * Source: Ongaro & Ousterhout 2014, figure 2, "persistent state"; for such bugs see hashicorp/raft#661 and etcd#6378.
  */
 export class RecoveredAsWritten implements Invariant {
-  readonly #world: World;
+  readonly #context: GroupContext;
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  started(holding: Holding, recovered: Recovered | null): void {
-    const nothing = { term: 0, vote: 0, commit: 0, lastIndex: 0, compactedIndex: 0, compactedTerm: 0 };
-    const wrong = holding.image.restart(recovered ?? { ...nothing, termRuns: new Float64Array(0) });
-    if (wrong !== '') this.#world.fail('RecoveredAsWritten', `after a restart of replica ${holding.id}: ${wrong}`);
+  onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {
+    const empty = { term: 0, vote: 0, commit: 0, lastIndex: 0, compactedIndex: 0, compactedTerm: 0 };
+    const error = replica.image.checkAndRestart(recovered ?? { ...empty, termRuns: new Float64Array(0) });
+    if (error !== '') this.#context.fail('RecoveredAsWritten', `after a restart of replica ${replica.id}: ${error}`);
   }
 }

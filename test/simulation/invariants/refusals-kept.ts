@@ -1,16 +1,16 @@
 import { decodeBatchSummary } from '../../../ts/proto/command-batch.js';
 import { decodeError } from '../../../ts/proto/control-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
-import { batchName, type Submission } from '../disk-image.js';
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import { batchId, type WalSubmission } from '../disk-image.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /** The observed state of one batch of a session. */
-interface Batch {
-  copies: number;
+interface BatchState {
+  sendCount: number;
   /** The code with which the batch's only attempt was rejected as not applied. Empty if there was no such rejection. */
-  refused: string;
-  logged: boolean;
+  rejectionCode: string;
+  isLogged: boolean;
 }
 
 /**
@@ -24,77 +24,77 @@ interface Batch {
  * Source: docs/protocol.md, "Errors".
  */
 export class RefusalsKept implements Invariant {
-  readonly #world: Pick<World, 'fail'>;
-  readonly #batches = new Map<string, Batch>(); // keyed by `group/session/sequence`
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #batches = new Map<string, BatchState>(); // keyed by `group/session/sequence`
   readonly #requests = new WeakMap<object, Map<number, string>>(); // batch ids, by connection and request id
   #hasShards = false;
 
-  constructor(world: Pick<World, 'fail'>) {
-    this.#world = world;
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
   }
 
-  asked(connection: object, frame: Uint8Array): void {
+  onRequest(connection: object, frame: Uint8Array): void {
     if (frame[0] !== FRAME.write) return;
     const { session, sequence } = decodeBatchSummary(frameBody(frame));
     if (session === 0) return;
     const { group, request } = readFrameHeader(frame);
-    const name = `${group}/${batchName(session, sequence)}`;
-    const batch = this.#batch(name);
-    batch.copies++;
-    batch.refused = '';
+    const id = `${group}/${batchId(session, sequence)}`;
+    const batch = this.#getOrCreate(id);
+    batch.sendCount++;
+    batch.rejectionCode = '';
     let requests = this.#requests.get(connection);
     if (requests === undefined) {
       requests = new Map();
       this.#requests.set(connection, requests);
     }
-    requests.set(request, name);
+    requests.set(request, id);
   }
 
-  answered(connection: object, frame: Uint8Array): void {
+  onResponse(connection: object, frame: Uint8Array): void {
     const { kind, request } = readFrameHeader(frame);
     const requests = this.#requests.get(connection);
-    const name = requests?.get(request);
-    if (requests === undefined || name === undefined) return;
+    const id = requests?.get(request);
+    if (requests === undefined || id === undefined) return;
     requests.delete(request);
     if (kind !== FRAME.error) return;
     const { code, outcome } = decodeError(frameBody(frame));
-    const batch = this.#batch(name);
+    const batch = this.#getOrCreate(id);
     // A sequence gap is detected during apply, so such a batch is in the log although it has no effect.
-    if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.copies > 1) return;
-    batch.refused = code;
-    this.#judge(name, batch);
+    if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.sendCount > 1) return;
+    batch.rejectionCode = code;
+    this.#check(id, batch);
   }
 
-  born(): void {
+  onSplit(): void {
     this.#hasShards = true;
   }
 
-  applied(name: string): void {
-    const refused = this.#batches.get(name)?.refused;
-    if (refused) this.#world.fail('RefusalsKept', `batch ${name} was rejected with ${refused}, but was applied`);
+  onBatchApplied(id: string): void {
+    const rejectionCode = this.#batches.get(id)?.rejectionCode;
+    if (rejectionCode) this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
   }
 
-  onSubmit({ group }: Holding, { batches }: Submission): void {
+  onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {
     if (this.#hasShards) return;
-    for (const each of batches) {
-      const name = `${group}/${each}`;
-      const batch = this.#batch(name);
-      if (batch.logged) continue;
-      batch.logged = true;
-      this.#judge(name, batch);
+    for (const sessionBatchId of batches) {
+      const id = `${group}/${sessionBatchId}`;
+      const batch = this.#getOrCreate(id);
+      if (batch.isLogged) continue;
+      batch.isLogged = true;
+      this.#check(id, batch);
     }
   }
 
-  #judge(name: string, { refused, logged }: Batch): void {
-    if (refused === '' || !logged) return;
-    this.#world.fail('RefusalsKept', `batch ${name} was rejected with ${refused}, but is in a log`);
+  #check(id: string, { rejectionCode, isLogged }: BatchState): void {
+    if (rejectionCode === '' || !isLogged) return;
+    this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but is in a log`);
   }
 
-  #batch(name: string): Batch {
-    let batch = this.#batches.get(name);
+  #getOrCreate(id: string): BatchState {
+    let batch = this.#batches.get(id);
     if (batch === undefined) {
-      batch = { copies: 0, refused: '', logged: false };
-      this.#batches.set(name, batch);
+      batch = { sendCount: 0, rejectionCode: '', isLogged: false };
+      this.#batches.set(id, batch);
     }
     return batch;
   }

@@ -1,7 +1,7 @@
 import type { SplitChild } from '../../../ts/storage/index.js';
-import type { Holding } from '../holding.js';
+import type { TrackedReplica } from '../holding.js';
 import { hex } from '../scope.js';
-import type { Invariant, World } from '../world.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A split creates the same child on every node: at the same entry, with the same members and revisions. Otherwise two
@@ -10,18 +10,18 @@ import type { Invariant, World } from '../world.js';
  * Source: ts/host/shards/splits.ts.
  */
 export class SplitAlike implements Invariant {
-  readonly #world: Pick<World, 'fail'>;
-  readonly #births = new Map<number, string>(); // serialized, by group id
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #children = new Map<number, string>(); // serialized, by group id
 
-  constructor(world: Pick<World, 'fail'>) {
-    this.#world = world;
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
   }
 
-  born({ id }: Holding, { group, conf, ...birth }: SplitChild): void {
-    const told = JSON.stringify({ ...birth, conf: hex(conf) });
-    const known = this.#births.get(group);
-    if (known === undefined) this.#births.set(group, told);
-    else if (known !== told)
-      this.#world.fail('SplitAlike', `group ${group} starts as ${told} on replica ${id}, but as ${known} on another`);
+  onSplit({ id }: TrackedReplica, { group, conf, ...child }: SplitChild): void {
+    const actual = JSON.stringify({ ...child, conf: hex(conf) });
+    const expected = this.#children.get(group);
+    if (expected === undefined) this.#children.set(group, actual);
+    else if (expected !== actual)
+      this.#context.fail('SplitAlike', `group ${group} starts as ${actual} on replica ${id}, but as ${expected} on another`);
   }
 }

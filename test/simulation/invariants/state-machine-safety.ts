@@ -1,5 +1,5 @@
-import type { Holding } from '../holding.js';
-import type { Invariant, World } from '../world.js';
+import type { TrackedReplica } from '../holding.js';
+import type { Invariant, GroupContext } from '../world.js';
 
 /**
  * A replica applies only entries that are committed and locally durable, so all replicas apply the same entry at an
@@ -9,28 +9,28 @@ import type { Invariant, World } from '../world.js';
  *         docs/design-safety.md.
  */
 export class StateMachineSafety implements Invariant {
-  readonly #world: World;
-  readonly #seen = new WeakMap<object, number>();
+  readonly #context: GroupContext;
+  readonly #checkedIndex = new WeakMap<object, number>();
 
-  constructor(world: World) {
-    this.#world = world;
+  constructor(context: GroupContext) {
+    this.#context = context;
   }
 
-  afterEvent({ id, core, image }: Holding): void {
-    if (core === null) return;
-    const { applier } = core;
-    const from = this.#seen.get(applier) ?? 0;
+  afterEvent({ id, driver, image }: TrackedReplica): void {
+    if (driver === null) return;
+    const { applier } = driver;
+    const from = this.#checkedIndex.get(applier) ?? 0;
     const to = Math.max(applier.target, applier.applied);
     if (to <= from) return;
-    this.#seen.set(applier, to);
+    this.#checkedIndex.set(applier, to);
     for (let index = from + 1; index <= to; index++) {
-      const known = this.#world.committed[index - 1];
+      const committed = this.#context.committed[index - 1];
       const entry = image.durable[index - 1];
-      if (known === undefined) this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);
+      if (committed === undefined) this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not committed`);
       else if (entry === undefined)
-        this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not locally durable`);
-      else if (entry.term !== known.term || entry.crc !== known.crc)
-        this.#world.fail('StateMachineSafety', `replica ${id} applies entry ${index} of term ${entry.term}, which differs from the committed entry of term ${known.term}`);
+        this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index}, which is not locally durable`);
+      else if (entry.term !== committed.term || entry.crc !== committed.crc)
+        this.#context.fail('StateMachineSafety', `replica ${id} applies entry ${index} of term ${entry.term}, which differs from the committed entry of term ${committed.term}`);
     }
   }
 }

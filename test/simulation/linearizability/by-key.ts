@@ -6,71 +6,71 @@
 //
 // Revisions of different keys are unrelated. `minRevision` therefore requires only those writes to the key that have at
 // most that revision and completed before the call.
-import type { Change, History, Input, Operation, Output, Seen } from './history.js';
+import type { Change, History, Input, Operation, Output, ObservedEntry } from './history.js';
 import { keyOfChange, keysOf, outputOf } from './tasks.js';
 
 /** Returns the projected history of each key that appears in `history`. */
-export function byKey(history: History): ReadonlyMap<string, History> {
-  const keys = new Set(history.flatMap(({ input, outcome }) => [...keysOf(input), ...shownIn(outcome)]));
+export function historiesByKey(history: History): ReadonlyMap<string, History> {
+  const keys = new Set(history.flatMap(({ input, outcome }) => [...keysOf(input), ...keysInOutput(outcome)]));
   return new Map(
-    [...keys].map((key) => [key, history.flatMap((operation) => partOf(operation, key) ?? []).map(withOwnMinimum)]),
+    [...keys].map((key) => [key, history.flatMap((operation) => projectOntoKey(operation, key) ?? []).map(withPerKeyMinRevision)]),
   );
 }
 
-function withOwnMinimum(operation: Operation, _: number, part: History): Operation {
+function withPerKeyMinRevision(operation: Operation, _: number, keyHistory: History): Operation {
   const { input, call } = operation;
   if (input.op !== 'get' || !input.minRevision) return operation;
-  const asked = input.minRevision;
-  const told = part.map((other) => (other.return < call ? (outputOf(other)?.revision ?? 0) : 0));
-  return { ...operation, input: { ...input, minRevision: Math.max(0, ...told.filter((each) => each <= asked)) } };
+  const requested = input.minRevision;
+  const completedRevisions = keyHistory.map((other) => (other.return < call ? (outputOf(other)?.revision ?? 0) : 0));
+  return { ...operation, input: { ...input, minRevision: Math.max(0, ...completedRevisions.filter((revision) => revision <= requested)) } };
 }
 
-function shownIn(outcome: Operation['outcome']): readonly string[] {
+function keysInOutput(outcome: Operation['outcome']): readonly string[] {
   const entries = typeof outcome === 'object' ? (outcome.entries ?? []) : [];
   return entries.flatMap((entry) => entry?.key ?? []);
 }
 
 /** Returns the part of the operation that concerns `key`, or null if there is none. */
-export function partOf(operation: Operation, key: string): Operation | null {
+export function projectOntoKey(operation: Operation, key: string): Operation | null {
   const { input, outcome } = operation;
   const output = typeof outcome === 'object' ? outcome : null;
   switch (input.op) {
     case 'get': {
-      const at = input.keys.indexOf(key);
-      if (at < 0 || output === null) return null;
-      return { ...read(operation, key, output.entries?.[at] ?? null), input: { ...input, keys: [key] } };
+      const index = input.keys.indexOf(key);
+      if (index < 0 || output === null) return null;
+      return { ...asRead(operation, key, output.entries?.[index] ?? null), input: { ...input, keys: [key] } };
     }
     case 'scan':
-      return output === null ? null : scanned(operation, input, output, key);
+      return output === null ? null : projectScan(operation, input, output, key);
     case 'transact':
-      return transacted(operation, input, output, key);
+      return projectTransaction(operation, input, output, key);
     case 'deleteRange':
-      return deleted(operation, input, key);
+      return projectDeleteRange(operation, input, key);
     default:
       return input.key === key ? operation : null;
   }
 }
 
-function read(operation: Operation, key: string, seen: Seen | null): Operation {
-  return { ...operation, input: { op: 'get', keys: [key] }, outcome: { entries: [seen] } };
+function asRead(operation: Operation, key: string, observed: ObservedEntry | null): Operation {
+  return { ...operation, input: { op: 'get', keys: [key] }, outcome: { entries: [observed] } };
 }
 
 /** A key that the scan passed without returning it becomes a read of an absent key. */
-function scanned(
+function projectScan(
   operation: Operation,
   { first, end, limit, reverse }: Input & { op: 'scan' },
   { entries = [] }: Output,
   key: string,
 ): Operation | null {
-  const seen = entries.find((entry) => entry?.key === key);
-  if (seen !== undefined) return read(operation, key, seen);
+  const observed = entries.find((entry) => entry?.key === key);
+  if (observed !== undefined) return asRead(operation, key, observed);
   const last = limit !== undefined && entries.length >= limit ? entries.at(-1)?.key : undefined;
-  const isBehind = last !== undefined && (reverse === true ? key < last : key > last);
-  return key < first || (end !== '' && key >= end) || isBehind ? null : read(operation, key, null);
+  const isPastLimit = last !== undefined && (reverse === true ? key < last : key > last);
+  return key < first || (end !== '' && key >= end) || isPastLimit ? null : asRead(operation, key, null);
 }
 
 /** Each shard deletes its part of the range separately, so each key is deleted at some instant during the call. */
-function deleted(
+function projectDeleteRange(
   operation: Operation,
   { first, end, limit }: Input & { op: 'deleteRange' },
   key: string,
@@ -81,7 +81,7 @@ function deleted(
   return { ...operation, input: { op: 'delete', key }, outcome: typeof outcome === 'object' ? {} : outcome };
 }
 
-function transacted(
+function projectTransaction(
   operation: Operation,
   { when, changes }: Input & { op: 'transact' },
   output: Output | null,
@@ -89,11 +89,11 @@ function transacted(
 ): Operation | null {
   if (output?.refused === true) return null;
   if (output?.failed !== undefined) {
-    const found = output.failed.find(({ index }) => when[index]?.key === key);
-    return found === undefined ? null : read(operation, key, found.current);
+    const failure = output.failed.find(({ index }) => when[index]?.key === key);
+    return failure === undefined ? null : asRead(operation, key, failure.current);
   }
-  const own: Change[] = changes.filter((change) => keyOfChange(change) === key);
+  const keyChanges: Change[] = changes.filter((change) => keyOfChange(change) === key);
   const conditions = when.filter((condition) => condition.key === key);
-  if (own.length === 0) return null;
-  return { ...operation, input: { op: 'transact', when: conditions, changes: own } };
+  if (keyChanges.length === 0) return null;
+  return { ...operation, input: { op: 'transact', when: conditions, changes: keyChanges } };
 }

@@ -3,23 +3,23 @@ import type { Task } from './tasks.js';
 
 /** A doubly linked list of events in real-time order. Task i's call is node 2i + 1, and its return is node 2i + 2. */
 export class EventList {
-  readonly #after: Int32Array;
-  readonly #before: Int32Array;
-  readonly #returns: Uint8Array;
+  readonly #next: Int32Array;
+  readonly #previous: Int32Array;
+  readonly #hasReturn: Uint8Array;
 
   /** At equal positions calls come before returns, so that the operations count as concurrent. */
   constructor(tasks: readonly Task[]) {
-    const events: { readonly node: number; readonly place: number; readonly isReturn: boolean }[] = [];
-    this.#returns = new Uint8Array(tasks.length);
-    for (const [at, { op, until }] of tasks.entries()) {
-      events.push({ node: 2 * at + 1, place: op.call, isReturn: false });
-      if (until === Number.POSITIVE_INFINITY) continue;
-      events.push({ node: 2 * at + 2, place: until, isReturn: true });
-      this.#returns[at] = 1;
+    const events: { readonly node: number; readonly position: number; readonly isReturn: boolean }[] = [];
+    this.#hasReturn = new Uint8Array(tasks.length);
+    for (const [taskIndex, { op, effectiveBy }] of tasks.entries()) {
+      events.push({ node: 2 * taskIndex + 1, position: op.call, isReturn: false });
+      if (effectiveBy === Number.POSITIVE_INFINITY) continue;
+      events.push({ node: 2 * taskIndex + 2, position: effectiveBy, isReturn: true });
+      this.#hasReturn[taskIndex] = 1;
     }
-    events.sort((a, b) => a.place - b.place || Number(a.isReturn) - Number(b.isReturn));
-    this.#after = new Int32Array(2 * tasks.length + 3).fill(-1);
-    this.#before = new Int32Array(2 * tasks.length + 3).fill(-1);
+    events.sort((a, b) => a.position - b.position || Number(a.isReturn) - Number(b.isReturn));
+    this.#next = new Int32Array(2 * tasks.length + 3).fill(-1);
+    this.#previous = new Int32Array(2 * tasks.length + 3).fill(-1);
     let last = 0;
     for (const { node } of events) {
       this.#link(last, node);
@@ -29,41 +29,41 @@ export class EventList {
 
   /** Returns the task of the first event if that is a call, and -1 otherwise. */
   firstCall(): number {
-    return this.#callAt(this.#after[0] ?? -1);
+    return this.#callAt(this.#next[0] ?? -1);
   }
 
   /**
    * Returns the task whose call directly follows this task's call, or -1 if a return or the end follows. The given task
    * may have just been removed.
    */
-  callAfter(at: number): number {
-    return this.#callAt(this.#after[2 * at + 1] ?? -1);
+  callAfter(taskIndex: number): number {
+    return this.#callAt(this.#next[2 * taskIndex + 1] ?? -1);
   }
 
   /** Returns the tasks whose calls precede the first return. These may be linearized next. */
   window(): number[] {
     const found: number[] = [];
-    for (let at = this.firstCall(); at >= 0; at = this.callAfter(at)) found.push(at);
+    for (let taskIndex = this.firstCall(); taskIndex >= 0; taskIndex = this.callAfter(taskIndex)) found.push(taskIndex);
     return found;
   }
 
   /** Returns the task of the first remaining return, or -1 if there is none. */
   firstReturn(): number {
-    let node = this.#after[0] ?? -1;
-    while (node > 0 && node % 2 === 1) node = this.#after[node] ?? -1;
+    let node = this.#next[0] ?? -1;
+    while (node > 0 && node % 2 === 1) node = this.#next[node] ?? -1;
     return node > 0 ? (node - 2) / 2 : -1;
   }
 
   /** Removes a task's events. The return is unlinked first, so that the call still points to a node in the list. */
-  takeOut(at: number): void {
-    if (this.#returns[at] === 1) this.#unlink(2 * at + 2);
-    this.#unlink(2 * at + 1);
+  remove(taskIndex: number): void {
+    if (this.#hasReturn[taskIndex] === 1) this.#unlink(2 * taskIndex + 2);
+    this.#unlink(2 * taskIndex + 1);
   }
 
   /** Undoes `remove`. Must be called in reverse order, because removed nodes keep their former neighbors. */
-  putBack(at: number): void {
-    this.#relink(2 * at + 1);
-    if (this.#returns[at] === 1) this.#relink(2 * at + 2);
+  restore(taskIndex: number): void {
+    this.#relink(2 * taskIndex + 1);
+    if (this.#hasReturn[taskIndex] === 1) this.#relink(2 * taskIndex + 2);
   }
 
   #callAt(node: number): number {
@@ -71,19 +71,19 @@ export class EventList {
   }
 
   #link(a: number, b: number): void {
-    this.#after[a] = b;
-    this.#before[b] = a;
+    this.#next[a] = b;
+    this.#previous[b] = a;
   }
 
   #unlink(node: number): void {
-    const [before, after] = [this.#before[node] ?? 0, this.#after[node] ?? -1];
-    this.#after[before] = after;
-    if (after > 0) this.#before[after] = before;
+    const [previous, next] = [this.#previous[node] ?? 0, this.#next[node] ?? -1];
+    this.#next[previous] = next;
+    if (next > 0) this.#previous[next] = previous;
   }
 
   #relink(node: number): void {
-    const [before, after] = [this.#before[node] ?? 0, this.#after[node] ?? -1];
-    this.#after[before] = node;
-    if (after > 0) this.#before[after] = node;
+    const [previous, next] = [this.#previous[node] ?? 0, this.#next[node] ?? -1];
+    this.#next[previous] = node;
+    if (next > 0) this.#previous[next] = node;
   }
 }

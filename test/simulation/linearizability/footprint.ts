@@ -3,31 +3,31 @@ import { changesOf, keyOfChange, keysWithin, rangeOf, type Task } from './tasks.
 
 export interface Footprint {
   /** The keys on whose values the operation's effect or result depends. */
-  readonly looks: ReadonlySet<string>;
+  readonly reads: ReadonlySet<string>;
   readonly writes: ReadonlySet<string>;
 }
 
 /** @param keys - The sorted keys of the partition. */
-export function footprintOf({ op, output, silent }: Task, keys: readonly string[]): Footprint {
+export function footprintOf({ op, output, isReadOnly }: Task, keys: readonly string[]): Footprint {
   const { input } = op;
-  const looks = new Set<string>();
+  const reads = new Set<string>();
   const writes = new Set<string>();
   const range = rangeOf(input);
   if (range !== null) {
     const within = keysWithin(range, keys);
-    const isBlind = input.op === 'deleteRange' && range.limit === undefined && output?.count === undefined;
-    if (!isBlind) for (const key of within) looks.add(key);
+    const isBlindWrite = input.op === 'deleteRange' && range.limit === undefined && output?.count === undefined;
+    if (!isBlindWrite) for (const key of within) reads.add(key);
     if (input.op === 'deleteRange') for (const key of within) writes.add(key);
   }
-  if (input.op === 'get') for (const key of input.keys) looks.add(key);
-  if (input.op === 'transact') for (const { key } of input.when) looks.add(key);
+  if (input.op === 'get') for (const key of input.keys) reads.add(key);
+  if (input.op === 'transact') for (const { key } of input.when) reads.add(key);
   for (const change of changesOf(input)) {
     const key = keyOfChange(change);
-    const looksAtIt = 'append' in change || 'increment' in change || output?.previous !== undefined;
-    if (looksAtIt || silent) looks.add(key);
+    const readsKey = 'append' in change || 'increment' in change || output?.previous !== undefined;
+    if (readsKey || isReadOnly) reads.add(key);
     writes.add(key);
   }
-  return { looks, writes };
+  return { reads, writes };
 }
 
 /**
@@ -37,19 +37,19 @@ export function footprintOf({ op, output, silent }: Task, keys: readonly string[
  * - `covered`: it overwrites all of the write's keys without reading them, so the write has no visible effect.
  * - `used`: any other case.
  */
-export function useOf(write: Footprint, next: Footprint): 'nothing' | 'covered' | 'used' {
+export function dependencyOn(write: Footprint, next: Footprint): 'nothing' | 'covered' | 'used' {
   let isCovered = true;
-  for (const key of write.writes) isCovered &&= next.writes.has(key) && !next.looks.has(key);
+  for (const key of write.writes) isCovered &&= next.writes.has(key) && !next.reads.has(key);
   if (isCovered) return 'covered';
-  for (const keys of [write.looks, write.writes]) {
-    for (const key of keys) if (next.looks.has(key) || next.writes.has(key)) return 'used';
+  for (const keys of [write.reads, write.writes]) {
+    for (const key of keys) if (next.reads.has(key) || next.writes.has(key)) return 'used';
   }
   return 'nothing';
 }
 
 /** Returns whether the order of two operations matters. */
 export function conflict(a: Footprint, b: Footprint): boolean {
-  for (const key of a.writes) if (b.looks.has(key) || b.writes.has(key)) return true;
-  for (const key of b.writes) if (a.looks.has(key)) return true;
+  for (const key of a.writes) if (b.reads.has(key) || b.writes.has(key)) return true;
+  for (const key of b.writes) if (a.reads.has(key)) return true;
   return false;
 }

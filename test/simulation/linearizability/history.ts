@@ -54,7 +54,7 @@ export type Input =
  * An entry as a client observed it. Unobserved fields are absent: `has` yields `{}`, and a plain `get` yields `{ value
  * }`.
  */
-export interface Seen {
+export interface ObservedEntry {
   readonly key?: string | undefined;
   readonly value?: string | undefined;
   readonly revision?: number | undefined;
@@ -67,11 +67,11 @@ export interface Output {
   /** The revision of an applied write. */
   readonly revision?: number | undefined;
   /** For get, one element per key. For scan, the entries found, each with its `key`. */
-  readonly entries?: readonly (Seen | null)[] | undefined;
+  readonly entries?: readonly (ObservedEntry | null)[] | undefined;
   /** For scan, whether the page ended before the range did. */
   readonly more?: boolean | undefined;
   /** For put and delete, the previous entry. */
-  readonly previous?: Seen | null | undefined;
+  readonly previous?: ObservedEntry | null | undefined;
   /** For append, the new length in bytes. */
   readonly length?: number | undefined;
   /** For increment, the new value. */
@@ -79,7 +79,7 @@ export interface Output {
   /** For deleteRange, the number of deleted keys. */
   readonly count?: number | undefined;
   /** For transact, the conditions that failed, with the entries that they found. Absent if all conditions held. */
-  readonly failed?: readonly { readonly index: number; readonly current: Seen | null }[] | undefined;
+  readonly failed?: readonly { readonly index: number; readonly current: ObservedEntry | null }[] | undefined;
   /**
    * Whether the write was rejected without effect because of the stored data: a non-numeric value, or an exceeded
    * limit.
@@ -114,14 +114,14 @@ type Event =
   | { readonly ev: 'ret'; readonly op: number; readonly t: number; readonly out: Output }
   | { readonly ev: 'info'; readonly op: number; readonly t: number; readonly outcome: 'unknown' | 'not-applied' };
 
-type Draft = { -readonly [Field in keyof Operation]: Operation[Field] };
+type MutableOperation = { -readonly [Field in keyof Operation]: Operation[Field] };
 
 /** Builds a history from the events of one process, and optionally writes them as JSON lines. */
 export class HistoryRecorder {
   readonly #sink: ((line: string) => void) | undefined;
-  readonly #drafts = new Map<number, Draft>();
-  #events = 0;
-  #next = 0;
+  readonly #operations = new Map<number, MutableOperation>();
+  #eventCount = 0;
+  #lastOpId = 0;
 
   /** @param sink - Receives each line, including its line feed, when the event occurs. */
   constructor(sink?: (line: string) => void) {
@@ -130,27 +130,27 @@ export class HistoryRecorder {
 
   /** Records a call at time `t`, in milliseconds. Returns the operation's id, for `returned` or `failed`. */
   call(client: number, input: Input, t: number): number {
-    const op = ++this.#next;
-    this.#take({ ev: 'call', op, t, client, in: input });
+    const op = ++this.#lastOpId;
+    this.#record({ ev: 'call', op, t, client, in: input });
     return op;
   }
 
   returned(op: number, output: Output, t: number): void {
-    this.#take({ ev: 'ret', op, t, out: output });
+    this.#record({ ev: 'ret', op, t, out: output });
   }
 
   /** Records that a write failed with the given outcome, or that a read failed. */
   failed(op: number, outcome: 'unknown' | 'not-applied', t: number): void {
-    this.#take({ ev: 'info', op, t, outcome });
+    this.#record({ ev: 'info', op, t, outcome });
   }
 
   /** Returns all operations in call order. Those still in progress have an unknown outcome. */
   operations(): History {
-    return [...this.#drafts.values()].map((draft) => ({ ...draft }));
+    return [...this.#operations.values()].map((operation) => ({ ...operation }));
   }
 
-  #take(event: Event): void {
-    addEvent(this.#drafts, event, this.#events++);
+  #record(event: Event): void {
+    addEvent(this.#operations, event, this.#eventCount++);
     this.#sink?.(`${JSON.stringify(event)}\n`);
   }
 }
@@ -161,37 +161,37 @@ export class HistoryRecorder {
  * @throws Error with the line number, if any other line is not a valid event.
  */
 export function parseHistory(text: string): History {
-  const drafts = new Map<number, Draft>();
+  const operations = new Map<number, MutableOperation>();
   const lines = text.split('\n').slice(0, -1);
-  for (const [place, line] of lines.entries()) {
+  for (const [position, line] of lines.entries()) {
     try {
-      addEvent(drafts, JSON.parse(line) as Event, place);
+      addEvent(operations, JSON.parse(line) as Event, position);
     } catch (cause) {
-      throw new Error(`line ${place + 1} of the history is not a valid event: ${String(cause)}`, { cause });
+      throw new Error(`line ${position + 1} of the history is not a valid event: ${String(cause)}`, { cause });
     }
   }
-  return [...drafts.values()];
+  return [...operations.values()];
 }
 
-function addEvent(drafts: Map<number, Draft>, event: Event, place: number): void {
+function addEvent(operations: Map<number, MutableOperation>, event: Event, position: number): void {
   if (event.ev === 'call') {
-    if (drafts.has(event.op)) throw new Error(`operation ${event.op} is called twice`);
+    if (operations.has(event.op)) throw new Error(`operation ${event.op} is called twice`);
     const { client, in: input, t } = event;
-    const open = {
+    const pending = {
       client,
-      call: place,
+      call: position,
       return: Number.POSITIVE_INFINITY,
       input,
       outcome: 'unknown',
       calledAt: t,
     } as const;
-    drafts.set(event.op, { ...open });
+    operations.set(event.op, { ...pending });
     return;
   }
-  const draft = drafts.get(event.op);
-  if (draft === undefined || draft.returnedAt !== undefined) throw new Error(`operation ${event.op} was never called or has already completed`);
+  const operation = operations.get(event.op);
+  if (operation === undefined || operation.returnedAt !== undefined) throw new Error(`operation ${event.op} was never called or has already completed`);
   if (event.ev !== 'ret' && event.ev !== 'info') throw new Error('the event type must be call, ret or info');
-  draft.returnedAt = event.t;
-  draft.outcome = event.ev === 'ret' ? event.out : event.outcome;
-  if (draft.outcome !== 'unknown') draft.return = place;
+  operation.returnedAt = event.t;
+  operation.outcome = event.ev === 'ret' ? event.out : event.outcome;
+  if (operation.outcome !== 'unknown') operation.return = position;
 }

@@ -14,12 +14,12 @@
 import type { History, Operation } from './history.js';
 import { orderByKey } from './key-order.js';
 import { Model } from './model.js';
-import { type Part, partsOf } from './partition.js';
-import { aroundOf, describe, heldText, whoAndWhen } from './report.js';
-import { checkRevisions, type Finding } from './revisions.js';
+import { type Partition, partitionTasks } from './partition.js';
+import { relatedOperations, describe, describeModelEntry, describeCall } from './report.js';
+import { checkRevisions, type RevisionViolation } from './revisions.js';
 import { type SearchResult, search } from './search.js';
 import { allKeys, keysOf, observationsOf, type Task, tasksOf } from './tasks.js';
-import { settleUnknown } from './unknown.js';
+import { analyzeUnknownWrites } from './unknown.js';
 
 export {
   type Change,
@@ -30,7 +30,7 @@ export {
   type Operation,
   type Output,
   parseHistory,
-  type Seen,
+  type ObservedEntry,
 } from './history.js';
 export { describe } from './report.js';
 
@@ -53,17 +53,17 @@ export interface Failure {
   /** `unfinished` means that the step limit was reached without a result. Use a shorter history or a higher limit. */
   readonly kind: 'illegal' | 'unfinished';
   /** A one-line description. */
-  readonly finding: string;
+  readonly violation: string;
   /** The operation that cannot be explained, or null if none was identified. */
   readonly operation: Operation | null;
   /** The operations that help to understand the violation, in call order. */
-  readonly around: readonly Operation[];
+  readonly related: readonly Operation[];
   /** A longest legal linearization of the start of the partition. Empty if the revision checks found the violation. */
   readonly prefix: readonly Operation[];
   readonly steps: number;
 }
 
-export type Verdict = { readonly ok: true; readonly steps: number; readonly parts: number } | Failure;
+export type Verdict = { readonly ok: true; readonly steps: number; readonly partitions: number } | Failure;
 
 /** The most expensive of 10,000 simulated histories took about four million steps. */
 export const STEPS_MAX_DEFAULT = 12_000_000;
@@ -76,31 +76,31 @@ const EXPLAIN_STEPS_MAX = 200_000;
 export function checkHistory(history: History, options: CheckOptions = {}): Verdict {
   const keys = allKeys(history);
   const tasks = tasksOf(history);
-  const settled = settleUnknown(tasks, keys);
-  const hasOneLog = options.revisions !== 'by key';
-  if (hasOneLog) {
-    const wrong = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
-    if (wrong !== null) return failureOf(wrong, history);
-  } else orderByKey(settled.tasks);
+  const analysis = analyzeUnknownWrites(tasks, keys);
+  const hasGlobalRevisions = options.revisions !== 'by key';
+  if (hasGlobalRevisions) {
+    const revisionViolation = checkRevisions(history, tasks, keys, { sessions: options.sessions ?? false });
+    if (revisionViolation !== null) return revisionFailure(revisionViolation, history);
+  } else orderByKey(analysis.tasks);
   const stepsMax = options.stepsMax ?? STEPS_MAX_DEFAULT;
-  const parts = partsOf(settled.tasks);
+  const partitions = partitionTasks(analysis.tasks);
   let steps = 0;
-  for (const part of parts) {
-    const model = new Model(part.keys, part.tasks, settled.plain, hasOneLog);
-    const result = search(model, part, stepsMax - steps);
+  for (const partition of partitions) {
+    const model = new Model(partition.keys, partition.tasks, analysis.canonicalize, hasGlobalRevisions);
+    const result = search(model, partition, stepsMax - steps);
     steps += result.steps;
-    if (result.outcome === 'unfinished') return unfinished(part, result, steps);
-    if (result.outcome === 'illegal') return illegal(part, model, result, history, steps);
+    if (result.outcome === 'unfinished') return unfinishedFailure(partition, result, steps);
+    if (result.outcome === 'illegal') return explainIllegal(partition, model, result, history, steps);
   }
-  return { ok: true, steps, parts: parts.length };
+  return { ok: true, steps, partitions: partitions.length };
 }
 
 /** Formats a verdict: the violation, the related operations, and the end of the longest legal prefix. */
 export function explain(verdict: Verdict): string {
-  if (verdict.ok) return `linearizable (${verdict.parts} partitions, ${verdict.steps} steps)`;
+  if (verdict.ok) return `linearizable (${verdict.partitions} partitions, ${verdict.steps} steps)`;
   const lines = [
-    verdict.finding,
-    ...verdict.around.map((op) => `${op === verdict.operation ? '  > ' : '    '}${describe(op)}`),
+    verdict.violation,
+    ...verdict.related.map((op) => `${op === verdict.operation ? '  > ' : '    '}${describe(op)}`),
   ];
   const last = verdict.prefix.at(-1);
   if (last !== undefined)
@@ -108,18 +108,18 @@ export function explain(verdict: Verdict): string {
   return lines.join('\n');
 }
 
-function failureOf({ finding, operation }: Finding, history: History): Failure {
-  const around = aroundOf(operation, history, []);
-  return { ok: false, kind: 'illegal', finding, operation, around, prefix: [], steps: 0 };
+function revisionFailure({ violation, operation }: RevisionViolation, history: History): Failure {
+  const related = relatedOperations(operation, history, []);
+  return { ok: false, kind: 'illegal', violation, operation, related, prefix: [], steps: 0 };
 }
 
-function unfinished(part: Part, result: SearchResult, steps: number): Failure {
-  const on = part.keys.slice(0, 3).join(', ') + (part.keys.length > 3 ? ` and ${part.keys.length - 3} more keys` : '');
-  const stuck = result.blocked === null ? '' : `; the search did not get past ${whoAndWhen(result.blocked)}`;
-  const finding = `unfinished after ${steps} steps: ${part.tasks.length} operations on ${on}${stuck}`;
+function unfinishedFailure(partition: Partition, result: SearchResult, steps: number): Failure {
+  const keyList = partition.keys.slice(0, 3).join(', ') + (partition.keys.length > 3 ? ` and ${partition.keys.length - 3} more keys` : '');
+  const blockedText = result.blocked === null ? '' : `; the search did not get past ${describeCall(result.blocked)}`;
+  const violation = `unfinished after ${steps} steps: ${partition.tasks.length} operations on ${keyList}${blockedText}`;
   const { blocked: operation, prefix } = result;
-  const around = operation === null ? [] : aroundOf(operation, result.open.concat(operation), result.open);
-  return { ok: false, kind: 'unfinished', finding, operation, around, prefix, steps };
+  const related = operation === null ? [] : relatedOperations(operation, result.candidates.concat(operation), result.candidates);
+  return { ok: false, kind: 'unfinished', violation, operation, related, prefix, steps };
 }
 
 /**
@@ -127,40 +127,40 @@ function unfinished(part: Part, result: SearchResult, steps: number): Failure {
  * best. This first retries with no analysis of unknown writes. If that does not finish, it retries knowing only which
  * of them were observed.
  */
-function illegal(part: Part, model: Model, result: SearchResult, history: History, steps: number): Failure {
-  const unsettled = partsOf(tasksOf(history)).find((each) => each.tasks.some((task) => task.op === result.blocked));
-  const shortSighted = part.tasks.map((task) => ({ ...task, after: new Set<Task>(), sawOnce: [] }));
-  let all = steps;
-  for (const other of [unsettled, { ...part, tasks: shortSighted }]) {
+function explainIllegal(partition: Partition, model: Model, result: SearchResult, history: History, steps: number): Failure {
+  const unanalyzed = partitionTasks(tasksOf(history)).find((item) => item.tasks.some((task) => task.op === result.blocked));
+  const withoutHints = partition.tasks.map((task) => ({ ...task, predecessors: new Set<Task>(), uniqueValuesSeen: [] }));
+  let totalSteps = steps;
+  for (const other of [unanalyzed, { ...partition, tasks: withoutHints }]) {
     if (other === undefined) continue;
-    const otherModel = new Model(other.keys, other.tasks, (_, value) => value, model.hasOneLog);
+    const otherModel = new Model(other.keys, other.tasks, (_, value) => value, model.hasGlobalRevisions);
     const otherResult = search(otherModel, other, EXPLAIN_STEPS_MAX);
-    all += otherResult.steps;
-    if (otherResult.outcome === 'illegal') return failedAt(other, otherModel, otherResult, history, all);
+    totalSteps += otherResult.steps;
+    if (otherResult.outcome === 'illegal') return searchFailure(other, otherModel, otherResult, history, totalSteps);
   }
-  return failedAt(part, model, result, history, all);
+  return searchFailure(partition, model, result, history, totalSteps);
 }
 
-function failedAt(part: Part, model: Model, result: SearchResult, history: History, steps: number): Failure {
-  const { blocked, prefix, open } = result;
+function searchFailure(partition: Partition, model: Model, result: SearchResult, history: History, steps: number): Failure {
+  const { blocked, prefix, candidates } = result;
   if (blocked === null) throw new Error('the search reported an illegal partition without a blocked operation');
   const { input } = blocked;
-  const ranged = input.op === 'scan' || input.op === 'deleteRange';
-  const shown = [...keysOf(input), ...[...observationsOf(blocked)].map((each) => each.key)];
-  const keys = [...new Set(ranged ? [...part.keys, ...shown] : shown)].slice(0, 6);
-  const found = result.states.map((state) =>
-    keys.map((key) => `${key}: ${heldText(model.heldAt(state, key))}`).join(', '),
+  const isRangeOperation = input.op === 'scan' || input.op === 'deleteRange';
+  const involvedKeys = [...keysOf(input), ...[...observationsOf(blocked)].map((item) => item.key)];
+  const keys = [...new Set(isRangeOperation ? [...partition.keys, ...involvedKeys] : involvedKeys)].slice(0, 6);
+  const stateTexts = result.states.map((state) =>
+    keys.map((key) => `${key}: ${describeModelEntry(model.entryAt(state, key))}`).join(', '),
   );
-  const orders = `of the ${prefix.length} preceding operations`;
-  const why = `every order ${orders} leaves ${[...new Set(found)].join(' or ') || 'nothing'}`;
-  const seen = blocked.outcome === 'unknown' ? ', and it was observed' : '';
-  const finding = `${describe(blocked)}${seen}, but ${why}`;
+  const prefixText = `of the ${prefix.length} preceding operations`;
+  const reason = `every order ${prefixText} leaves ${[...new Set(stateTexts)].join(' or ') || 'nothing'}`;
+  const observedText = blocked.outcome === 'unknown' ? ', and it was observed' : '';
+  const violation = `${describe(blocked)}${observedText}, but ${reason}`;
   return {
     ok: false,
     kind: 'illegal',
-    finding,
+    violation,
     operation: blocked,
-    around: aroundOf(blocked, history, open),
+    related: relatedOperations(blocked, history, candidates),
     prefix,
     steps,
   };

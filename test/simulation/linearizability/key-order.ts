@@ -1,5 +1,5 @@
 // Derives ordering constraints from revisions that increase only per key.
-import { observationsOf, type Task, writtenBy } from './tasks.js';
+import { observationsOf, type Task, keysWrittenBy } from './tasks.js';
 
 /**
  * Adds constraints to `Task.predecessors`. The writes to a key are ordered by revision, and an operation that observed
@@ -7,25 +7,25 @@ import { observationsOf, type Task, writtenBy } from './tasks.js';
  */
 export function orderByKey(tasks: readonly Task[]): void {
   const writers = new Map<string, Task[]>();
-  for (const task of tasks.filter(({ told }) => told > 0).sort((a, b) => a.told - b.told)) {
-    for (const key of writtenBy(task.op.input)) {
-      const line = writers.get(key) ?? [];
-      order(line.at(-1), task);
-      line.push(task);
-      writers.set(key, line);
+  for (const task of tasks.filter(({ knownRevision }) => knownRevision > 0).sort((a, b) => a.knownRevision - b.knownRevision)) {
+    for (const key of keysWrittenBy(task.op.input)) {
+      const keyWriters = writers.get(key) ?? [];
+      addConstraint(keyWriters.at(-1), task);
+      keyWriters.push(task);
+      writers.set(key, keyWriters);
     }
   }
   for (const task of tasks) {
-    for (const { key, seen } of observationsOf(task.op)) {
-      const [revision, line = []] = [seen?.revision, writers.get(key)];
+    for (const { key, observed } of observationsOf(task.op)) {
+      const [revision, keyWriters = []] = [observed?.revision, writers.get(key)];
       if (revision === undefined) continue;
-      const at = line.findLastIndex(({ told }) => told <= revision);
-      order(line[at], task);
-      order(task, line[at + 1]);
+      const index = keyWriters.findLastIndex(({ knownRevision }) => knownRevision <= revision);
+      addConstraint(keyWriters[index], task);
+      addConstraint(task, keyWriters[index + 1]);
     }
   }
 }
 
-function order(first: Task | undefined, second: Task | undefined): void {
-  if (first !== undefined && first !== second) second?.after.add(first);
+function addConstraint(first: Task | undefined, second: Task | undefined): void {
+  if (first !== undefined && first !== second) second?.predecessors.add(first);
 }

@@ -3,11 +3,11 @@
 // If a write's revision was not reported, the model tries each possibility as a separate state: every revision that was
 // observed on the key with that value, and an unobserved revision. Later observations rule out the wrong ones. The
 // model does not check that an unused number is available for an unobserved revision.
-import type { Change, Condition, Input, Output, Seen } from './history.js';
-import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
+import type { Change, Condition, Input, Output, ObservedEntry } from './history.js';
+import { changesOf, type IsKnownWrite, keyOfChange, keysWithin, observationsOf, type Task, knownWritesIn } from './tasks.js';
 
 /** An entry of the modelled store. Entries are interned, so equal ones are the same object. */
-export interface Held {
+export interface ModelEntry {
   /** Identifies the combination of key, value and revision. Starts at 1. */
   readonly id: number;
   readonly value: string;
@@ -15,19 +15,19 @@ export interface Held {
   /** Zero stands for a revision that no client observed. */
   readonly revision: number;
   /** The id of the value if it is an observed unique value, one that its key can have only once. Otherwise -1. */
-  readonly once: number;
+  readonly uniqueValueId: number;
 }
 
 /** An immutable state of the store. */
 export interface State {
   /** One element for each key of the partition, in key order. */
-  readonly held: readonly (Held | null)[];
+  readonly entries: readonly (ModelEntry | null)[];
   /** The highest revision so far, among those that clients know. */
-  readonly last: number;
+  readonly lastRevision: number;
 }
 
 /** A revision that was observed on a key, but that no write's response reported. */
-interface Mention {
+interface ObservedRevision {
   readonly revision: number;
   /** Undefined if the value was not observed. */
   readonly value: string | undefined;
@@ -35,18 +35,18 @@ interface Mention {
 
 /** The changes of one write: maps a key's index to its new value, or to null for a deletion. */
 type Overlay = Map<number, string | null>;
-type Ranged = Extract<Input, { op: 'scan' | 'deleteRange' }>;
+type RangeInput = Extract<Input, { op: 'scan' | 'deleteRange' }>;
 
 export class Model {
   /** Whether revisions increase across all keys. If not, `State.lastRevision` stays 0. */
-  readonly hasOneLog: boolean;
+  readonly hasGlobalRevisions: boolean;
   readonly #keys: readonly string[];
-  readonly #places: ReadonlyMap<string, number>;
-  readonly #entries = new Map<string, Held>();
+  readonly #keyIndexes: ReadonlyMap<string, number>;
+  readonly #internedEntries = new Map<string, ModelEntry>();
   readonly #ranges = new Map<Input, readonly number[]>();
-  readonly #mentions = new Map<number, Mention[]>();
-  readonly #plain: (key: string, value: string) => string;
-  readonly #once = new Map<string, number>();
+  readonly #observedRevisions = new Map<number, ObservedRevision[]>();
+  readonly #canonicalize: (key: string, value: string) => string;
+  readonly #uniqueValueIds = new Map<string, number>();
 
   /**
    * @param keys - The sorted keys of the partition.
@@ -56,75 +56,75 @@ export class Model {
   constructor(
     keys: readonly string[],
     tasks: readonly Task[],
-    plain: (key: string, value: string) => string,
-    hasOneLog: boolean,
+    canonicalize: (key: string, value: string) => string,
+    hasGlobalRevisions: boolean,
   ) {
-    this.hasOneLog = hasOneLog;
-    this.#plain = plain;
+    this.hasGlobalRevisions = hasGlobalRevisions;
+    this.#canonicalize = canonicalize;
     this.#keys = keys;
-    this.#places = new Map(keys.map((key, place) => [key, place]));
-    const told = toldIn(tasks);
-    for (const { op, sawOnce } of tasks) {
-      for (const { key, value } of sawOnce) this.#once.set(this.#onceText(key, value), this.#onceId(key, value));
-      for (const { key, seen } of observationsOf(op)) this.#mention(told, key, seen?.revision, seen?.value);
+    this.#keyIndexes = new Map(keys.map((key, keyIndex) => [key, keyIndex]));
+    const isKnownWrite = knownWritesIn(tasks);
+    for (const { op, uniqueValuesSeen } of tasks) {
+      for (const { key, value } of uniqueValuesSeen) this.#uniqueValueIds.set(this.#uniqueValueKey(key, value), this.#uniqueValueIdOf(key, value));
+      for (const { key, observed } of observationsOf(op)) this.#addObservedRevision(isKnownWrite, key, observed?.revision, observed?.value);
       if (op.input.op !== 'transact') continue;
       for (const condition of op.input.when) {
-        if ('revision' in condition) this.#mention(told, condition.key, condition.revision, undefined);
+        if ('revision' in condition) this.#addObservedRevision(isKnownWrite, condition.key, condition.revision, undefined);
       }
     }
   }
 
-  #mention(told: IsTold, key: string, revision: number | undefined, value: string | undefined): void {
-    if (revision === undefined || told(key, revision)) return;
-    const list = this.#mentions.get(this.#placeOf(key)) ?? [];
-    if (!list.some((each) => each.revision === revision && each.value === value)) list.push({ revision, value });
-    this.#mentions.set(this.#placeOf(key), list);
+  #addObservedRevision(isKnownWrite: IsKnownWrite, key: string, revision: number | undefined, value: string | undefined): void {
+    if (revision === undefined || isKnownWrite(key, revision)) return;
+    const list = this.#observedRevisions.get(this.#indexOf(key)) ?? [];
+    if (!list.some((item) => item.revision === revision && item.value === value)) list.push({ revision, value });
+    this.#observedRevisions.set(this.#indexOf(key), list);
   }
 
   initial(): State {
-    return { held: this.#keys.map(() => null), last: 0 };
+    return { entries: this.#keys.map(() => null), lastRevision: 0 };
   }
 
-  #onceText(key: string, value: string): string {
-    return `${this.#placeOf(key)}/${value}`;
+  #uniqueValueKey(key: string, value: string): string {
+    return `${this.#indexOf(key)}/${value}`;
   }
 
-  #onceId(key: string, value: string): number {
-    return this.#once.get(this.#onceText(key, value)) ?? this.#once.size;
+  #uniqueValueIdOf(key: string, value: string): number {
+    return this.#uniqueValueIds.get(this.#uniqueValueKey(key, value)) ?? this.#uniqueValueIds.size;
   }
 
   /** The number of unique values, which is the upper bound of `ModelEntry.uniqueValueId`. */
-  get onceCount(): number {
-    return this.#once.size;
+  get uniqueValueCount(): number {
+    return this.#uniqueValueIds.size;
   }
 
   /** Returns the ids of the unique values that a task observed. */
-  seenOnceBy(task: Task): number[] {
-    return task.sawOnce.map(({ key, value }) => this.#onceId(key, value));
+  uniqueValuesSeenBy(task: Task): number[] {
+    return task.uniqueValuesSeen.map(({ key, value }) => this.#uniqueValueIdOf(key, value));
   }
 
   /** Returns a key's entry in a state, or null if it has none or is not in the partition. */
-  heldAt(state: State, key: string): Held | null {
-    return state.held[this.#placeOf(key)] ?? null;
+  entryAt(state: State, key: string): ModelEntry | null {
+    return state.entries[this.#indexOf(key)] ?? null;
   }
 
   /** Returns a string that is equal for two states only if the states are equal. */
-  textOf(state: State): string {
-    let text = String(state.last);
-    for (const held of state.held) text += `,${held === null ? 0 : held.id}`;
+  serialize(state: State): string {
+    let text = String(state.lastRevision);
+    for (const entry of state.entries) text += `,${entry === null ? 0 : entry.id}`;
     return text;
   }
 
   /** Returns whether a read-only task could have produced its result in this state. */
-  agrees(state: State, { op, output }: Task): boolean {
+  isConsistentRead(state: State, { op, output }: Task): boolean {
     const { input } = op;
     if (output === null) return true;
-    if (output.refused === true) return this.#refuses(state, input);
+    if (output.refused === true) return this.#mayReject(state, input);
     if (input.op === 'get') {
-      return input.keys.every((key, place) => showsOf(this.heldAt(state, key), output.entries?.[place]));
+      return input.keys.every((key, keyIndex) => matchesObserved(this.entryAt(state, key), output.entries?.[keyIndex]));
     }
-    if (input.op === 'scan') return this.#agreesScan(state, input, output);
-    return input.op === 'transact' && this.#agreesFailed(state, input.when, output.failed ?? []);
+    if (input.op === 'scan') return this.#matchesScan(state, input, output);
+    return input.op === 'transact' && this.#matchesFailedConditions(state, input.when, output.failed ?? []);
   }
 
   /**
@@ -133,166 +133,166 @@ export class Model {
    *
    * @param nextKnownRevision - This revision and all higher ones belong to later writes.
    */
-  after(state: State, task: Task, nextTold: number): State[] {
+  nextStates(state: State, task: Task, nextKnownRevision: number): State[] {
     const overlay = this.#overlayOf(state, task.op.input, task.output);
     if (overlay === null) return [];
-    if (task.told > 0) return task.told > state.last ? [this.#sealed(state, overlay, task.told, task.told)] : [];
+    if (task.knownRevision > 0) return task.knownRevision > state.lastRevision ? [this.#applyOverlay(state, overlay, task.knownRevision, task.knownRevision)] : [];
     const states: State[] = [];
-    const guesses = this.#guesses(overlay);
-    for (const revision of guesses) {
-      if (revision > state.last && revision < nextTold) states.push(this.#sealed(state, overlay, revision, revision));
+    const candidates = this.#candidateRevisions(overlay);
+    for (const revision of candidates) {
+      if (revision > state.lastRevision && revision < nextKnownRevision) states.push(this.#applyOverlay(state, overlay, revision, revision));
     }
-    const unseen = this.#sealed(state, overlay, 0, state.last);
-    if (task.output !== null || !isSame(state, unseen)) states.push(unseen);
+    const withUnobservedRevision = this.#applyOverlay(state, overlay, 0, state.lastRevision);
+    if (task.output !== null || !isSame(state, withUnobservedRevision)) states.push(withUnobservedRevision);
     return states;
   }
 
-  #guesses(overlay: Overlay): Set<number> {
+  #candidateRevisions(overlay: Overlay): Set<number> {
     const found = new Set<number>();
-    for (const [place, value] of overlay) {
+    for (const [keyIndex, value] of overlay) {
       if (value === null) continue;
-      for (const mention of this.#mentions.get(place) ?? []) {
-        if (mention.value === undefined || mention.value === value) found.add(mention.revision);
+      for (const observed of this.#observedRevisions.get(keyIndex) ?? []) {
+        if (observed.value === undefined || observed.value === value) found.add(observed.revision);
       }
     }
     return found;
   }
 
-  #sealed(state: State, overlay: Overlay, revision: number, last: number): State {
-    const held = state.held.slice();
-    for (const [place, value] of overlay) held[place] = value === null ? null : this.#entry(place, value, revision);
-    return { held, last: this.hasOneLog ? last : 0 };
+  #applyOverlay(state: State, overlay: Overlay, revision: number, lastRevision: number): State {
+    const entries = state.entries.slice();
+    for (const [keyIndex, value] of overlay) entries[keyIndex] = value === null ? null : this.#internEntry(keyIndex, value, revision);
+    return { entries, lastRevision: this.hasGlobalRevisions ? lastRevision : 0 };
   }
 
-  #entry(place: number, value: string, revision: number): Held {
-    const text = `${place}/${revision}/${value}`;
-    let entry = this.#entries.get(text);
+  #internEntry(keyIndex: number, value: string, revision: number): ModelEntry {
+    const text = `${keyIndex}/${revision}/${value}`;
+    let entry = this.#internedEntries.get(text);
     if (entry === undefined) {
-      const plain = this.#plain(this.#keys[place] ?? '', value);
-      const once = this.#once.get(`${place}/${value}`) ?? -1;
-      const made = { id: this.#entries.size + 1, value: plain, bytes: Buffer.byteLength(plain), revision, once };
-      entry = plain === value ? made : this.#entry(place, plain, revision);
-      this.#entries.set(text, entry);
+      const canonical = this.#canonicalize(this.#keys[keyIndex] ?? '', value);
+      const uniqueValueId = this.#uniqueValueIds.get(`${keyIndex}/${value}`) ?? -1;
+      const created = { id: this.#internedEntries.size + 1, value: canonical, bytes: Buffer.byteLength(canonical), revision, uniqueValueId };
+      entry = canonical === value ? created : this.#internEntry(keyIndex, canonical, revision);
+      this.#internedEntries.set(text, entry);
     }
     return entry;
   }
 
-  #placeOf(key: string): number {
-    return this.#places.get(key) ?? -1;
+  #indexOf(key: string): number {
+    return this.#keyIndexes.get(key) ?? -1;
   }
 
   /** Returns the changes that a write makes, or null if its result contradicts the state. */
   #overlayOf(state: State, input: Input, output: Output | null): Overlay | null {
     if (input.op === 'deleteRange') return this.#deletedRange(state, input, output);
     if (input.op === 'put' || input.op === 'delete') {
-      if (!showsOf(this.heldAt(state, input.key), output?.previous)) return null;
+      if (!matchesObserved(this.entryAt(state, input.key), output?.previous)) return null;
     }
     if (input.op === 'append' && output?.length !== undefined) {
-      const before = this.heldAt(state, input.key)?.bytes ?? 0;
+      const before = this.entryAt(state, input.key)?.bytes ?? 0;
       if (before + Buffer.byteLength(input.value) !== output.length) return null;
     }
     const overlay: Overlay = new Map();
-    if (input.op === 'transact' && input.when.some((each) => !holds(this.heldAt(state, each.key), each))) {
+    if (input.op === 'transact' && input.when.some((item) => !holds(this.entryAt(state, item.key), item))) {
       return output === null ? overlay : null;
     }
     for (const change of changesOf(input)) {
-      if (!this.#change(state, overlay, change)) return output === null ? new Map() : null;
+      if (!this.#applyChange(state, overlay, change)) return output === null ? new Map() : null;
     }
     if (input.op === 'increment' && output?.value !== undefined) {
-      if (overlay.get(this.#placeOf(input.key)) !== String(output.value)) return null;
+      if (overlay.get(this.#indexOf(input.key)) !== String(output.value)) return null;
     }
     return overlay;
   }
 
   /** Adds one change to the overlay. Returns false if the store would reject it. */
-  #change(state: State, overlay: Overlay, change: Change): boolean {
-    const place = this.#placeOf(keyOfChange(change));
-    const before = overlay.has(place) ? overlay.get(place) : state.held[place]?.value;
-    if ('put' in change) overlay.set(place, change.value);
-    else if ('delete' in change) overlay.set(place, null);
-    else if ('append' in change) overlay.set(place, (before ?? '') + change.value);
+  #applyChange(state: State, overlay: Overlay, change: Change): boolean {
+    const keyIndex = this.#indexOf(keyOfChange(change));
+    const before = overlay.has(keyIndex) ? overlay.get(keyIndex) : state.entries[keyIndex]?.value;
+    if ('put' in change) overlay.set(keyIndex, change.value);
+    else if ('delete' in change) overlay.set(keyIndex, null);
+    else if ('append' in change) overlay.set(keyIndex, (before ?? '') + change.value);
     else {
       const sum = sumOf(before ?? '0', change.by);
       if (sum === null) return false;
-      overlay.set(place, sum);
+      overlay.set(keyIndex, sum);
     }
     return true;
   }
 
-  #deletedRange(state: State, input: Ranged, output: Output | null): Overlay | null {
+  #deletedRange(state: State, input: RangeInput, output: Output | null): Overlay | null {
     const present = this.#presentIn(state, input);
-    const gone = present.slice(0, input.limit ?? present.length);
-    if (output?.count !== undefined && output.count !== gone.length) return null;
-    return new Map(gone.map((place) => [place, null]));
+    const deleted = present.slice(0, input.limit ?? present.length);
+    if (output?.count !== undefined && output.count !== deleted.length) return null;
+    return new Map(deleted.map((keyIndex) => [keyIndex, null]));
   }
 
   /** Returns the indexes of the existing keys in a range, in the requested order. */
-  #presentIn(state: State, input: Ranged): number[] {
+  #presentIn(state: State, input: RangeInput): number[] {
     let places = this.#ranges.get(input);
     if (places === undefined) {
-      const within = keysWithin(input, this.#keys).map((key) => this.#placeOf(key));
+      const within = keysWithin(input, this.#keys).map((key) => this.#indexOf(key));
       places = input.reverse === true ? within.reverse() : within;
       this.#ranges.set(input, places);
     }
-    return places.filter((place) => (state.held[place] ?? null) !== null);
+    return places.filter((keyIndex) => (state.entries[keyIndex] ?? null) !== null);
   }
 
-  #agreesScan(state: State, input: Ranged, output: Output): boolean {
+  #matchesScan(state: State, input: RangeInput, output: Output): boolean {
     const present = this.#presentIn(state, input);
-    const shown = output.entries ?? [];
+    const returned = output.entries ?? [];
     const limit = input.limit ?? present.length;
     if (output.more === true) {
       // A page that ends early is not empty, is followed by more entries, and does not exceed the limit.
-      if (shown.length === 0 || shown.length >= present.length || shown.length > limit) return false;
-    } else if (shown.length !== Math.min(limit, present.length)) return false;
-    return shown.every((seen, at) => {
-      const place = present[at] ?? -1;
-      return seen?.key === this.#keys[place] && showsOf(state.held[place] ?? null, seen);
+      if (returned.length === 0 || returned.length >= present.length || returned.length > limit) return false;
+    } else if (returned.length !== Math.min(limit, present.length)) return false;
+    return returned.every((observed, index) => {
+      const keyIndex = present[index] ?? -1;
+      return observed?.key === this.#keys[keyIndex] && matchesObserved(state.entries[keyIndex] ?? null, observed);
     });
   }
 
-  #agreesFailed(state: State, when: readonly Condition[], failed: NonNullable<Output['failed']>): boolean {
-    const found = [...when.entries()].filter(([, each]) => !holds(this.heldAt(state, each.key), each));
+  #matchesFailedConditions(state: State, when: readonly Condition[], failed: NonNullable<Output['failed']>): boolean {
+    const found = [...when.entries()].filter(([, item]) => !holds(this.entryAt(state, item.key), item));
     if (found.length === 0 || found.length !== failed.length) return false;
     return found.every(([index, { key }], at) => {
-      const told = failed[at];
-      return told?.index === index && showsOf(this.heldAt(state, key), told.current);
+      const reported = failed[at];
+      return reported?.index === index && matchesObserved(this.entryAt(state, key), reported.current);
     });
   }
 
   /** The size limits of appends and range deletions are not modelled, so their rejection is always accepted. */
-  #refuses(state: State, input: Input): boolean {
+  #mayReject(state: State, input: Input): boolean {
     if (input.op === 'deleteRange') return true;
-    if (input.op === 'transact' && input.when.some((each) => !holds(this.heldAt(state, each.key), each))) return false;
+    if (input.op === 'transact' && input.when.some((item) => !holds(this.entryAt(state, item.key), item))) return false;
     const changes = changesOf(input);
     if (changes.some((change) => 'append' in change)) return true;
     const overlay: Overlay = new Map();
-    return changes.some((change) => !this.#change(state, overlay, change));
+    return changes.some((change) => !this.#applyChange(state, overlay, change));
   }
 }
 
 function isSame(a: State, b: State): boolean {
-  return a.held.every((held, place) => held === b.held[place]);
+  return a.entries.every((entry, keyIndex) => entry === b.entries[keyIndex]);
 }
 
 /** Returns whether an observation matches an entry. Fields that were not observed match anything. */
-function showsOf(held: Held | null, seen: Seen | null | undefined): boolean {
-  if (seen === undefined) return true;
-  if (seen === null || held === null) return seen === held;
-  if (seen.value !== undefined && seen.value !== held.value) return false;
-  return seen.revision === undefined || seen.revision === held.revision;
+function matchesObserved(entry: ModelEntry | null, observed: ObservedEntry | null | undefined): boolean {
+  if (observed === undefined) return true;
+  if (observed === null || entry === null) return observed === entry;
+  if (observed.value !== undefined && observed.value !== entry.value) return false;
+  return observed.revision === undefined || observed.revision === entry.revision;
 }
 
-function holds(held: Held | null, condition: Condition): boolean {
-  if ('exists' in condition) return condition.exists === (held !== null);
-  if ('value' in condition) return held?.value === condition.value;
-  return condition.revision === 0 ? held === null : held?.revision === condition.revision;
+function holds(entry: ModelEntry | null, condition: Condition): boolean {
+  if ('exists' in condition) return condition.exists === (entry !== null);
+  if ('value' in condition) return entry?.value === condition.value;
+  return condition.revision === 0 ? entry === null : entry?.revision === condition.revision;
 }
 
 /** Returns the sum as text, or null if `text` is not a canonical integer or the sum is out of range. */
 function sumOf(text: string, by: number): string | null {
   if (!/^(0|-?[1-9][0-9]{0,18})$/.test(text)) return null;
   const sum = BigInt(text) + BigInt(by);
-  const most = BigInt(Number.MAX_SAFE_INTEGER);
-  return sum < -most || sum > most ? null : String(sum);
+  const limit = BigInt(Number.MAX_SAFE_INTEGER);
+  return sum < -limit || sum > limit ? null : String(sum);
 }

@@ -8,7 +8,7 @@
 // Tested:  linearizability-random.test.ts, against an exhaustive search over all keys at once.
 import { allKeys, keysOf, keysWithin, observationsOf, rangeOf, type Task } from './tasks.js';
 
-export interface Part {
+export interface Partition {
   /** The sorted keys. Empty for the partition of operations whose ranges contain no key. */
   readonly keys: readonly string[];
   readonly tasks: readonly Task[];
@@ -17,53 +17,53 @@ export interface Part {
 /**
  * Returns the smallest partitions such that each operation's keys are in one of them. Preserves the order of the tasks.
  */
-export function partsOf(tasks: readonly Task[]): Part[] {
+export function partitionTasks(tasks: readonly Task[]): Partition[] {
   const keys = allKeys(tasks.map((task) => task.op));
-  const groups = new Groups(keys);
-  const named = tasks.map((task) => namedBy(task, keys));
-  for (const names of named) for (const key of names) groups.join(names[0] ?? key, key);
-  const parts = new Map<string, { keys: string[]; tasks: Task[] }>();
-  const partOf = (root: string): { keys: string[]; tasks: Task[] } => {
-    const part = parts.get(root) ?? { keys: [], tasks: [] };
-    parts.set(root, part);
-    return part;
+  const keySets = new UnionFind(keys);
+  const keysByTask = tasks.map((task) => keysTouchedBy(task, keys));
+  for (const taskKeys of keysByTask) for (const key of taskKeys) keySets.union(taskKeys[0] ?? key, key);
+  const partitions = new Map<string, { keys: string[]; tasks: Task[] }>();
+  const partitionFor = (root: string): { keys: string[]; tasks: Task[] } => {
+    const partition = partitions.get(root) ?? { keys: [], tasks: [] };
+    partitions.set(root, partition);
+    return partition;
   };
-  for (const key of keys) partOf(`of ${groups.rootOf(key)}`).keys.push(key);
-  for (const [place, task] of tasks.entries()) {
-    const key = named[place]?.[0];
-    partOf(key === undefined ? 'none' : `of ${groups.rootOf(key)}`).tasks.push(task);
+  for (const key of keys) partitionFor(`of ${keySets.rootOf(key)}`).keys.push(key);
+  for (const [index, task] of tasks.entries()) {
+    const key = keysByTask[index]?.[0];
+    partitionFor(key === undefined ? 'none' : `of ${keySets.rootOf(key)}`).tasks.push(task);
   }
-  return [...parts.values()].filter((part) => part.tasks.length > 0);
+  return [...partitions.values()].filter((partition) => partition.tasks.length > 0);
 }
 
-function namedBy(task: Task, keys: readonly string[]): readonly string[] {
+function keysTouchedBy(task: Task, keys: readonly string[]): readonly string[] {
   const range = rangeOf(task.op.input);
   if (range === null) return keysOf(task.op.input);
   // Include keys that a scan returned from outside its range, so that the search can report them.
-  const shown = [...observationsOf(task.op)].map((each) => each.key);
-  return [...keysWithin(range, keys), ...shown];
+  const returnedKeys = [...observationsOf(task.op)].map((observation) => observation.key);
+  return [...keysWithin(range, keys), ...returnedKeys];
 }
 
 /** A union-find structure with path halving. */
-class Groups {
-  readonly #above: Map<string, string>;
+class UnionFind {
+  readonly #parents: Map<string, string>;
 
   constructor(keys: readonly string[]) {
-    this.#above = new Map(keys.map((key) => [key, key]));
+    this.#parents = new Map(keys.map((key) => [key, key]));
   }
 
   rootOf(key: string): string {
-    let at = key;
+    let current = key;
     for (;;) {
-      const above = this.#above.get(at) ?? at;
-      if (above === at) return at;
-      const next = this.#above.get(above) ?? above;
-      this.#above.set(at, next);
-      at = next;
+      const parent = this.#parents.get(current) ?? current;
+      if (parent === current) return current;
+      const grandparent = this.#parents.get(parent) ?? parent;
+      this.#parents.set(current, grandparent);
+      current = grandparent;
     }
   }
 
-  join(a: string, b: string): void {
-    this.#above.set(this.rootOf(b), this.rootOf(a));
+  union(a: string, b: string): void {
+    this.#parents.set(this.rootOf(b), this.rootOf(a));
   }
 }

@@ -1,37 +1,37 @@
 // Formats operations and entries for violation messages.
-import type { Condition, History, Input, Operation, Output, Seen } from './history.js';
-import type { Held } from './model.js';
+import type { Condition, History, Input, Operation, Output, ObservedEntry } from './history.js';
+import type { ModelEntry } from './model.js';
 import { changesOf, isWithin, keyOfChange, keysOf, observationsOf, outputOf, rangeOf } from './tasks.js';
 
 const TEXT_MAX = 60;
-const AROUND_MAX = 12;
+const RELATED_MAX = 12;
 
 /** Returns the name of the client method that `op` represents. */
-export function nameOf(op: Operation): string {
+export function methodNameOf(op: Operation): string {
   const { input } = op;
   if (input.op === 'get') return input.keys.length === 1 ? 'get' : 'getMany';
   if (input.op !== 'transact') return input.op;
   const [change, ...others] = input.changes;
-  const swaps = input.when.length === 1 && others.length === 0 && change !== undefined && 'put' in change;
-  return swaps ? 'compareAndSwap' : 'transact';
+  const isCompareAndSwap = input.when.length === 1 && others.length === 0 && change !== undefined && 'put' in change;
+  return isCompareAndSwap ? 'compareAndSwap' : 'transact';
 }
 
 /** Describes a call, for example `get of k by client 3 at 12.3–14.1`. */
-export function whoAndWhen(op: Operation): string {
+export function describeCall(op: Operation): string {
   const stale = (op.input.op === 'get' || op.input.op === 'scan') && op.input.stale === true ? 'stale ' : '';
   const [from, to] = [op.calledAt ?? op.call, op.returnedAt ?? op.return];
   const until = op.return === Number.POSITIVE_INFINITY ? '' : String(to);
-  return `${stale}${nameOf(op)} of ${whatOf(op.input)} by client ${op.client} at ${from}–${until}`;
+  return `${stale}${methodNameOf(op)} of ${describeArguments(op.input)} by client ${op.client} at ${from}–${until}`;
 }
 
 /** Describes an operation and its result in one line. */
 export function describe(op: Operation): string {
   const output = outputOf(op);
-  if (output === null) return `${whoAndWhen(op)}: ${op.outcome === 'unknown' ? 'outcome unknown' : 'not applied'}`;
-  return `${whoAndWhen(op)} ${returnedOf(op.input, output)}`;
+  if (output === null) return `${describeCall(op)}: ${op.outcome === 'unknown' ? 'outcome unknown' : 'not applied'}`;
+  return `${describeCall(op)} ${describeResult(op.input, output)}`;
 }
 
-function whatOf(input: Input): string {
+function describeArguments(input: Input): string {
   if (input.op === 'get') return input.keys.join(', ');
   if (input.op === 'put') return `${input.key} to ${quote(input.value)}`;
   if (input.op === 'append') return `${quote(input.value)} to ${input.key}`;
@@ -57,36 +57,36 @@ function conditionText(condition: Condition): string {
   return `${condition.key} has revision ${condition.revision}`;
 }
 
-function returnedOf(input: Input, output: Output): string {
+function describeResult(input: Input, output: Output): string {
   if (output.refused === true) return 'was rejected';
   if (output.failed !== undefined) {
-    return `failed because ${output.failed.map((each) => `condition ${each.index} found ${seenText(each.current)}`).join(', ')}`;
+    return `failed because ${output.failed.map((item) => `condition ${item.index} found ${describeObserved(item.current)}`).join(', ')}`;
   }
-  const told: string[] = [];
-  if (input.op === 'get') told.push((output.entries ?? []).map(seenText).join(', '));
+  const fields: string[] = [];
+  if (input.op === 'get') fields.push((output.entries ?? []).map(describeObserved).join(', '));
   if (input.op === 'scan') {
-    const entries = (output.entries ?? []).map((seen) => `${seen?.key ?? '?'}: ${seenText(seen)}`);
-    told.push(`${entries.length} entries {${shortened(entries.join(', '))}}${output.more === true ? ' and more' : ''}`);
+    const entries = (output.entries ?? []).map((observed) => `${observed?.key ?? '?'}: ${describeObserved(observed)}`);
+    fields.push(`${entries.length} entries {${shortened(entries.join(', '))}}${output.more === true ? ' and more' : ''}`);
   }
-  if (output.revision !== undefined) told.push(`revision ${output.revision}`);
-  if (output.length !== undefined) told.push(`length ${output.length}`);
-  if (output.value !== undefined) told.push(`value ${output.value}`);
-  if (output.count !== undefined) told.push(`count ${output.count}`);
-  if (output.previous !== undefined) told.push(`previous ${seenText(output.previous)}`);
-  return `returned ${told.join(', ') || 'nothing'}`;
+  if (output.revision !== undefined) fields.push(`revision ${output.revision}`);
+  if (output.length !== undefined) fields.push(`length ${output.length}`);
+  if (output.value !== undefined) fields.push(`value ${output.value}`);
+  if (output.count !== undefined) fields.push(`count ${output.count}`);
+  if (output.previous !== undefined) fields.push(`previous ${describeObserved(output.previous)}`);
+  return `returned ${fields.join(', ') || 'nothing'}`;
 }
 
 /** Describes an observed entry, for example `"b" (revision 17)` or `no entry`. */
-export function seenText(seen: Seen | null): string {
-  if (seen === null) return 'no entry';
-  const value = seen.value === undefined ? 'an entry' : quote(seen.value);
-  return seen.revision === undefined ? value : `${value} (revision ${seen.revision})`;
+export function describeObserved(observed: ObservedEntry | null): string {
+  if (observed === null) return 'no entry';
+  const value = observed.value === undefined ? 'an entry' : quote(observed.value);
+  return observed.revision === undefined ? value : `${value} (revision ${observed.revision})`;
 }
 
-export function heldText(held: Held | null): string {
-  if (held === null) return 'no entry';
-  if (held.value.startsWith('\0')) return 'an unobserved value';
-  return held.revision === 0 ? `${quote(held.value)} (an unobserved revision)` : seenText(held);
+export function describeModelEntry(entry: ModelEntry | null): string {
+  if (entry === null) return 'no entry';
+  if (entry.value.startsWith('\0')) return 'an unobserved value';
+  return entry.revision === 0 ? `${quote(entry.value)} (an unobserved revision)` : describeObserved(entry);
 }
 
 function quote(text: string): string {
@@ -99,42 +99,42 @@ function shortened(text: string): string {
 }
 
 /** Returns the keys in an operation's request and result. */
-function subjectsOf(op: Operation): Set<string> {
-  return new Set([...keysOf(op.input), ...[...observationsOf(op)].map((each) => each.key)]);
+function involvedKeys(op: Operation): Set<string> {
+  return new Set([...keysOf(op.input), ...[...observationsOf(op)].map((item) => item.key)]);
 }
 
 /**
  * Returns `op` and the operations that help to understand its violation, in call order and at most `RELATED_MAX`.
  * Prefers the writes that it observed, then concurrent operations, then the latest earlier ones on its keys.
  */
-export function aroundOf(op: Operation, history: History, open: readonly Operation[]): Operation[] {
-  const subjects = subjectsOf(op);
-  const values = new Set([...observationsOf(op)].flatMap(({ seen }) => seen?.value ?? []));
-  const revisions = new Set([...observationsOf(op)].flatMap(({ seen }) => seen?.revision ?? []));
-  const isAbout = (other: Operation): boolean => {
+export function relatedOperations(op: Operation, history: History, candidates: readonly Operation[]): Operation[] {
+  const keys = involvedKeys(op);
+  const values = new Set([...observationsOf(op)].flatMap(({ observed }) => observed?.value ?? []));
+  const revisions = new Set([...observationsOf(op)].flatMap(({ observed }) => observed?.revision ?? []));
+  const sharesKeys = (other: Operation): boolean => {
     const range = rangeOf(other.input);
-    const own = rangeOf(op.input);
-    if ([...subjectsOf(other)].some((key) => subjects.has(key) || (own !== null && isWithin(own, key)))) return true;
-    return range !== null && [...subjects].some((key) => isWithin(range, key));
+    const ownRange = rangeOf(op.input);
+    if ([...involvedKeys(other)].some((key) => keys.has(key) || (ownRange !== null && isWithin(ownRange, key)))) return true;
+    return range !== null && [...keys].some((key) => isWithin(range, key));
   };
-  const wrote = (other: Operation): boolean => {
+  const wroteObservedData = (other: Operation): boolean => {
     if (revisions.has(outputOf(other)?.revision ?? 0)) return true;
     return changesOf(other.input).some((change) => {
-      if (!('value' in change) || !subjects.has(keyOfChange(change))) return false;
+      if (!('value' in change) || !keys.has(keyOfChange(change))) return false;
       return [...values].some((value) => value === change.value || value.endsWith(change.value));
     });
   };
-  const others = history.filter((other) => other !== op && isAbout(other));
-  const weight = (other: Operation): number => {
-    if (wrote(other)) return 0;
-    if (open.includes(other)) return 1;
+  const others = history.filter((other) => other !== op && sharesKeys(other));
+  const rank = (other: Operation): number => {
+    if (wroteObservedData(other)) return 0;
+    if (candidates.includes(other)) return 1;
     if (other.call < op.return && other.return > op.call && other.return !== Number.POSITIVE_INFINITY) return 2;
     return other.return <= op.call ? 3 : 4;
   };
   const distance = (other: Operation): number =>
     Math.abs((Number.isFinite(other.return) ? other.return : other.call) - op.call);
-  const sorted = others.map((other) => ({ other, weight: weight(other), distance: distance(other) }));
-  sorted.sort((a, b) => a.weight - b.weight || a.distance - b.distance);
-  const nearest = sorted.slice(0, AROUND_MAX - 1).map((each) => each.other);
+  const sorted = others.map((other) => ({ other, rank: rank(other), distance: distance(other) }));
+  sorted.sort((a, b) => a.rank - b.rank || a.distance - b.distance);
+  const nearest = sorted.slice(0, RELATED_MAX - 1).map((item) => item.other);
   return [...nearest, op].sort((a, b) => a.call - b.call);
 }

@@ -20,12 +20,12 @@
 //   (footprint.ts). Otherwise the write could be postponed or omitted, since no operation has to follow it.
 // - A unique value, which its key can have only once, is not overwritten until all its observers are taken.
 import { EventList } from './event-list.js';
-import { conflict, type Footprint, footprintOf, useOf } from './footprint.js';
+import { conflict, type Footprint, footprintOf, dependencyOn } from './footprint.js';
 import type { Operation } from './history.js';
 import type { Model, State } from './model.js';
-import type { Part } from './partition.js';
+import type { Partition } from './partition.js';
 import type { Task } from './tasks.js';
-import { textOfUnknown } from './unknown.js';
+import { equivalenceKey } from './unknown.js';
 
 export interface SearchResult {
   readonly outcome: 'legal' | 'illegal' | 'unfinished';
@@ -36,7 +36,7 @@ export interface SearchResult {
   /** The operation that had to follow the prefix, but could not. */
   readonly blocked: Operation | null;
   /** The operations that were eligible to follow the prefix. */
-  readonly open: readonly Operation[];
+  readonly candidates: readonly Operation[];
   /** A few of the states that prefixes of this length lead to. */
   readonly states: readonly State[];
 }
@@ -44,9 +44,9 @@ export interface SearchResult {
 const STATES_KEPT_MAX = 4;
 
 /** One possible result of taking a candidate. */
-interface Way {
+interface Transition {
   readonly state: State;
-  readonly idle: readonly number[];
+  readonly unusedWrites: readonly number[];
 }
 
 /** A frame of the depth-first search: a state, and the candidates that may come next. */
@@ -55,11 +55,11 @@ interface Frame {
   /** The read-only operations that were taken on entering the frame. */
   readonly forced: readonly number[];
   /** The unknown writes taken before this frame on which no operation depends yet. */
-  readonly idle: readonly number[];
+  readonly unusedWrites: readonly number[];
   readonly candidates: readonly number[];
-  next: number;
+  nextCandidate: number;
   /** The untried transitions of the current candidate. */
-  ways: Way[];
+  transitions: Transition[];
   /** The candidate that is taken while deeper frames are searched, or -1 if there is none. */
   taken: number;
 }
@@ -70,20 +70,20 @@ interface Frame {
  *
  * @param stepsMax - The number of model evaluations after which the search gives up.
  */
-export function search(model: Model, { keys, tasks }: Part, stepsMax: number): SearchResult {
+export function search(model: Model, { keys, tasks }: Partition, stepsMax: number): SearchResult {
   let steps = 0;
-  for (let idleMax = 1; ; idleMax *= 2) {
-    const attempt = new Search(model, keys, tasks, { stepsMax: stepsMax - steps, idleMax });
+  for (let unusedWritesMax = 1; ; unusedWritesMax *= 2) {
+    const attempt = new Search(model, keys, tasks, { stepsMax: stepsMax - steps, unusedWritesMax });
     const result = attempt.run();
     steps += result.steps;
-    if (result.outcome !== 'illegal' || !attempt.leftOut) return { ...result, steps };
+    if (result.outcome !== 'illegal' || !attempt.wasTruncated) return { ...result, steps };
   }
 }
 
 interface Bounds {
   readonly stepsMax: number;
   /** The maximum number of consecutive unknown writes on which no operation depends yet. */
-  readonly idleMax: number;
+  readonly unusedWritesMax: number;
 }
 
 class Search {
@@ -92,32 +92,32 @@ class Search {
   readonly #bounds: Bounds;
   readonly #list: EventList;
   /** The tasks with a known revision, in revision order. */
-  readonly #ranked: readonly number[];
+  readonly #byRevision: readonly number[];
   readonly #rankOf: ReadonlyMap<number, number>;
   /** Maps an unknown write to the identical one that was called most recently before it. */
-  readonly #twinOf: ReadonlyMap<number, number>;
+  readonly #previousTwin: ReadonlyMap<number, number>;
   /** For each task, the tasks that must precede it in addition to the real-time order. */
-  readonly #before: readonly (readonly number[])[];
+  readonly #predecessors: readonly (readonly number[])[];
   readonly #footprints: readonly Footprint[];
   /**
    * For each task, the unique values that it observed. `#pendingObservers` counts each value's observers not yet taken.
    */
-  readonly #sawOnce: readonly (readonly number[])[];
-  readonly #waitFor: Int32Array;
+  readonly #uniqueValuesSeen: readonly (readonly number[])[];
+  readonly #pendingObservers: Int32Array;
   readonly #isTaken: Uint8Array;
   /**
    * The visited configurations. The key omits the remaining unknown writes, and the value lists the sets that were
    * seen.
    */
-  readonly #met = new Map<string, readonly ReadonlySet<number>[]>();
+  readonly #visited = new Map<string, readonly ReadonlySet<number>[]>();
   readonly #order: number[] = [];
   readonly #frames: Frame[] = [];
   #rank = 0;
   #steps = 0;
-  #leftOut = false;
-  #answered = 0;
-  readonly #answeredAll: number;
-  #best: Omit<SearchResult, 'outcome' | 'steps'> = { prefix: [], blocked: null, open: [], states: [] };
+  #wasTruncated = false;
+  #requiredTaken = 0;
+  readonly #requiredTotal: number;
+  #best: Omit<SearchResult, 'outcome' | 'steps'> = { prefix: [], blocked: null, candidates: [], states: [] };
   #bestCount = -1;
 
   constructor(model: Model, keys: readonly string[], tasks: readonly Task[], bounds: Bounds) {
@@ -125,24 +125,24 @@ class Search {
     this.#tasks = tasks;
     this.#bounds = bounds;
     this.#list = new EventList(tasks);
-    this.#ranked = [...tasks.keys()]
-      .filter((at) => model.hasOneLog && this.#told(at) > 0)
-      .sort((a, b) => this.#told(a) - this.#told(b));
-    this.#rankOf = new Map(this.#ranked.map((at, rank) => [at, rank]));
-    this.#twinOf = twins(tasks);
-    const placeOf = new Map(tasks.map((task, at) => [task, at]));
-    this.#before = tasks.map((task) => [...task.after].flatMap((each) => placeOf.get(each) ?? []));
+    this.#byRevision = [...tasks.keys()]
+      .filter((taskIndex) => model.hasGlobalRevisions && this.#revisionOf(taskIndex) > 0)
+      .sort((a, b) => this.#revisionOf(a) - this.#revisionOf(b));
+    this.#rankOf = new Map(this.#byRevision.map((taskIndex, rank) => [taskIndex, rank]));
+    this.#previousTwin = findTwins(tasks);
+    const indexOf = new Map(tasks.map((task, taskIndex) => [task, taskIndex]));
+    this.#predecessors = tasks.map((task) => [...task.predecessors].flatMap((item) => indexOf.get(item) ?? []));
     this.#footprints = tasks.map((task) => footprintOf(task, keys));
-    this.#sawOnce = tasks.map((task) => model.seenOnceBy(task));
-    this.#waitFor = new Int32Array(model.onceCount);
-    for (const seen of this.#sawOnce) for (const once of seen) this.#waitFor[once] = (this.#waitFor[once] ?? 0) + 1;
+    this.#uniqueValuesSeen = tasks.map((task) => model.uniqueValuesSeenBy(task));
+    this.#pendingObservers = new Int32Array(model.uniqueValueCount);
+    for (const valueIds of this.#uniqueValuesSeen) for (const valueId of valueIds) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
     this.#isTaken = new Uint8Array(tasks.length);
-    this.#answeredAll = tasks.filter((task) => task.until !== Number.POSITIVE_INFINITY).length;
+    this.#requiredTotal = tasks.filter((task) => task.effectiveBy !== Number.POSITIVE_INFINITY).length;
   }
 
   /** Whether `unusedWritesMax` pruned any branch. If so, an illegal outcome is not final. */
-  get leftOut(): boolean {
-    return this.#leftOut;
+  get wasTruncated(): boolean {
+    return this.#wasTruncated;
   }
 
   run(): SearchResult {
@@ -152,34 +152,34 @@ class Search {
       if (frame === undefined) return this.#result('illegal');
       const next = this.#advance(frame);
       if (this.#steps > this.#bounds.stepsMax) return this.#result('unfinished');
-      if (next === null) this.#leave(frame);
-      else if (this.#enter(next.state, next.idle)) return this.#result('legal');
+      if (next === null) this.#backtrack(frame);
+      else if (this.#enter(next.state, next.unusedWrites)) return this.#result('legal');
     }
   }
 
   #result(outcome: SearchResult['outcome']): SearchResult {
     if (outcome === 'legal') {
-      const prefix = this.#order.map((at) => this.#task(at).op);
-      return { outcome, steps: this.#steps, prefix, blocked: null, open: [], states: [] };
+      const prefix = this.#order.map((taskIndex) => this.#task(taskIndex).op);
+      return { outcome, steps: this.#steps, prefix, blocked: null, candidates: [], states: [] };
     }
     return { outcome, steps: this.#steps, ...this.#best };
   }
 
   /** Returns the unused writes after a candidate has led to `state`, or null if this branch can be pruned. */
-  #idleAfter(frame: Frame, at: number, state: State): readonly number[] | null {
-    const { output, told } = this.#task(at);
-    const isMovable = output === null && told === 0 && state.last === frame.state.last;
-    const left: number[] = [];
-    for (const write of frame.idle) {
-      const use = this.#useOf(write, at);
-      if (use === 'covered' || (use === 'nothing' && !isMovable)) return null;
-      if (use !== 'nothing') continue;
-      if (at < write && !this.#isSure(at) && !this.#isSure(write)) return null; // the opposite order is tried instead
-      left.push(write);
+  #unusedWritesAfter(frame: Frame, taskIndex: number, state: State): readonly number[] | null {
+    const { output, knownRevision } = this.#task(taskIndex);
+    const isMovable = output === null && knownRevision === 0 && state.lastRevision === frame.state.lastRevision;
+    const stillUnused: number[] = [];
+    for (const write of frame.unusedWrites) {
+      const dependency = this.#dependencyOn(write, taskIndex);
+      if (dependency === 'covered' || (dependency === 'nothing' && !isMovable)) return null;
+      if (dependency !== 'nothing') continue;
+      if (taskIndex < write && !this.#isRequired(taskIndex) && !this.#isRequired(write)) return null; // the opposite order is tried instead
+      stillUnused.push(write);
     }
-    if (!isMovable) return left;
-    if (left.length < this.#bounds.idleMax) return [...left, at];
-    this.#leftOut = true;
+    if (!isMovable) return stillUnused;
+    if (stillUnused.length < this.#bounds.unusedWritesMax) return [...stillUnused, taskIndex];
+    this.#wasTruncated = true;
     return null;
   }
 
@@ -188,186 +188,186 @@ class Search {
    *
    * @param pendingWrites - The unknown writes on which no operation depends yet.
    */
-  #enter(state: State, unused: readonly number[]): boolean {
+  #enter(state: State, pendingWrites: readonly number[]): boolean {
     const forced: number[] = [];
-    for (let at = this.#list.firstCall(); at >= 0; at = this.#list.callAfter(at)) {
-      const task = this.#task(at);
-      if (!task.silent) continue;
+    for (let taskIndex = this.#list.firstCall(); taskIndex >= 0; taskIndex = this.#list.callAfter(taskIndex)) {
+      const task = this.#task(taskIndex);
+      if (!task.isReadOnly) continue;
       this.#steps++;
-      if (!this.#model.agrees(state, task)) continue;
-      this.#take(at);
-      forced.push(at);
+      if (!this.#model.isConsistentRead(state, task)) continue;
+      this.#take(taskIndex);
+      forced.push(taskIndex);
     }
-    if (this.#answered === this.#answeredAll) return true;
+    if (this.#requiredTaken === this.#requiredTotal) return true;
     const window = this.#list.window();
-    const idle = unused.filter((write) => !forced.some((at) => this.#useOf(write, at) === 'used'));
-    const isVain = forced.length > 0 && idle.length > 0;
-    const candidates = !isVain && this.#isNew(window, idle, state) ? this.#candidates(window) : [];
-    this.#frames.push({ state, forced, idle, candidates, next: 0, ways: [], taken: -1 });
+    const unusedWrites = pendingWrites.filter((write) => !forced.some((taskIndex) => this.#dependencyOn(write, taskIndex) === 'used'));
+    const isRedundant = forced.length > 0 && unusedWrites.length > 0;
+    const candidates = !isRedundant && this.#markVisited(window, unusedWrites, state) ? this.#candidates(window) : [];
+    this.#frames.push({ state, forced, unusedWrites, candidates, nextCandidate: 0, transitions: [], taken: -1 });
     return false;
   }
 
   /** Records the configuration. Returns false if it, or one with more unknown writes remaining, was already visited. */
-  #isNew(window: readonly number[], idle: readonly number[], state: State): boolean {
-    const sure = window.filter((at) => this.#isSure(at));
-    const spare = new Set(window.filter((at) => !this.#isSure(at)));
-    const text = `${sure.join()};${this.#list.firstReturn()};${idle.join()};${this.#model.textOf(state)}`;
-    const before = this.#met.get(text) ?? [];
-    if (before.some((other) => [...spare].every((at) => other.has(at)))) return false;
-    this.#met.set(text, [...before, spare]);
+  #markVisited(window: readonly number[], unusedWrites: readonly number[], state: State): boolean {
+    const required = window.filter((taskIndex) => this.#isRequired(taskIndex));
+    const optional = new Set(window.filter((taskIndex) => !this.#isRequired(taskIndex)));
+    const key = `${required.join()};${this.#list.firstReturn()};${unusedWrites.join()};${this.#model.serialize(state)}`;
+    const visited = this.#visited.get(key) ?? [];
+    if (visited.some((other) => [...optional].every((taskIndex) => other.has(taskIndex)))) return false;
+    this.#visited.set(key, [...visited, optional]);
     return true;
   }
 
-  #isSure(at: number): boolean {
-    return this.#task(at).until !== Number.POSITIVE_INFINITY;
+  #isRequired(taskIndex: number): boolean {
+    return this.#task(taskIndex).effectiveBy !== Number.POSITIVE_INFINITY;
   }
 
   /** Returns the tasks that may come next. Required ones are first, because most unknown writes are irrelevant. */
   #candidates(window: readonly number[]): number[] {
-    const able = (this.#model.hasOneLog ? window : this.#pastOfFirst(window)).filter((at) => this.#mayBeNext(at));
-    return [...able.filter((at) => this.#isSure(at)), ...able.filter((at) => !this.#isSure(at))];
+    const eligible = (this.#model.hasGlobalRevisions ? window : this.#dependenciesOfFirstReturn(window)).filter((taskIndex) => this.#mayBeNext(taskIndex));
+    return [...eligible.filter((taskIndex) => this.#isRequired(taskIndex)), ...eligible.filter((taskIndex) => !this.#isRequired(taskIndex))];
   }
 
   /** Returns the operation that returns first, and transitively all operations that may have to precede it. */
-  #pastOfFirst(window: readonly number[]): number[] {
-    const past = new Set([this.#list.firstReturn()]);
-    for (const later of past) {
-      const needed = this.#before[later]?.find((at) => this.#isTaken[at] === 0);
-      for (const at of window) {
-        if (needed === undefined ? this.#mayMatter(at, later) : at === needed) past.add(at);
+  #dependenciesOfFirstReturn(window: readonly number[]): number[] {
+    const dependencies = new Set([this.#list.firstReturn()]);
+    for (const later of dependencies) {
+      const needed = this.#predecessors[later]?.find((taskIndex) => this.#isTaken[taskIndex] === 0);
+      for (const taskIndex of window) {
+        if (needed === undefined ? this.#mayHaveToPrecede(taskIndex, later) : taskIndex === needed) dependencies.add(taskIndex);
       }
     }
-    return [...past];
+    return [...dependencies];
   }
 
-  #mayMatter(at: number, later: number): boolean {
-    const [a, b] = [this.#footprints[at], this.#footprints[later]];
-    return a !== undefined && b !== undefined && conflict(a, b) && this.#before[at]?.includes(later) !== true;
+  #mayHaveToPrecede(taskIndex: number, later: number): boolean {
+    const [a, b] = [this.#footprints[taskIndex], this.#footprints[later]];
+    return a !== undefined && b !== undefined && conflict(a, b) && this.#predecessors[taskIndex]?.includes(later) !== true;
   }
 
-  #mayBeNext(at: number): boolean {
-    if (this.#task(at).silent) return false;
-    if (this.#before[at]?.some((each) => this.#isTaken[each] === 0) === true) return false;
-    const rank = this.#rankOf.get(at);
+  #mayBeNext(taskIndex: number): boolean {
+    if (this.#task(taskIndex).isReadOnly) return false;
+    if (this.#predecessors[taskIndex]?.some((item) => this.#isTaken[item] === 0) === true) return false;
+    const rank = this.#rankOf.get(taskIndex);
     if (rank !== undefined) return rank === this.#rank;
-    const twin = this.#twinOf.get(at);
+    const twin = this.#previousTwin.get(taskIndex);
     return twin === undefined || this.#isTaken[twin] === 1;
   }
 
-  #useOf(write: number, next: number): ReturnType<typeof useOf> {
+  #dependencyOn(write: number, next: number): ReturnType<typeof dependencyOn> {
     const [a, b] = [this.#footprints[write], this.#footprints[next]];
-    return a === undefined || b === undefined ? 'used' : useOf(a, b);
+    return a === undefined || b === undefined ? 'used' : dependencyOn(a, b);
   }
 
   /** Returns whether a write overwrites a unique value that a task not yet taken has observed. */
-  #endsWhatIsSeen(before: State, after: State, at: number): boolean {
-    return before.held.some((held, place) => {
-      if (held === null || held.once < 0 || after.held[place] === held) return false;
-      const own = this.#sawOnce[at]?.includes(held.once) === true ? 1 : 0;
-      return (this.#waitFor[held.once] ?? 0) > own;
+  #overwritesAwaitedValue(before: State, after: State, taskIndex: number): boolean {
+    return before.entries.some((entry, keyIndex) => {
+      if (entry === null || entry.uniqueValueId < 0 || after.entries[keyIndex] === entry) return false;
+      const ownObservations = this.#uniqueValuesSeen[taskIndex]?.includes(entry.uniqueValueId) === true ? 1 : 0;
+      return (this.#pendingObservers[entry.uniqueValueId] ?? 0) > ownObservations;
     });
   }
 
   /** Takes the frame's next transition. Returns null if none is left. */
-  #advance(frame: Frame): Way | null {
-    if (frame.taken >= 0) this.#putBack(frame.taken);
+  #advance(frame: Frame): Transition | null {
+    if (frame.taken >= 0) this.#undoTake(frame.taken);
     for (;;) {
-      const way = frame.ways.shift();
-      if (way !== undefined) {
+      const transition = frame.transitions.shift();
+      if (transition !== undefined) {
         this.#take(frame.taken);
-        return way;
+        return transition;
       }
-      const at = frame.candidates[frame.next++];
-      if (at === undefined) break;
+      const taskIndex = frame.candidates[frame.nextCandidate++];
+      if (taskIndex === undefined) break;
       this.#steps++;
-      frame.ways = this.#waysOn(frame, at);
-      frame.taken = at;
+      frame.transitions = this.#transitionsFor(frame, taskIndex);
+      frame.taken = taskIndex;
     }
     frame.taken = -1;
     return null;
   }
 
-  #waysOn(frame: Frame, at: number): Way[] {
-    return this.#model.after(frame.state, this.#task(at), this.#nextTold(at)).flatMap((state): Way[] => {
-      const idle = this.#idleAfter(frame, at, state);
-      return idle === null || this.#endsWhatIsSeen(frame.state, state, at) ? [] : [{ state, idle }];
+  #transitionsFor(frame: Frame, taskIndex: number): Transition[] {
+    return this.#model.nextStates(frame.state, this.#task(taskIndex), this.#nextKnownRevision(taskIndex)).flatMap((state): Transition[] => {
+      const unusedWrites = this.#unusedWritesAfter(frame, taskIndex, state);
+      return unusedWrites === null || this.#overwritesAwaitedValue(frame.state, state, taskIndex) ? [] : [{ state, unusedWrites }];
     });
   }
 
-  #leave(frame: Frame): void {
-    this.#noteDeadEnd(frame.state);
-    for (const at of frame.forced.toReversed()) this.#putBack(at);
+  #backtrack(frame: Frame): void {
+    this.#recordDeadEnd(frame.state);
+    for (const taskIndex of frame.forced.toReversed()) this.#undoTake(taskIndex);
     this.#frames.pop();
   }
 
-  #noteDeadEnd(state: State): void {
-    if (this.#answered < this.#bestCount) return;
-    if (this.#answered > this.#bestCount) {
-      this.#bestCount = this.#answered;
+  #recordDeadEnd(state: State): void {
+    if (this.#requiredTaken < this.#bestCount) return;
+    if (this.#requiredTaken > this.#bestCount) {
+      this.#bestCount = this.#requiredTaken;
       this.#best = {
-        prefix: this.#order.map((at) => this.#task(at).op),
+        prefix: this.#order.map((taskIndex) => this.#task(taskIndex).op),
         blocked: this.#task(this.#list.firstReturn()).op,
-        open: this.#list.window().map((at) => this.#task(at).op),
+        candidates: this.#list.window().map((taskIndex) => this.#task(taskIndex).op),
         states: [],
       };
     }
     const { states } = this.#best;
-    if (states.length < STATES_KEPT_MAX && !states.some((each) => this.#sameHeld(each, state))) {
+    if (states.length < STATES_KEPT_MAX && !states.some((item) => this.#haveSameEntries(item, state))) {
       this.#best = { ...this.#best, states: [...states, state] };
     }
   }
 
-  #sameHeld(a: State, b: State): boolean {
-    return a.held.every((held, place) => held === b.held[place]);
+  #haveSameEntries(a: State, b: State): boolean {
+    return a.entries.every((entry, keyIndex) => entry === b.entries[keyIndex]);
   }
 
-  #take(at: number): void {
-    this.#list.takeOut(at);
-    this.#isTaken[at] = 1;
-    for (const once of this.#sawOnce[at] ?? []) this.#waitFor[once] = (this.#waitFor[once] ?? 0) - 1;
-    this.#order.push(at);
-    if (this.#rankOf.has(at)) this.#rank++;
-    if (this.#isSure(at)) this.#answered++;
+  #take(taskIndex: number): void {
+    this.#list.remove(taskIndex);
+    this.#isTaken[taskIndex] = 1;
+    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? []) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) - 1;
+    this.#order.push(taskIndex);
+    if (this.#rankOf.has(taskIndex)) this.#rank++;
+    if (this.#isRequired(taskIndex)) this.#requiredTaken++;
   }
 
   /** Undoes the last `#take`. */
-  #putBack(at: number): void {
-    this.#list.putBack(at);
-    this.#isTaken[at] = 0;
-    for (const once of this.#sawOnce[at] ?? []) this.#waitFor[once] = (this.#waitFor[once] ?? 0) + 1;
+  #undoTake(taskIndex: number): void {
+    this.#list.restore(taskIndex);
+    this.#isTaken[taskIndex] = 0;
+    for (const valueId of this.#uniqueValuesSeen[taskIndex] ?? []) this.#pendingObservers[valueId] = (this.#pendingObservers[valueId] ?? 0) + 1;
     this.#order.pop();
-    if (this.#rankOf.has(at)) this.#rank--;
-    if (this.#isSure(at)) this.#answered--;
+    if (this.#rankOf.has(taskIndex)) this.#rank--;
+    if (this.#isRequired(taskIndex)) this.#requiredTaken--;
   }
 
-  #nextTold(at: number): number {
-    const next = this.#ranked[this.#rank];
-    return next === undefined || next === at ? Number.POSITIVE_INFINITY : this.#told(next);
+  #nextKnownRevision(taskIndex: number): number {
+    const next = this.#byRevision[this.#rank];
+    return next === undefined || next === taskIndex ? Number.POSITIVE_INFINITY : this.#revisionOf(next);
   }
 
-  #told(at: number): number {
-    return this.#task(at).told;
+  #revisionOf(taskIndex: number): number {
+    return this.#task(taskIndex).knownRevision;
   }
 
-  #task(at: number): Task {
-    const task = this.#tasks[at];
-    if (task === undefined) throw new RangeError(`no task has index ${at}`);
+  #task(taskIndex: number): Task {
+    const task = this.#tasks[taskIndex];
+    if (task === undefined) throw new RangeError(`no task has index ${taskIndex}`);
     return task;
   }
 }
 
-function twins(tasks: readonly Task[]): Map<number, number> {
+function findTwins(tasks: readonly Task[]): Map<number, number> {
   const latest = new Map<string, number>();
   const found = new Map<number, number>();
-  const unknown = [...tasks.keys()].filter((at) => tasks[at]?.until === Number.POSITIVE_INFINITY);
+  const unknown = [...tasks.keys()].filter((taskIndex) => tasks[taskIndex]?.effectiveBy === Number.POSITIVE_INFINITY);
   unknown.sort((a, b) => (tasks[a]?.op.call ?? 0) - (tasks[b]?.op.call ?? 0));
-  for (const at of unknown) {
-    const task = tasks[at];
-    if (task === undefined || task.told > 0) continue;
-    const text = textOfUnknown(task.op);
-    const twin = latest.get(text);
-    if (twin !== undefined) found.set(at, twin);
-    latest.set(text, at);
+  for (const taskIndex of unknown) {
+    const task = tasks[taskIndex];
+    if (task === undefined || task.knownRevision > 0) continue;
+    const key = equivalenceKey(task.op);
+    const twin = latest.get(key);
+    if (twin !== undefined) found.set(taskIndex, twin);
+    latest.set(key, taskIndex);
   }
   return found;
 }

@@ -3,21 +3,21 @@
 // First, each key is checked separately, including its revisions (by-key.ts). Then one order is searched for all keys
 // together. In that order, transactions, multi-key reads, snapshot scans and backups are atomic, and each key's
 // revisions increase. Other scans and range deletions proceed shard by shard, so they count as one operation per key.
-import { byKey, partOf } from './by-key.js';
+import { historiesByKey, projectOntoKey } from './by-key.js';
 import type { History, Input } from './history.js';
 import { checkHistory, type Verdict } from './index.js';
 import { allKeys } from './tasks.js';
 
 export function checkShardedHistory(history: History): Verdict {
-  for (const part of byKey(history).values()) {
-    const verdict = checkHistory(part);
+  for (const keyHistory of historiesByKey(history).values()) {
+    const verdict = checkHistory(keyHistory);
     if (!verdict.ok) return verdict;
   }
   const keys = allKeys(history);
-  const moments = history.flatMap((op) => (hasOneMoment(op.input) ? op : keys.flatMap((key) => partOf(op, key) ?? [])));
-  return checkHistory(moments, { revisions: 'by key' });
+  const atomicOperations = history.flatMap((op) => (isAtomic(op.input) ? op : keys.flatMap((key) => projectOntoKey(op, key) ?? [])));
+  return checkHistory(atomicOperations, { revisions: 'by key' });
 }
 
-function hasOneMoment(input: Input): boolean {
+function isAtomic(input: Input): boolean {
   return input.op === 'scan' ? input.snapshot === true : input.op !== 'deleteRange';
 }

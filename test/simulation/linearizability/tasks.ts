@@ -1,5 +1,5 @@
 // The tasks of the search, and helpers that find the keys that an operation names, observes and writes.
-import type { Change, History, Input, Operation, Output, Seen } from './history.js';
+import type { Change, History, Input, Operation, Output, ObservedEntry } from './history.js';
 
 /**
  * An operation for the search to order: a completed operation other than a stale read, or a write with unknown outcome.
@@ -9,15 +9,15 @@ export interface Task {
   /** Null if the outcome is unknown. */
   readonly output: Output | null;
   /** Whether the operation changed nothing: a read, a failed transaction or a rejected write. */
-  readonly silent: boolean;
+  readonly isReadOnly: boolean;
   /** The write's revision, or 0 if it is not known. unknown.ts infers it for some writes with unknown outcome. */
-  told: number;
+  knownRevision: number;
   /** The position in the event order by which the operation took effect. Infinity if it may never have. */
-  until: number;
+  effectiveBy: number;
   /** The tasks that must precede this one, as inferred from observed values and revisions. */
-  readonly after: Set<Task>;
+  readonly predecessors: Set<Task>;
   /** The observed values that their keys can have had only once. */
-  readonly sawOnce: { readonly key: string; readonly value: string }[];
+  readonly uniqueValuesSeen: { readonly key: string; readonly value: string }[];
 }
 
 export interface KeyRange {
@@ -46,10 +46,10 @@ export function tasksOf(history: History): Task[] {
     const output = outputOf(op);
     if (isStale(op.input) || op.outcome === 'not-applied') continue;
     if (output === null && isRead(op.input)) continue;
-    const silent = output !== null && (isRead(op.input) || output.failed !== undefined || output.refused === true);
-    const told = silent ? 0 : (output?.revision ?? 0);
-    const until = output === null ? Number.POSITIVE_INFINITY : op.return;
-    tasks.push({ op, output, silent, told, until, after: new Set(), sawOnce: [] });
+    const isReadOnly = output !== null && (isRead(op.input) || output.failed !== undefined || output.refused === true);
+    const knownRevision = isReadOnly ? 0 : (output?.revision ?? 0);
+    const effectiveBy = output === null ? Number.POSITIVE_INFINITY : op.return;
+    tasks.push({ op, output, isReadOnly, knownRevision, effectiveBy, predecessors: new Set(), uniqueValuesSeen: [] });
   }
   return tasks;
 }
@@ -63,7 +63,7 @@ export function rangeOf(input: Input): KeyRange | null {
 export function keysOf(input: Input): readonly string[] {
   if (input.op === 'get') return input.keys;
   if (input.op === 'scan' || input.op === 'deleteRange') return [];
-  if (input.op === 'transact') return [...input.when.map((each) => each.key), ...input.changes.map(keyOfChange)];
+  if (input.op === 'transact') return [...input.when.map((condition) => condition.key), ...input.changes.map(keyOfChange)];
   return [input.key];
 }
 
@@ -83,36 +83,36 @@ export function changesOf(input: Input): readonly Change[] {
 }
 
 /** Returns the distinct keys of `changesOf(input)`. */
-export function writtenBy(input: Input): ReadonlySet<string> {
+export function keysWrittenBy(input: Input): ReadonlySet<string> {
   return new Set(changesOf(input).map(keyOfChange));
 }
 
 /** Returns whether `revision` belongs to a known write to `key`. */
-export type IsTold = (key: string, revision: number) => boolean;
+export type IsKnownWrite = (key: string, revision: number) => boolean;
 
-export function toldIn(tasks: readonly Task[]): IsTold {
-  const all = new Set(tasks.flatMap(({ op, told }) => [...writtenBy(op.input)].map((key) => `${told} ${key}`)));
-  return (key, revision) => revision === 0 || all.has(`${revision} ${key}`);
+export function knownWritesIn(tasks: readonly Task[]): IsKnownWrite {
+  const writes = new Set(tasks.flatMap(({ op, knownRevision }) => [...keysWrittenBy(op.input)].map((key) => `${knownRevision} ${key}`)));
+  return (key, revision) => revision === 0 || writes.has(`${revision} ${key}`);
 }
 
 /** Yields the entries that an operation's result revealed. For a scan, these are only the entries that it returned. */
-export function* observationsOf(op: Operation): Generator<{ readonly key: string; readonly seen: Seen | null }> {
+export function* observationsOf(op: Operation): Generator<{ readonly key: string; readonly observed: ObservedEntry | null }> {
   const output = outputOf(op);
   if (output === null) return;
   const { input } = op;
   if (input.op === 'get') {
-    for (const [place, key] of input.keys.entries()) {
-      const seen = output.entries?.[place];
-      if (seen !== undefined) yield { key, seen };
+    for (const [index, key] of input.keys.entries()) {
+      const observed = output.entries?.[index];
+      if (observed !== undefined) yield { key, observed };
     }
   } else if (input.op === 'scan') {
-    for (const seen of output.entries ?? []) if (seen?.key !== undefined) yield { key: seen.key, seen };
+    for (const observed of output.entries ?? []) if (observed?.key !== undefined) yield { key: observed.key, observed };
   } else if (input.op === 'put' || input.op === 'delete') {
-    if (output.previous !== undefined) yield { key: input.key, seen: output.previous };
+    if (output.previous !== undefined) yield { key: input.key, observed: output.previous };
   } else if (input.op === 'transact') {
     for (const { index, current } of output.failed ?? []) {
       const key = input.when[index]?.key;
-      if (key !== undefined) yield { key, seen: current };
+      if (key !== undefined) yield { key, observed: current };
     }
   }
 }

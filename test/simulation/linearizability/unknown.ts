@@ -21,7 +21,7 @@
 //          value (a deleteRange with a limit, an `exists` condition) sets `hasOpaqueRead`.
 // Tested:  linearizability-random.test.ts, against a search that does not use this analysis.
 import type { Condition, Operation } from './history.js';
-import { changesOf, type IsTold, keyOfChange, keysWithin, observationsOf, type Task, toldIn } from './tasks.js';
+import { changesOf, type IsKnownWrite, keyOfChange, keysWithin, observationsOf, type Task, knownWritesIn } from './tasks.js';
 
 const NUL = '\0';
 
@@ -32,41 +32,41 @@ interface KeyFacts {
    * For each observed token, the earliest event position by which it was observed. Infinity if a condition only named
    * it.
    */
-  readonly seen: Map<string, number>;
+  readonly observedBy: Map<string, number>;
   /** Whether some operation depended on the key without revealing its value. */
-  weak: boolean;
+  hasOpaqueRead: boolean;
   appended: boolean;
   incremented: boolean;
   /** Whether no token contains a NUL character. */
-  isText: boolean;
+  isNulFree: boolean;
   /** The character that ends every token. Null if there is no such character, and empty before the first token. */
-  end: string | null;
+  terminator: string | null;
 }
 
-export interface Settled {
+export interface UnknownWriteAnalysis {
   /** The tasks that were not dropped. */
   readonly tasks: readonly Task[];
   /** Maps all equivalent unobserved values to one placeholder, and returns any other value unchanged. */
-  readonly plain: (key: string, value: string) => string;
+  readonly canonicalize: (key: string, value: string) => string;
 }
 
 /**
  * Analyzes the tokens, and updates each task's `effectiveBy`, `knownRevision`, `predecessors` and `uniqueValuesSeen`.
  */
-export function settleUnknown(tasks: readonly Task[], keys: readonly string[]): Settled {
-  const facts = factsOf(tasks, keys);
+export function analyzeUnknownWrites(tasks: readonly Task[], keys: readonly string[]): UnknownWriteAnalysis {
+  const facts = collectFacts(tasks, keys);
   for (const task of tasks) {
-    for (const { key, seen } of observationsOf(task.op)) {
-      if (seen?.value === undefined) continue;
-      const fact = facts.get(key);
-      noteSeen(fact, task, seen.value, seen.revision ?? 0);
-      if (comesOnce(fact, seen.value)) task.sawOnce.push({ key, value: seen.value });
+    for (const { key, observed } of observationsOf(task.op)) {
+      if (observed?.value === undefined) continue;
+      const keyFacts = facts.get(key);
+      recordObservation(keyFacts, task, observed.value, observed.revision ?? 0);
+      if (isUniqueValue(keyFacts, observed.value)) task.uniqueValuesSeen.push({ key, value: observed.value });
     }
     if (task.op.input.op === 'transact')
-      for (const each of task.op.input.when) noteCondition(facts.get(each.key), task, each);
+      for (const item of task.op.input.when) recordCondition(facts.get(item.key), task, item);
   }
-  const plain = (key: string, value: string): string => plainOf(facts.get(key), value);
-  return { tasks: tasks.filter((task) => !isForgettable(task, facts)), plain };
+  const canonicalize = (key: string, value: string): string => canonicalValue(facts.get(key), value);
+  return { tasks: tasks.filter((task) => !canBeDropped(task, facts)), canonicalize };
 }
 
 // SAFETY: unobserved values are treated as equal, so that overwriting one with another does not change the state.
@@ -75,139 +75,139 @@ export function settleUnknown(tasks: readonly Task[], keys: readonly string[]): 
 //          exception is the length that an append returns, which the placeholder preserves.
 // Assumes: no token starts with NUL, the placeholder character.
 // Tested:  linearizability-random.test.ts
-function plainOf(fact: KeyFacts | undefined, value: string): string {
-  const marks = fact === undefined || !fact.isText ? null : marksOf(fact, value);
-  if (fact === undefined || marks === null) return value;
-  if (!value.startsWith(NUL) && marks.every((mark) => fact.seen.has(mark))) return value;
-  return fact.appended ? NUL.repeat(Buffer.byteLength(value)) : NUL;
+function canonicalValue(keyFacts: KeyFacts | undefined, value: string): string {
+  const tokens = keyFacts === undefined || !keyFacts.isNulFree ? null : tokensOf(keyFacts, value);
+  if (keyFacts === undefined || tokens === null) return value;
+  if (!value.startsWith(NUL) && tokens.every((token) => keyFacts.observedBy.has(token))) return value;
+  return keyFacts.appended ? NUL.repeat(Buffer.byteLength(value)) : NUL;
 }
 
-function factsOf(tasks: readonly Task[], keys: readonly string[]): Map<string, KeyFacts> {
+function collectFacts(tasks: readonly Task[], keys: readonly string[]): Map<string, KeyFacts> {
   const facts = new Map<string, KeyFacts>();
-  const of = (key: string): KeyFacts => {
-    let fact = facts.get(key);
-    if (fact === undefined) {
-      fact = {
+  const factsFor = (key: string): KeyFacts => {
+    let keyFacts = facts.get(key);
+    if (keyFacts === undefined) {
+      keyFacts = {
         writers: new Map(),
-        seen: new Map(),
-        weak: false,
+        observedBy: new Map(),
+        hasOpaqueRead: false,
         appended: false,
         incremented: false,
-        isText: true,
-        end: '',
+        isNulFree: true,
+        terminator: '',
       };
-      facts.set(key, fact);
+      facts.set(key, keyFacts);
     }
-    return fact;
+    return keyFacts;
   };
-  const told = toldIn(tasks);
+  const isKnownWrite = knownWritesIn(tasks);
   for (const task of tasks) {
-    noteWrites(task, of);
-    for (const key of looksWeaklyAt(task, told, keys)) of(key).weak = true;
+    recordWrites(task, factsFor);
+    for (const key of opaquelyReadKeys(task, isKnownWrite, keys)) factsFor(key).hasOpaqueRead = true;
   }
   return facts;
 }
 
-function noteWrites(task: Task, of: (key: string) => KeyFacts): void {
+function recordWrites(task: Task, factsFor: (key: string) => KeyFacts): void {
   for (const change of changesOf(task.op.input)) {
-    const fact = of(keyOfChange(change));
-    if ('increment' in change) fact.incremented = true; // even a rejected increment depends on the value
-    if (task.silent) continue;
+    const keyFacts = factsFor(keyOfChange(change));
+    if ('increment' in change) keyFacts.incremented = true; // even a rejected increment depends on the value
+    if (task.isReadOnly) continue;
     if (!('value' in change)) continue;
-    fact.writers.set(change.value, fact.writers.has(change.value) ? null : task);
-    if ('append' in change) fact.appended = true;
-    if (change.value.includes(NUL)) fact.isText = false;
-    const end = change.value.slice(-1);
-    const whole = end !== '' && change.value.indexOf(end) === change.value.length - 1;
-    if (!whole || (fact.end !== '' && fact.end !== end)) fact.end = null;
-    else if (fact.end === '') fact.end = end;
+    keyFacts.writers.set(change.value, keyFacts.writers.has(change.value) ? null : task);
+    if ('append' in change) keyFacts.appended = true;
+    if (change.value.includes(NUL)) keyFacts.isNulFree = false;
+    const lastChar = change.value.slice(-1);
+    const isTerminated = lastChar !== '' && change.value.indexOf(lastChar) === change.value.length - 1;
+    if (!isTerminated || (keyFacts.terminator !== '' && keyFacts.terminator !== lastChar)) keyFacts.terminator = null;
+    else if (keyFacts.terminator === '') keyFacts.terminator = lastChar;
   }
 }
 
 /** Yields the keys on which the operation's effect or result depended, but whose values it did not reveal. */
-function* looksWeaklyAt(task: Task, told: IsTold, keys: readonly string[]): Generator<string> {
+function* opaquelyReadKeys(task: Task, isKnownWrite: IsKnownWrite, keys: readonly string[]): Generator<string> {
   const { op, output } = task;
   const { input } = op;
-  for (const { key, seen } of observationsOf(op)) if (seen !== null && seen.value === undefined) yield key;
+  for (const { key, observed } of observationsOf(op)) if (observed !== null && observed.value === undefined) yield key;
   if (input.op === 'append' && output?.length !== undefined) yield input.key;
   if (input.op === 'scan' && output?.more === true) yield* keysWithin(input, keys);
   if (input.op === 'deleteRange' && (output !== null || input.limit !== undefined)) yield* keysWithin(input, keys);
   if (output?.refused === true) yield* changesOf(input).map(keyOfChange);
   if (input.op !== 'transact') return;
   for (const [index, condition] of input.when.entries()) {
-    const failed = output?.failed?.some((each) => each.index === index) === true;
-    if (!failed && !excludesOthers(condition, told)) yield condition.key;
+    const failed = output?.failed?.some((item) => item.index === index) === true;
+    if (!failed && !excludesOthers(condition, isKnownWrite)) yield condition.key;
   }
 }
 
 /** Returns whether the condition can hold only for an absent key, or for the entry of an identified write. */
-function excludesOthers(condition: Condition, told: IsTold): boolean {
+function excludesOthers(condition: Condition, isKnownWrite: IsKnownWrite): boolean {
   if ('exists' in condition) return !condition.exists;
-  if ('revision' in condition) return told(condition.key, condition.revision);
+  if ('revision' in condition) return isKnownWrite(condition.key, condition.revision);
   return true; // a value condition names its tokens
 }
 
 /** Splits a value into its tokens. Returns null if the key's tokens cannot be recognized. */
-function marksOf(fact: KeyFacts, value: string): string[] | null {
-  if (fact.incremented) return null;
-  if (!fact.appended) return [value];
-  if (fact.end === null || fact.end === '') return null;
+function tokensOf(keyFacts: KeyFacts, value: string): string[] | null {
+  if (keyFacts.incremented) return null;
+  if (!keyFacts.appended) return [value];
+  if (keyFacts.terminator === null || keyFacts.terminator === '') return null;
   return value
-    .split(fact.end)
+    .split(keyFacts.terminator)
     .slice(0, -1)
-    .map((mark) => mark + fact.end);
+    .map((token) => token + keyFacts.terminator);
 }
 
 /**
  * Records an observed value, from its last token to its first. Stops at a token with a single writer that was observed
  * earlier, because the tokens before such a token never change.
  */
-function noteSeen(fact: KeyFacts | undefined, by: Task, value: string, revision: number): void {
-  const marks = fact === undefined ? null : marksOf(fact, value);
-  if (fact === undefined || marks === null) return;
-  let next: Task | null = null;
-  for (let place = marks.length - 1; place >= 0; place--) {
-    const mark = marks[place] ?? '';
-    const writer = fact.writers.get(mark) ?? null;
-    const isLast = place === marks.length - 1;
-    if (writer !== null && next !== null && writer !== next) next.after.add(writer);
-    const known = fact.seen.get(mark) ?? Number.POSITIVE_INFINITY;
-    fact.seen.set(mark, Math.min(known, by.until));
+function recordObservation(keyFacts: KeyFacts | undefined, observer: Task, value: string, revision: number): void {
+  const tokens = keyFacts === undefined ? null : tokensOf(keyFacts, value);
+  if (keyFacts === undefined || tokens === null) return;
+  let nextWriter: Task | null = null;
+  for (let index = tokens.length - 1; index >= 0; index--) {
+    const token = tokens[index] ?? '';
+    const writer = keyFacts.writers.get(token) ?? null;
+    const isLast = index === tokens.length - 1;
+    if (writer !== null && nextWriter !== null && writer !== nextWriter) nextWriter.predecessors.add(writer);
+    const earliestObservation = keyFacts.observedBy.get(token) ?? Number.POSITIVE_INFINITY;
+    keyFacts.observedBy.set(token, Math.min(earliestObservation, observer.effectiveBy));
     if (writer !== null && writer.output === null) {
-      writer.until = Math.min(writer.until, by.until);
-      if (isLast && revision > 0 && writer.told === 0) writer.told = revision;
+      writer.effectiveBy = Math.min(writer.effectiveBy, observer.effectiveBy);
+      if (isLast && revision > 0 && writer.knownRevision === 0) writer.knownRevision = revision;
     }
-    if (writer !== null && known <= by.until) return;
-    next = writer;
+    if (writer !== null && earliestObservation <= observer.effectiveBy) return;
+    nextWriter = writer;
   }
 }
 
 /** Returns whether the key can have had this value only once, which holds if its last token has a single writer. */
-function comesOnce(fact: KeyFacts | undefined, value: string): boolean {
-  const last = fact === undefined ? undefined : marksOf(fact, value)?.at(-1);
-  return last !== undefined && (fact?.writers.get(last) ?? null) !== null;
+function isUniqueValue(keyFacts: KeyFacts | undefined, value: string): boolean {
+  const last = keyFacts === undefined ? undefined : tokensOf(keyFacts, value)?.at(-1);
+  return last !== undefined && (keyFacts?.writers.get(last) ?? null) !== null;
 }
 
 /** Records a value that a condition names, since the condition may have matched it. */
-function noteCondition(fact: KeyFacts | undefined, by: Task, condition: Condition): void {
-  if (fact === undefined || !('value' in condition)) return;
-  if (by.output !== null && !by.silent) noteSeen(fact, by, condition.value, 0);
+function recordCondition(keyFacts: KeyFacts | undefined, observer: Task, condition: Condition): void {
+  if (keyFacts === undefined || !('value' in condition)) return;
+  if (observer.output !== null && !observer.isReadOnly) recordObservation(keyFacts, observer, condition.value, 0);
   else {
-    for (const mark of marksOf(fact, condition.value) ?? []) {
-      if (!fact.seen.has(mark)) fact.seen.set(mark, Number.POSITIVE_INFINITY);
+    for (const token of tokensOf(keyFacts, condition.value) ?? []) {
+      if (!keyFacts.observedBy.has(token)) keyFacts.observedBy.set(token, Number.POSITIVE_INFINITY);
     }
   }
 }
 
-function isForgettable(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolean {
+function canBeDropped(task: Task, facts: ReadonlyMap<string, KeyFacts>): boolean {
   const { input } = task.op;
   if (task.output !== null || (input.op !== 'put' && input.op !== 'append')) return false;
-  const fact = facts.get(input.key);
-  if (fact === undefined || fact.weak || marksOf(fact, input.value) === null) return false;
-  return !fact.seen.has(input.value);
+  const keyFacts = facts.get(input.key);
+  if (keyFacts === undefined || keyFacts.hasOpaqueRead || tokensOf(keyFacts, input.value) === null) return false;
+  return !keyFacts.observedBy.has(input.value);
 }
 
 /** Returns a string that is equal for two unknown writes if they are interchangeable. */
-export function textOfUnknown(op: Operation): string {
+export function equivalenceKey(op: Operation): string {
   return JSON.stringify(op.input);
 }

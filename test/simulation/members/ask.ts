@@ -1,52 +1,52 @@
 import { FRAME } from '../../../ts/proto/frame.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import { type Answer, membersFrame, readAnswer } from '../../support/simulated/frames.js';
-import type { Stage } from '../faults/stage.js';
-import type { Replica } from '../replica.js';
+import { type DecodedResponse, membersFrame, decodeResponse } from '../../support/simulated/frames.js';
+import type { SimulationContext } from '../faults/stage.js';
+import type { SimulatedNode } from '../replica.js';
 
-const PATIENCE_MS = 2_000;
+const TIMEOUT_MS = 2_000;
 
 /** Sends a membership request to the leader. Calls `done` once, with null after a timeout. */
-export function ask(
-  stage: Stage,
+export function sendMembershipRequest(
+  sim: SimulationContext,
   request: MembersRequest,
-  done: (answer: Answer | null) => void,
-  patienceMs = PATIENCE_MS,
+  done: (response: DecodedResponse | null) => void,
+  timeoutMs = TIMEOUT_MS,
 ): void {
-  const leader = stage.cluster.leader();
-  const node = leader === 0 ? null : stage.cluster.process(leader);
-  const heard = (answer: Uint8Array | null): void => done(answer === null ? null : readAnswer(answer));
-  askAt(stage, node, membersFrame(request, patienceMs), heard, patienceMs);
+  const leader = sim.cluster.leader();
+  const node = leader === 0 ? null : sim.cluster.node(leader);
+  const onResponse = (response: Uint8Array | null): void => done(response === null ? null : decodeResponse(response));
+  sendFrame(sim, node, membersFrame(request, timeoutMs), onResponse, timeoutMs);
 }
 
 /**
  * Delivers a client frame to a node. Calls `done` once, with null after a timeout, and then treats the connection as
  * closed.
  */
-export function askAt(
-  stage: Stage,
-  to: Replica | null,
+export function sendFrame(
+  sim: SimulationContext,
+  target: SimulatedNode | null,
   frame: Uint8Array,
-  done: (answer: Uint8Array | null) => void,
-  patienceMs = PATIENCE_MS,
+  done: (response: Uint8Array | null) => void,
+  timeoutMs = TIMEOUT_MS,
 ): void {
   let alive = true;
-  const finish = (answer: Uint8Array | null): void => {
+  const finish = (response: Uint8Array | null): void => {
     if (!alive) return;
     alive = false;
-    done(answer);
+    done(response);
   };
-  const asker = {
+  const connection = {
     get alive(): boolean {
       return alive;
     },
-    reply: (answer: Uint8Array): void => {
+    reply: (response: Uint8Array): void => {
       // Ignore responses from a stopping process. They race with the closing of its storage, which is not
       // deterministic.
-      const isEnding = to?.node == null;
-      if (answer[0] !== FRAME.leader && !isEnding) finish(answer); // a leader frame is only a notification
+      const isStopping = target?.kvNode == null;
+      if (response[0] !== FRAME.leader && !isStopping) finish(response); // a leader frame is only a notification
     },
   };
-  to?.clock?.poll(() => to.node?.service.handle(frame, asker));
-  stage.later(patienceMs, () => finish(null));
+  target?.clock?.poll(() => target.kvNode?.service.handle(frame, connection));
+  sim.schedule(timeoutMs, () => finish(null));
 }

@@ -2,94 +2,94 @@
 // `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
 import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
-import type { Stage } from '../faults/stage.js';
-import { ask } from './ask.js';
-import type { Operator, OperatorOptions } from './operator.js';
+import type { SimulationContext } from '../faults/stage.js';
+import { sendMembershipRequest } from './ask.js';
+import type { MembershipChanger, MembershipChangerDeps } from './operator.js';
 
-const LOOK_MS = 1_000;
+const POLL_MS = 1_000;
 /** Long, because shards move only two at a time. */
-const PATIENCE_MS = 10_000;
+const TIMEOUT_MS = 10_000;
 
-export class Caretaker {
-  readonly #o: OperatorOptions;
-  readonly #operator: Operator;
-  #isAsking = false;
+export class NodeReplacer {
+  readonly #deps: MembershipChangerDeps;
+  readonly #membershipChanger: MembershipChanger;
+  #isRequestPending = false;
 
   /** @param membershipChanger - Used to add the new nodes. */
-  constructor(options: OperatorOptions, operator: Operator) {
-    this.#o = options;
-    this.#operator = operator;
+  constructor(deps: MembershipChangerDeps, membershipChanger: MembershipChanger) {
+    this.#deps = deps;
+    this.#membershipChanger = membershipChanger;
   }
 
   start(): void {
-    const { stage, chance } = this.#o;
-    stage.later(chance.exponential(LOOK_MS), () => {
-      this.#look();
+    const { sim, prng } = this.#deps;
+    sim.schedule(prng.exponential(POLL_MS), () => {
+      this.#poll();
       this.start();
     });
   }
 
   /** Whether a membership change may be in progress. */
   get isChanging(): boolean {
-    return this.#isAsking || this.#operator.newcomers.waiting > 0;
+    return this.#isRequestPending || this.#membershipChanger.joiningNodes.pendingCount > 0;
   }
 
   /**
    * Whether no live shard remains on a wiped node. Such a node stays a member only if a lost shard has a replica on it.
    */
   get isDone(): boolean {
-    const { stage } = this.#o;
-    const conf = confOf(stage);
-    if (conf === null || this.isChanging || stage.replicas.some(({ emptied }) => emptied)) return false;
-    return this.#lostOf(conf).every((id) => stage.atlas.isKept(id) && !stage.atlas.isUsed(id));
+    const { sim } = this.#deps;
+    const conf = committedConf(sim);
+    if (conf === null || this.isChanging || sim.nodes.some(({ wiped }) => wiped)) return false;
+    return this.#lostMembersOf(conf).every((id) => sim.faultBudget.isInLostShard(id) && !sim.faultBudget.mayHostLiveShard(id));
   }
 
-  #lostOf({ members }: GroupConf): number[] {
-    return [...members.keys()].filter((id) => this.#o.stage.atlas.isGone(id));
+  #lostMembersOf({ members }: GroupConf): number[] {
+    return [...members.keys()].filter((id) => this.#deps.sim.faultBudget.isDiskGone(id));
   }
 
-  #look(): void {
-    const { stage, retire, note, chance } = this.#o;
-    const emptied = stage.replicas.find((replica) => replica.emptied && replica.opening === null);
-    if (emptied !== undefined) {
-      note(`node ${emptied.id} is decommissioned because its disk was wiped`);
-      stage.task(() => retire(emptied));
+  #poll(): void {
+    const { sim, decommission, trace, prng } = this.#deps;
+    const wipedNode = sim.nodes.find((node) => node.wiped && node.startup === null);
+    if (wipedNode !== undefined) {
+      trace(`node ${wipedNode.id} is decommissioned because its disk was wiped`);
+      sim.enqueueTask(() => decommission(wipedNode));
       return;
     }
-    const conf = confOf(stage);
-    if (conf === null || this.#isAsking || this.isDone) return;
-    const lost = this.#lostOf(conf);
+    const conf = committedConf(sim);
+    if (conf === null || this.#isRequestPending || this.isDone) return;
+    const lost = this.#lostMembersOf(conf);
     // The leader rejects joins while a member has never connected, so that member must be removed first.
-    const unmet = lost.find((id) => conf.members.get(id)?.uid === null);
-    if (unmet !== undefined) this.#ask({ type: 'remove', id: unmet });
-    if (unmet !== undefined || this.#operator.newcomers.waiting > 0) return;
-    const { places } = this.#o;
-    if (conf.members.size - lost.length < places.length && this.#operator.add()) return;
-    const id = chance.pick(lost);
+    const neverConnected = lost.find((id) => conf.members.get(id)?.uid === null);
+    if (neverConnected !== undefined) this.#send({ type: 'remove', id: neverConnected });
+    if (neverConnected !== undefined || this.#membershipChanger.joiningNodes.pendingCount > 0) return;
+    const { initialMachines } = this.#deps;
+    if (conf.members.size - lost.length < initialMachines.length && this.#membershipChanger.addNode()) return;
+    const id = prng.pick(lost);
     const [by] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
-    this.#ask(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by: by[0] });
+    this.#send(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by: by[0] });
   }
 
-  #ask(wish: MembersRequest): void {
-    const { stage, note } = this.#o;
-    this.#isAsking = true;
-    note(`membership request: ${JSON.stringify(wish)}`);
-    const done = (became: string): void => {
-      this.#isAsking = false;
-      note(`${JSON.stringify(wish)}: ${became}`);
-      if (became === 'members') stage.report({ event: 'membership-changed', what: wish.type });
+  #send(request: MembersRequest): void {
+    const { sim, trace } = this.#deps;
+    this.#isRequestPending = true;
+    trace(`membership request: ${JSON.stringify(request)}`);
+    const done = (result: string): void => {
+      this.#isRequestPending = false;
+      trace(`${JSON.stringify(request)}: ${result}`);
+      if (result === 'members') sim.report({ event: 'membership-changed', what: request.type });
     };
-    ask(
-      stage,
-      wish,
-      (answer) => done(answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no response')),
-      PATIENCE_MS,
+    sendMembershipRequest(
+      sim,
+      request,
+      (response) => done(response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response')),
+      TIMEOUT_MS,
     );
   }
 }
 
 /** Returns the leader's committed membership, or null if there is no leader. */
-function confOf({ cluster }: Stage): GroupConf | null {
+function committedConf({ cluster }: SimulationContext): GroupConf | null {
   const leader = cluster.leader();
-  return leader === 0 ? null : (cluster.process(leader).host?.membership.conf ?? null);
+  return leader === 0 ? null : (cluster.node(leader).multiRaft?.membership.conf ?? null);
 }

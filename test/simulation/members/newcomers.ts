@@ -1,77 +1,77 @@
 import { EraftError } from '../../../ts/base/errors.js';
 import { toJoinResult } from '../../../ts/embed/joining.js';
 import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
-import type { Stage } from '../faults/stage.js';
-import type { Replica } from '../replica.js';
-import { ask } from './ask.js';
+import type { SimulationContext } from '../faults/stage.js';
+import type { SimulatedNode } from '../replica.js';
+import { sendMembershipRequest } from './ask.js';
 
 const RETRY_MS = 100;
 
 /** Creates joining nodes, and retries their join requests until they succeed or are cancelled. */
-export class Newcomers {
-  readonly #stage: Stage;
+export class JoiningNodes {
+  readonly #sim: SimulationContext;
   /** The nodes that wait for a response, each with a function that aborts its join. */
-  readonly #waiting = new Map<Replica, (error: EraftError) => void>();
-  #onAsk = (): void => undefined;
+  readonly #pending = new Map<SimulatedNode, (error: EraftError) => void>();
+  #onJoinRequest = (): void => undefined;
 
-  constructor(stage: Stage) {
-    this.#stage = stage;
+  constructor(sim: SimulationContext) {
+    this.#sim = sim;
   }
 
-  get waiting(): number {
-    return this.#waiting.size;
+  get pendingCount(): number {
+    return this.#pending.size;
   }
 
   /** Adds a node with an empty disk on this machine. It joins when it starts. */
-  add(place: number): Replica {
-    const replica: Replica = this.#stage.cluster.add((newcomer) => this.#join(replica, newcomer), place);
-    return replica;
+  add(machineId: number): SimulatedNode {
+    const node: SimulatedNode = this.#sim.cluster.addJoiningNode((joinRequest) => this.#join(node, joinRequest), machineId);
+    return node;
   }
 
   /** Resolves when the node has started, or when it waits for a join response, which needs virtual time to advance. */
-  openOrWaiting(opening: Promise<void>): Promise<void> {
-    const asked = new Promise<void>((resolve) => {
-      this.#onAsk = resolve;
+  untilStartedOrJoining(startup: Promise<void>): Promise<void> {
+    const joinRequested = new Promise<void>((resolve) => {
+      this.#onJoinRequest = resolve;
     });
-    return Promise.race([opening, asked]);
+    return Promise.race([startup, joinRequested]);
   }
 
   /** Aborts a node's join. The cluster may or may not have added the node. */
-  dismiss(replica: Replica, why = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join')): void {
-    this.#waiting.get(replica)?.(why);
+  cancelJoin(node: SimulatedNode, reason = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join')): void {
+    this.#pending.get(node)?.(reason);
   }
 
-  dismissAll(): void {
-    for (const replica of [...this.#waiting.keys()]) this.dismiss(replica);
+  cancelAll(): void {
+    for (const node of [...this.#pending.keys()]) this.cancelJoin(node);
   }
 
-  #join(replica: Replica, newcomer: JoinRequest): Promise<JoinResult> {
+  #join(node: SimulatedNode, joinRequest: JoinRequest): Promise<JoinResult> {
     return new Promise((resolve, reject) => {
-      this.#waiting.set(replica, (error) => {
-        this.#waiting.delete(replica);
+      this.#pending.set(node, (error) => {
+        this.#pending.delete(node);
         reject(error);
       });
-      this.#insist(replica, newcomer, resolve);
-      this.#onAsk();
+      this.#requestUntilJoined(node, joinRequest, resolve);
+      this.#onJoinRequest();
     });
   }
 
-  #insist(replica: Replica, newcomer: JoinRequest, tell: (joined: JoinResult) => void): void {
-    const stage = this.#stage;
-    ask(stage, { type: 'join', ...newcomer }, (answer) => {
-      if (!this.#waiting.has(replica)) return;
-      if (answer?.kind === 'error' && answer.error.code === 'ERAFT_REPLICA_UNKNOWN') {
-        this.dismiss(replica, answer.error);
+  #requestUntilJoined(node: SimulatedNode, joinRequest: JoinRequest, onJoined: (joined: JoinResult) => void): void {
+    const sim = this.#sim;
+    sendMembershipRequest(sim, { type: 'join', ...joinRequest }, (response) => {
+      if (!this.#pending.has(node)) return;
+      if (response?.kind === 'error' && response.error.code === 'ERAFT_REPLICA_UNKNOWN') {
+        this.cancelJoin(node, response.error);
         return;
       }
-      if (answer?.kind !== 'members') {
-        stage.later(RETRY_MS, () => this.#insist(replica, newcomer, tell));
+      if (response?.kind !== 'members') {
+        sim.schedule(RETRY_MS, () => this.#requestUntilJoined(node, joinRequest, onJoined));
         return;
       }
-      stage.task(async () => {
-        if (!this.#waiting.delete(replica)) return;
-        tell(toJoinResult(answer.members, newcomer));
-        await replica.opening;
+      sim.enqueueTask(async () => {
+        if (!this.#pending.delete(node)) return;
+        onJoined(toJoinResult(response.members, joinRequest));
+        await node.startup;
       });
     });
   }

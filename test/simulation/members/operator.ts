@@ -6,40 +6,40 @@
 import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
 import type { MembersRequest } from '../../../ts/proto/members.js';
 import type { Prng } from '../../../ts/simulation/chance.js';
-import { type Stage, span } from '../faults/stage.js';
-import type { Replica } from '../replica.js';
-import { ask } from './ask.js';
-import { Newcomers } from './newcomers.js';
+import { type SimulationContext, drawFaultDuration } from '../faults/stage.js';
+import type { SimulatedNode } from '../replica.js';
+import { sendMembershipRequest } from './ask.js';
+import { JoiningNodes } from './newcomers.js';
 
 /** The number of machines that are available in addition to the initial ones. */
-const SPARE_PLACES = 2;
+const SPARE_MACHINES = 2;
 
-export interface OperatorOptions {
-  readonly stage: Stage;
-  readonly chance: Prng;
+export interface MembershipChangerDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
   /** The machines of the initial cluster. Clients connect to these, so at least one must keep a member. */
-  readonly places: readonly number[];
+  readonly initialMachines: readonly number[];
   /** The mean time between changes. Zero disables them. */
-  readonly everyMs: number;
-  readonly start: (replica: Replica) => void;
+  readonly meanIntervalMs: number;
+  readonly startNode: (node: SimulatedNode) => void;
   /** Stops the node permanently. */
-  readonly retire: (replica: Replica) => Promise<void>;
-  readonly note: (text: string) => void;
+  readonly decommission: (node: SimulatedNode) => Promise<void>;
+  readonly trace: (text: string) => void;
 }
 
-export class Operator {
-  readonly newcomers: Newcomers;
-  readonly #o: OperatorOptions;
-  #underWay = 0;
+export class MembershipChanger {
+  readonly joiningNodes: JoiningNodes;
+  readonly #deps: MembershipChangerDeps;
+  #inFlight = 0;
   #isStopped = false;
 
-  constructor(options: OperatorOptions) {
-    this.#o = options;
-    this.newcomers = new Newcomers(options.stage);
+  constructor(deps: MembershipChangerDeps) {
+    this.#deps = deps;
+    this.joiningNodes = new JoiningNodes(deps.sim);
   }
 
   start(): void {
-    if (this.#o.everyMs > 0) this.#next();
+    if (this.#deps.meanIntervalMs > 0) this.#scheduleNext();
   }
 
   /** Stops making new changes. Those in progress continue. */
@@ -49,95 +49,95 @@ export class Operator {
 
   /** Whether a membership change may be in progress. */
   get isChanging(): boolean {
-    const { everyMs, stage } = this.#o;
-    return everyMs > 0 && (this.#underWay > 0 || stage.cluster.leader() === 0);
+    const { meanIntervalMs, sim } = this.#deps;
+    return meanIntervalMs > 0 && (this.#inFlight > 0 || sim.cluster.leader() === 0);
   }
 
   get isIdle(): boolean {
-    return this.#underWay === 0 && this.newcomers.waiting === 0;
+    return this.#inFlight === 0 && this.joiningNodes.pendingCount === 0;
   }
 
-  #next(): void {
-    const { stage, chance, everyMs } = this.#o;
-    stage.later(chance.exponential(everyMs), () => {
+  #scheduleNext(): void {
+    const { sim, prng, meanIntervalMs } = this.#deps;
+    sim.schedule(prng.exponential(meanIntervalMs), () => {
       if (this.#isStopped) return;
-      const leader = stage.cluster.leader();
-      const conf = leader === 0 ? undefined : stage.cluster.process(leader).host?.membership.conf;
-      if (conf !== undefined) this.#act(conf);
-      this.#next();
+      const leader = sim.cluster.leader();
+      const conf = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft?.membership.conf;
+      if (conf !== undefined) this.#performRandomAction(conf);
+      this.#scheduleNext();
     });
   }
 
-  #act(conf: GroupConf): void {
-    const { chance } = this.#o;
-    const gone = this.#o.stage.cluster.replicas.filter(({ id }) => id !== 0 && isRemoved(conf, id));
-    if (gone.length > 0 && chance.chance(0.5)) this.#clear(chance.pick(gone));
-    else if (this.#freePlace() !== 0 && chance.chance(0.4)) this.add();
-    else if (this.#underWay === 0) this.#ask(this.#wish(conf));
+  #performRandomAction(conf: GroupConf): void {
+    const { prng } = this.#deps;
+    const removedNodes = this.#deps.sim.cluster.nodes.filter(({ id }) => id !== 0 && isRemoved(conf, id));
+    if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDecommission(prng.pick(removedNodes));
+    else if (this.#findFreeMachine() !== 0 && prng.chance(0.4)) this.addNode();
+    else if (this.#inFlight === 0) this.#send(this.#drawRequest(conf));
   }
 
-  #freePlace(): number {
-    const { places, stage } = this.#o;
-    const taken = new Set(stage.cluster.replicas.map(({ place }) => place));
-    const all = Array.from({ length: places.length + SPARE_PLACES }, (_, i) => i + 1);
-    return all.find((place) => !taken.has(place)) ?? 0;
+  #findFreeMachine(): number {
+    const { initialMachines, sim } = this.#deps;
+    const taken = new Set(sim.cluster.nodes.map(({ machineId }) => machineId));
+    const all = Array.from({ length: initialMachines.length + SPARE_MACHINES }, (_, i) => i + 1);
+    return all.find((machineId) => !taken.has(machineId)) ?? 0;
   }
 
   /** Starts a joining node. Returns false if no machine is free. */
-  add(): boolean {
-    const { start, note, chance, stage } = this.#o;
-    const place = this.#freePlace();
-    if (place === 0) return false;
-    const replica = this.newcomers.add(place);
-    note(`a new node joins on machine ${place}`);
-    start(replica);
-    if (chance.chance(0.1)) stage.later(span(stage), () => this.newcomers.dismiss(replica));
+  addNode(): boolean {
+    const { startNode, trace, prng, sim } = this.#deps;
+    const machineId = this.#findFreeMachine();
+    if (machineId === 0) return false;
+    const node = this.joiningNodes.add(machineId);
+    trace(`a new node joins on machine ${machineId}`);
+    startNode(node);
+    if (prng.chance(0.1)) sim.schedule(drawFaultDuration(sim), () => this.joiningNodes.cancelJoin(node));
     return true;
   }
 
   /** Restarts a removed node with its old disk, or decommissions it to free its machine. */
-  #clear(replica: Replica): void {
-    const { chance, stage, retire, note } = this.#o;
-    if (chance.chance(0.3)) {
-      stage.fell(replica, chance.pick(['power', 'process']), span(stage));
+  #restartOrDecommission(node: SimulatedNode): void {
+    const { prng, sim, decommission, trace } = this.#deps;
+    if (prng.chance(0.3)) {
+      sim.killAndRestart(node, prng.pick(['power', 'process']), drawFaultDuration(sim));
       return;
     }
-    note(`node ${replica.id} is decommissioned`);
-    stage.task(() => retire(replica));
+    trace(`node ${node.id} is decommissioned`);
+    sim.enqueueTask(() => decommission(node));
   }
 
-  #wish(conf: GroupConf): MembersRequest | null {
-    const { chance, stage, places } = this.#o;
-    const { sound } = stage.atlas;
+  #drawRequest(conf: GroupConf): MembersRequest | null {
+    const { prng, sim, initialMachines } = this.#deps;
+    const { intactNodes } = sim.faultBudget;
     const ids = [...conf.members.keys()];
-    const isSound = (id: number): boolean => sound.some((replica) => replica.id === id);
-    const lost = ids.filter((id) => !isSound(id));
-    const learners = ids.filter((id) => isSound(id) && conf.members.get(id)?.role === ROLE.learner);
-    const id = chance.pick(lost.length > 0 ? lost : ids);
-    const stays = sound.some((other) => other.id !== id && ids.includes(other.id) && places.includes(other.place));
-    switch (chance.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
+    const isIntact = (id: number): boolean => intactNodes.some((node) => node.id === id);
+    const lost = ids.filter((id) => !isIntact(id));
+    const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
+    const id = prng.pick(lost.length > 0 ? lost : ids);
+    const keepsInitialMachine = intactNodes.some((other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId));
+    switch (prng.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
       case 'remove':
-        return stays ? { type: 'remove', id } : null;
+        return keepsInitialMachine ? { type: 'remove', id } : null;
       case 'replace': {
         const by = learners.filter((learner) => learner !== id);
-        return stays && by.length > 0 ? { type: 'replace', id, by: chance.pick(by) } : null;
+        return keepsInitialMachine && by.length > 0 ? { type: 'replace', id, by: prng.pick(by) } : null;
       }
       case 'lead':
-        return { type: 'lead', id: chance.pick(ids) };
+        return { type: 'lead', id: prng.pick(ids) };
       default:
-        return { type: 'voters', count: chance.pick([1, 3, 3, 5]) };
+        return { type: 'voters', count: prng.pick([1, 3, 3, 5]) };
     }
   }
 
-  #ask(wish: MembersRequest | null): void {
-    if (wish === null) return;
-    this.#underWay++;
-    this.#o.note(`membership request: ${JSON.stringify(wish)}`);
-    ask(this.#o.stage, wish, (answer) => {
-      this.#underWay--;
-      const became = answer?.kind === 'error' ? answer.error.code : (answer?.kind ?? 'no response');
-      this.#o.note(`${JSON.stringify(wish)}: ${became}`);
-      if (answer?.kind === 'members') this.#o.stage.report({ event: 'membership-changed', what: wish.type });
+  #send(request: MembersRequest | null): void {
+    if (request === null) return;
+    this.#inFlight++;
+    this.#deps.trace(`membership request: ${JSON.stringify(request)}`);
+    sendMembershipRequest(this.#deps.sim, request, (response) => {
+      this.#inFlight--;
+      const result = response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response');
+      this.#deps.trace(`${JSON.stringify(request)}: ${result}`);
+      if (response?.kind === 'members') this.#deps.sim.report({ event: 'membership-changed', what: request.type });
     });
   }
 }

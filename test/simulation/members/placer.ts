@@ -12,51 +12,51 @@ import {
 } from '../../../ts/proto/placement.js';
 import type { SplitLimits } from '../../../ts/proto/splitting.js';
 import type { Prng } from '../../../ts/simulation/chance.js';
-import type { Stage } from '../faults/stage.js';
-import { askAt } from './ask.js';
+import type { SimulationContext } from '../faults/stage.js';
+import { sendFrame } from './ask.js';
 
 const SHARDS_MAX = 6;
-const AGAIN_MS = 200;
+const RETRY_MS = 200;
 
-export interface PlacerOptions {
-  readonly stage: Stage;
-  readonly chance: Prng;
+export interface PlacementChangerDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
   /** The mean time between requests. Zero disables them, so that there is only one shard. */
-  readonly everyMs: number;
+  readonly meanIntervalMs: number;
   /** The thresholds for automatic splits. */
-  readonly limits: SplitLimits;
+  readonly splitLimits: SplitLimits;
   /** The keys at which a shard may be split. */
-  readonly keys: readonly string[];
-  readonly note: (text: string) => void;
+  readonly splitKeys: readonly string[];
+  readonly trace: (text: string) => void;
 }
 
-export class Placer {
-  readonly #o: PlacerOptions;
+export class PlacementChanger {
+  readonly #deps: PlacementChangerDeps;
   /** The shard map from the most recent response. */
-  #known: Configuration = { number: 0, shards: [] };
-  #underWay = 0;
+  #shardMap: Configuration = { number: 0, shards: [] };
+  #inFlight = 0;
   #isStopped = false;
 
-  constructor(options: PlacerOptions) {
-    this.#o = options;
+  constructor(deps: PlacementChangerDeps) {
+    this.#deps = deps;
   }
 
   /** Starts sending requests, with an empty shard map. */
   start(): void {
     this.#isStopped = false;
-    this.#known = { number: 0, shards: [] };
-    const { everyMs, limits } = this.#o;
-    if (everyMs === 0) return;
-    this.#next();
-    if ((limits.size ?? limits.load) !== null) this.#setLimits();
+    this.#shardMap = { number: 0, shards: [] };
+    const { meanIntervalMs, splitLimits } = this.#deps;
+    if (meanIntervalMs === 0) return;
+    this.#scheduleNext();
+    if ((splitLimits.size ?? splitLimits.load) !== null) this.#setLimits();
   }
 
   #setLimits(): void {
-    const { stage, chance, limits } = this.#o;
-    stage.later(AGAIN_MS, () => {
+    const { sim, prng, splitLimits } = this.#deps;
+    sim.schedule(RETRY_MS, () => {
       if (this.#isStopped) return;
-      askAt(stage, chance.pick(stage.replicas), encodeMembersRequest({ type: 'limits', ...limits }), (answer) => {
-        if (answer?.[0] !== FRAME.membersReply) this.#setLimits();
+      sendFrame(sim, prng.pick(sim.nodes), encodeMembersRequest({ type: 'limits', ...splitLimits }), (response) => {
+        if (response?.[0] !== FRAME.membersReply) this.#setLimits();
       });
     });
   }
@@ -67,54 +67,54 @@ export class Placer {
   }
 
   get isIdle(): boolean {
-    return this.#underWay === 0;
+    return this.#inFlight === 0;
   }
 
-  #next(): void {
-    const { stage, chance, everyMs } = this.#o;
-    stage.later(chance.exponential(everyMs), () => {
+  #scheduleNext(): void {
+    const { sim, prng, meanIntervalMs } = this.#deps;
+    sim.schedule(prng.exponential(meanIntervalMs), () => {
       if (this.#isStopped) return;
-      this.#ask(this.#wish());
-      this.#next();
+      this.#send(this.#drawRequest());
+      this.#scheduleNext();
     });
   }
 
-  #wish(): PlacementRequest {
-    const { chance, keys } = this.#o;
-    const { shards } = this.#known;
-    if (shards.length === 0 || (shards.length < SHARDS_MAX && chance.chance(0.3)))
-      return { type: 'split', key: Buffer.from(chance.pick(keys)).toString('base64') };
-    const { shard, nodes } = chance.pick(shards);
-    const wishes: (() => PlacementRequest)[] = [
-      () => ({ type: 'move', shard, nodes: this.#someNodes() }),
-      () => ({ type: 'move', shard, nodes: this.#someNodes() }),
-      () => ({ type: 'lead', shard, node: chance.pick(nodes) }),
+  #drawRequest(): PlacementRequest {
+    const { prng, splitKeys } = this.#deps;
+    const { shards } = this.#shardMap;
+    if (shards.length === 0 || (shards.length < SHARDS_MAX && prng.chance(0.3)))
+      return { type: 'split', key: Buffer.from(prng.pick(splitKeys)).toString('base64') };
+    const { shard, nodes } = prng.pick(shards);
+    const generators: (() => PlacementRequest)[] = [
+      () => ({ type: 'move', shard, nodes: this.#pickNodes() }),
+      () => ({ type: 'move', shard, nodes: this.#pickNodes() }),
+      () => ({ type: 'lead', shard, node: prng.pick(nodes) }),
       () => ({ type: 'release', shard }),
       () => ({ type: 'shards' }),
     ];
-    return chance.pick(wishes)();
+    return prng.pick(generators)();
   }
 
-  #someNodes(): number[] {
-    const { chance, stage } = this.#o;
-    const leader = stage.cluster.leader();
-    const conf = leader === 0 ? null : stage.cluster.process(leader).conf;
-    const ids = stage.cluster.ids.filter((id) => conf === null || conf.includes(id));
-    return chance.shuffled(ids).slice(0, chance.pick([1, 2, 3, 3, 3]));
+  #pickNodes(): number[] {
+    const { prng, sim } = this.#deps;
+    const leader = sim.cluster.leader();
+    const conf = leader === 0 ? null : sim.cluster.node(leader).conf;
+    const ids = sim.cluster.ids.filter((id) => conf === null || conf.includes(id));
+    return prng.shuffled(ids).slice(0, prng.pick([1, 2, 3, 3, 3]));
   }
 
-  #ask(wish: PlacementRequest): void {
-    const { stage, chance, note } = this.#o;
-    const what = JSON.stringify(wish);
-    const to = chance.pick(stage.replicas);
-    this.#underWay++;
-    note(`placement request to node ${to.id}: ${what}`);
-    askAt(stage, to, encodePlacementRequest(wish), (answer) => {
-      this.#underWay--;
-      const kind = answer?.[0] ?? 0;
-      if (answer !== null && kind === FRAME.configuration) this.#known = decodeConfiguration(frameBody(answer.slice()));
-      const became = answer !== null && kind === FRAME.error ? decodeError(frameBody(answer)).code : `${kind}`;
-      note(`${what}: ${became}`);
+  #send(request: PlacementRequest): void {
+    const { sim, prng, trace } = this.#deps;
+    const description = JSON.stringify(request);
+    const target = prng.pick(sim.nodes);
+    this.#inFlight++;
+    trace(`placement request to node ${target.id}: ${description}`);
+    sendFrame(sim, target, encodePlacementRequest(request), (response) => {
+      this.#inFlight--;
+      const kind = response?.[0] ?? 0;
+      if (response !== null && kind === FRAME.configuration) this.#shardMap = decodeConfiguration(frameBody(response.slice()));
+      const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
+      trace(`${description}: ${result}`);
     });
   }
 }

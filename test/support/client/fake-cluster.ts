@@ -2,7 +2,7 @@
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/loans.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
-import { type Applied, type Asked, Model } from './model.js';
+import { type AppliedCommand, type RequestedKeys, GroupModel } from './model.js';
 
 /** The key range [first, end). An empty `end` means that the range has no upper bound. */
 interface Bounds {
@@ -11,49 +11,49 @@ interface Bounds {
 }
 
 export class FakeCluster {
-  readonly groups = new Map<number, Model>();
+  readonly groups = new Map<number, GroupModel>();
   /** The commands that all groups have applied, in order. */
-  readonly applied: Applied[] = [];
+  readonly applied: AppliedCommand[] = [];
   /** Every version of the shard map, oldest first. */
   readonly maps: ShardMap[] = [];
   /** The number of versions by which the served shard map lags the current one. */
-  behind = 0;
+  shardMapLag = 0;
   readonly #bounds = new Map<number, Bounds | null>();
 
   constructor() {
-    this.#open(1, { first: '', end: '' });
-    this.#tell();
+    this.#createGroup(1, { first: '', end: '' });
+    this.#publishShardMap();
   }
 
   handle(frame: Uint8Array): Uint8Array {
     const { kind, group, request } = readFrameHeader(frame);
     if (kind === FRAME.shards) {
-      const known = this.maps[Math.max(0, this.maps.length - 1 - this.behind)];
-      if (known === undefined) throw new Error('the fake cluster has no shard map');
-      return encodeShardMap(known, 1, request);
+      const shardMap = this.maps[Math.max(0, this.maps.length - 1 - this.shardMapLag)];
+      if (shardMap === undefined) throw new Error('the fake cluster has no shard map');
+      return encodeShardMap(shardMap, 1, request);
     }
     const model = this.groups.get(group);
     if (model === undefined) throw new Error(`received a frame for unknown group ${group}`);
     return kind === FRAME.write && decodeBatchKind(frameBody(frame)) === 'wide'
-      ? this.#atHome(model, frame)
+      ? this.#executeCrossShard(model, frame)
       : model.handle(frame);
   }
 
   /**
    * Runs a cross-shard batch atomically: moves its keys to the coordinator, executes it there and moves the keys back.
    */
-  #atHome(home: Model, frame: Uint8Array): Uint8Array {
+  #executeCrossShard(coordinator: GroupModel, frame: Uint8Array): Uint8Array {
     const keys = [...decodeBatchKeys(frameBody(frame)).keys()];
-    const ownerOf = (key: string): Model => this.groups.get(this.groupOf(key)) ?? home;
-    for (const key of keys) carry(key, ownerOf(key), home);
-    const answer = home.handle(frame);
-    for (const key of keys) carry(key, home, ownerOf(key));
-    return answer;
+    const participantOf = (key: string): GroupModel => this.groups.get(this.groupOf(key)) ?? coordinator;
+    for (const key of keys) moveKey(key, participantOf(key), coordinator);
+    const response = coordinator.handle(frame);
+    for (const key of keys) moveKey(key, coordinator, participantOf(key));
+    return response;
   }
 
   /** Returns the group that currently owns `key`. */
   groupOf(key: string): number {
-    for (const [group, bounds] of this.#bounds) if (bounds !== null && isIn(bounds, key)) return group;
+    for (const [group, bounds] of this.#bounds) if (bounds !== null && contains(bounds, key)) return group;
     throw new Error(`no group owns key ${key}`);
   }
 
@@ -66,38 +66,38 @@ export class FakeCluster {
    * Splits shards so that a group starts at each of `keys`. The first call first moves all keys out of the meta group.
    */
   split(...keys: string[]): void {
-    if (this.#bounds.get(1) !== null) this.#move(1, '');
+    if (this.#bounds.get(1) !== null) this.#splitAt(1, '');
     for (const key of keys) {
       const parent = this.groupOf(key);
-      if (this.#bounds.get(parent)?.first !== key) this.#move(parent, key);
+      if (this.#bounds.get(parent)?.first !== key) this.#splitAt(parent, key);
     }
-    this.#tell();
+    this.#publishShardMap();
   }
 
-  #move(parent: number, key: string): void {
-    const from = this.groups.get(parent);
+  #splitAt(parent: number, key: string): void {
+    const parentModel = this.groups.get(parent);
     const bounds = this.#bounds.get(parent);
-    if (from === undefined || !bounds) throw new Error(`cannot split group ${parent}: it has no key range`);
+    if (parentModel === undefined || !bounds) throw new Error(`cannot split group ${parent}: it has no key range`);
     this.#bounds.set(parent, key === '' ? null : { ...bounds, end: key });
-    const child = this.#open(this.groups.size + 1, { first: key, end: bounds.end });
-    child.revision = from.revision;
-    child.pageEntriesMax = from.pageEntriesMax;
-    for (const [name, stored] of from.state) {
+    const child = this.#createGroup(this.groups.size + 1, { first: key, end: bounds.end });
+    child.revision = parentModel.revision;
+    child.pageEntriesMax = parentModel.pageEntriesMax;
+    for (const [hexKey, stored] of parentModel.state) {
       if (stored.key.toString() < key) continue;
-      child.state.set(name, stored);
-      from.state.delete(name);
+      child.state.set(hexKey, stored);
+      parentModel.state.delete(hexKey);
     }
   }
 
-  #open(group: number, bounds: Bounds): Model {
-    const model = new Model(this.applied);
-    model.owns = (asked) => owns(this.#bounds.get(group) ?? null, asked);
+  #createGroup(group: number, bounds: Bounds): GroupModel {
+    const model = new GroupModel(this.applied);
+    model.owns = (requested) => owns(this.#bounds.get(group) ?? null, requested);
     this.groups.set(group, model);
     this.#bounds.set(group, bounds);
     return model;
   }
 
-  #tell(): void {
+  #publishShardMap(): void {
     const shards = [...this.#bounds]
       .flatMap(([group, bounds]) => (bounds === null ? [] : [{ start: Buffer.from(bounds.first), group }]))
       .sort((a, b) => Buffer.compare(a.start, b.start));
@@ -105,22 +105,22 @@ export class FakeCluster {
   }
 }
 
-function carry(key: string, from: Model, to: Model): void {
-  const name = Buffer.from(key).toString('hex');
-  const stored = from.state.get(name);
-  from.state.delete(name);
-  if (stored !== undefined) to.state.set(name, stored);
+function moveKey(key: string, from: GroupModel, to: GroupModel): void {
+  const hexKey = Buffer.from(key).toString('hex');
+  const stored = from.state.get(hexKey);
+  from.state.delete(hexKey);
+  if (stored !== undefined) to.state.set(hexKey, stored);
   to.revision = Math.max(to.revision, from.revision);
 }
 
-function isIn({ first, end }: Bounds, key: string): boolean {
+function contains({ first, end }: Bounds, key: string): boolean {
   return key >= first && (end === '' || key < end);
 }
 
 /** Mirrors the storage engine's check: a group rejects a request that reaches outside its bounds. */
-function owns(bounds: Bounds | null, asked: Asked): boolean {
+function owns(bounds: Bounds | null, requested: RequestedKeys): boolean {
   if (bounds === null) return false;
-  if ('keys' in asked) return asked.keys.every((key) => key.length === 0 || isIn(bounds, Buffer.from(key).toString()));
-  const [first, end] = [Buffer.from(asked.first).toString(), Buffer.from(asked.end).toString()];
+  if ('keys' in requested) return requested.keys.every((key) => key.length === 0 || contains(bounds, Buffer.from(key).toString()));
+  const [first, end] = [Buffer.from(requested.first).toString(), Buffer.from(requested.end).toString()];
   return first >= bounds.first && (bounds.end === '' || (end !== '' && end <= bounds.end));
 }

@@ -15,23 +15,23 @@ import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../../ts/prot
 import { decodeBatchKind } from '../../../ts/proto/loans.js';
 import { decodeReadSummary, decodeReadKeys } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
-import { type EntryAnswer, type Result, readResult, resultBatch, scanPage } from '../read-results.js';
+import { type EntryFields, type CommandResultFields, buildReadResult, buildResultBatch, buildScanPage } from '../read-results.js';
 
-interface Stored {
+interface StoredEntry {
   readonly key: Buffer;
   readonly value: Buffer;
   readonly revision: number;
 }
 
 interface Session {
-  last: number;
+  lastSequence: number;
   readonly results: Map<number, Uint8Array>;
 }
 
-type State = Map<string, Stored>;
+type State = Map<string, StoredEntry>;
 
 /** A command that the model has applied. */
-export interface Applied {
+export interface AppliedCommand {
   readonly revision: number;
   readonly kind: number;
   readonly key: string;
@@ -45,23 +45,23 @@ export interface Applied {
  * The keys or the key range that a request addresses. An empty `first` or `end` leaves the range unbounded on that
  * side.
  */
-export type Asked = { readonly keys: readonly Uint8Array[] } | { readonly first: Uint8Array; readonly end: Uint8Array };
+export type RequestedKeys = { readonly keys: readonly Uint8Array[] } | { readonly first: Uint8Array; readonly end: Uint8Array };
 
-export class Model {
+export class GroupModel {
   state: State = new Map();
   readonly sessions = new Map<number, Session>();
-  readonly applied: Applied[];
+  readonly applied: AppliedCommand[];
   /** Returns whether this group owns all requested keys. */
-  owns: (asked: Asked) => boolean = () => true;
-  readonly views = new Map<number, State>();
+  owns: (requested: RequestedKeys) => boolean = () => true;
+  readonly readSnapshots = new Map<number, State>();
   revision = 0;
   /** A read omits the values that would make its response larger than this. */
-  answerBytesMax: number = LIMITS.clientFrameBytesMax;
+  responseBytesMax: number = LIMITS.clientFrameBytesMax;
   pageEntriesMax: number = LIMITS.scanPageEntriesMax;
-  #view = 1000;
+  #lastSnapshotId = 1000;
 
   /** @param applied - Receives the applied commands in order. Several groups may share one array. */
-  constructor(applied: Applied[] = []) {
+  constructor(applied: AppliedCommand[] = []) {
     this.applied = applied;
   }
 
@@ -69,18 +69,18 @@ export class Model {
   handle(frame: Uint8Array): Uint8Array {
     const { kind, request } = readFrameHeader(frame);
     const body = frameBody(frame);
-    if (!this.#hasAll(kind, body))
+    if (!this.#ownsReadKeys(kind, body))
       return encodeError(new EraftError('ERAFT_NOT_HERE', 'some of these keys belong to another shard'), 1, request);
     if (kind === FRAME.write) return encodeFrame(FRAME.writeReply, 1, request, 0, this.write(body));
     if (kind === FRAME.read) return encodeFrame(FRAME.readReply, 1, request, 0, this.#read(body));
     if (kind === FRAME.scan) return this.#scan(body, request);
     if (kind === FRAME.closeReadSnapshot) {
-      this.views.delete(decodeCloseReadSnapshot(body));
+      this.readSnapshots.delete(decodeCloseReadSnapshot(body));
       return encodeFrame(FRAME.readSnapshotClosed, 1, request, 0, new Uint8Array(0));
     }
     if (kind === FRAME.status) {
-      const replica = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
-      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, replicas: [replica] }), 1, request);
+      const node = { id: 1, address: '127.0.0.1:2460', reachable: true, role: 'leader', term: 3 };
+      return encodeStatusReply(JSON.stringify({ clusterId: 'c', leader: 1, replicas: [node] }), 1, request);
     }
     return encodeError(new EraftError('ERAFT_BAD_REQUEST', `kind ${kind}`), 1, request);
   }
@@ -89,122 +89,122 @@ export class Model {
    * Checks key ownership for reads and scans. Writes are checked when they are applied, in log order. A scan of an
    * existing read snapshot always passes, because the snapshot keeps the range that it was opened with.
    */
-  #hasAll(kind: number, body: Uint8Array): boolean {
+  #ownsReadKeys(kind: number, body: Uint8Array): boolean {
     if (kind === FRAME.read) return this.owns({ keys: decodeReadKeys(body) });
     if (kind !== FRAME.scan) return true;
-    const ask = decodeScanRequest(body);
-    return ask.snapshot > 1 || this.owns(ask);
+    const scanRequest = decodeScanRequest(body);
+    return scanRequest.snapshot > 1 || this.owns(scanRequest);
   }
 
   /** Applies a `CommandBatch` as if it were the next log entry, and returns the encoded results. */
   write(body: Uint8Array): Uint8Array {
     const head = decodeBatchSummary(body);
     const commands = decodeCommands(body);
-    const count = topLevel(commands);
+    const count = countTopLevel(commands);
     const firstRevision = this.revision + 1;
     this.revision += count;
     if (commands[0]?.kind === COMMAND.register) {
-      if (!this.owns({ keys: [new Uint8Array(0)] })) return resultBatch({ status: 5, count });
-      this.sessions.set(firstRevision, { last: 0, results: new Map() });
-      return resultBatch({ firstRevision, count });
+      if (!this.owns({ keys: [new Uint8Array(0)] })) return buildResultBatch({ status: 5, count });
+      this.sessions.set(firstRevision, { lastSequence: 0, results: new Map() });
+      return buildResultBatch({ firstRevision, count });
     }
     if (head.session === 0)
-      return resultBatch({ firstRevision, count, results: this.#evaluate(commands, firstRevision) });
+      return buildResultBatch({ firstRevision, count, results: this.#execute(commands, firstRevision) });
     const session = this.sessions.get(head.session);
-    if (session === undefined) return resultBatch({ status: 1, count });
-    for (const known of session.results.keys()) if (known <= head.acknowledged) session.results.delete(known);
-    if (head.sequence <= session.last) {
-      return session.results.get(head.sequence) ?? resultBatch({ status: 3, count, lastSequence: session.last });
+    if (session === undefined) return buildResultBatch({ status: 1, count });
+    for (const sequence of session.results.keys()) if (sequence <= head.acknowledged) session.results.delete(sequence);
+    if (head.sequence <= session.lastSequence) {
+      return session.results.get(head.sequence) ?? buildResultBatch({ status: 3, count, lastSequence: session.lastSequence });
     }
-    if (head.sequence !== session.last + 1) return resultBatch({ status: 2, count, lastSequence: session.last });
-    if (decodeBatchKind(body) !== 'wide' && !commands.every((command) => this.#has(command)))
-      return resultBatch({ status: 5, count, lastSequence: session.last });
-    session.last = head.sequence;
-    const results = this.#evaluate(commands, firstRevision);
-    const answer = resultBatch({ firstRevision, count, lastSequence: session.last, results });
-    session.results.set(head.sequence, answer);
-    return answer;
+    if (head.sequence !== session.lastSequence + 1) return buildResultBatch({ status: 2, count, lastSequence: session.lastSequence });
+    if (decodeBatchKind(body) !== 'wide' && !commands.every((command) => this.#ownsCommandKeys(command)))
+      return buildResultBatch({ status: 5, count, lastSequence: session.lastSequence });
+    session.lastSequence = head.sequence;
+    const results = this.#execute(commands, firstRevision);
+    const response = buildResultBatch({ firstRevision, count, lastSequence: session.lastSequence, results });
+    session.results.set(head.sequence, response);
+    return response;
   }
 
-  #has({ kind, key, value }: DecodedCommand): boolean {
+  #ownsCommandKeys({ kind, key, value }: DecodedCommand): boolean {
     if (kind === COMMAND.transact) return true; // its conditions and operations are checked separately
     return this.owns(kind === COMMAND.deleteRange ? { first: key, end: value } : { keys: [key] });
   }
 
-  #evaluate(commands: readonly DecodedCommand[], firstRevision: number): Result[] {
-    const results: Result[] = [];
+  #execute(commands: readonly DecodedCommand[], firstRevision: number): CommandResultFields[] {
+    const results: CommandResultFields[] = [];
     let revision = firstRevision;
-    let blind = true;
+    let allBlindWrites = true;
     for (let i = 0; i < commands.length; i++) {
-      const command = at(commands, i);
+      const command = itemAt(commands, i);
       if (command.kind === COMMAND.transact) {
         results.push(...this.#transact(commands.slice(i + 1, i + 1 + command.parts), revision));
         i += command.parts;
-        blind = false;
+        allBlindWrites = false;
       } else {
-        blind &&= (command.kind === COMMAND.put || command.kind === COMMAND.delete) && command.flags === 0;
+        allBlindWrites &&= (command.kind === COMMAND.put || command.kind === COMMAND.delete) && command.flags === 0;
         results.push(this.#apply(this.state, command, revision));
       }
       revision++;
     }
-    return blind ? [] : results;
+    return allBlindWrites ? [] : results;
   }
 
-  #transact(parts: readonly DecodedCommand[], revision: number): Result[] {
+  #transact(parts: readonly DecodedCommand[], revision: number): CommandResultFields[] {
     const conditions = parts.filter((p) => p.kind >= COMMAND.revisionIs);
-    const failed = conditions.flatMap((c, index): Result[] =>
-      holds(this.state, c) ? [] : [{ ...entryResult(this.#entry(c)), count: index }],
+    const failed = conditions.flatMap((c, index): CommandResultFields[] =>
+      conditionHolds(this.state, c) ? [] : [{ ...entryResult(this.#entry(c)), count: index }],
     );
     if (failed.length > 0)
       return [
         { status: 1, count: failed.length },
         ...failed.map((f) => ({ ...f, status: 1, flags: (f.flags ?? 0) | 2 })),
       ];
-    const copy: State = new Map(this.state);
-    const log = this.applied.length;
+    const staged: State = new Map(this.state);
+    const appliedBefore = this.applied.length;
     const operations = parts.filter((p) => p.kind < COMMAND.revisionIs);
     for (const [index, operation] of operations.entries()) {
-      const result = this.#apply(copy, operation, revision);
+      const result = this.#apply(staged, operation, revision);
       if (result.status !== undefined && result.status !== 0) {
-        this.applied.length = log;
+        this.applied.length = appliedBefore;
         return [{ status: result.status, number: index }];
       }
     }
-    this.state = copy;
+    this.state = staged;
     return [{}];
   }
 
-  #entry(command: DecodedCommand): Stored | undefined {
+  #entry(command: DecodedCommand): StoredEntry | undefined {
     return this.state.get(hex(command.key));
   }
 
-  #apply(state: State, command: DecodedCommand, revision: number): Result {
+  #apply(state: State, command: DecodedCommand, revision: number): CommandResultFields {
     const key = hex(command.key);
-    const old = state.get(key);
+    const previous = state.get(key);
     const put = (value: Buffer): void => {
       state.set(key, { key: Buffer.from(command.key), value, revision });
     };
-    let result: Result = (command.flags & COMMAND_FLAG.previous) !== 0 ? entryResult(old) : {};
+    let result: CommandResultFields = (command.flags & COMMAND_FLAG.previous) !== 0 ? entryResult(previous) : {};
     if (command.kind === COMMAND.put) put(Buffer.from(command.value));
     else if (command.kind === COMMAND.delete) state.delete(key);
     else if (command.kind === COMMAND.append) {
-      const value = Buffer.concat([old?.value ?? Buffer.alloc(0), command.value]);
+      const value = Buffer.concat([previous?.value ?? Buffer.alloc(0), command.value]);
       if (value.length > LIMITS.valueBytesMax) return { status: 3 };
       put(value);
       result = { number: value.length };
     } else if (command.kind === COMMAND.increment) {
-      const text = old?.value.toString() ?? '0';
+      const text = previous?.value.toString() ?? '0';
       if (!/^-?\d+$/.test(text)) return { status: 2 };
       const value = Number(text) + command.number;
       if (!Number.isSafeInteger(value)) return { status: 3 };
       put(Buffer.from(String(value)));
       result = { number: value };
     } else if (command.kind === COMMAND.deleteRange) {
-      const keys = sorted(state, command.key, command.value);
+      const keys = entriesInRange(state, command.key, command.value);
       if ((command.flags & COMMAND_FLAG.fromEnd) !== 0) keys.reverse();
-      const gone = command.number < 0 ? keys : keys.slice(0, command.number);
-      for (const { key } of gone) state.delete(hex(key));
-      result = { number: gone.length };
+      const deleted = command.number < 0 ? keys : keys.slice(0, command.number);
+      for (const { key } of deleted) state.delete(hex(key));
+      result = { number: deleted.length };
     }
     this.applied.push({
       revision,
@@ -219,37 +219,37 @@ export class Model {
 
   #read(body: Uint8Array): Uint8Array {
     const { noValues } = decodeReadSummary(body);
-    let room = this.answerBytesMax;
-    const entries = decodeReadKeys(body).map((key): EntryAnswer => {
+    let remainingBytes = this.responseBytesMax;
+    const entries = decodeReadKeys(body).map((key): EntryFields => {
       const stored = this.state.get(hex(key));
       if (stored === undefined) return { present: false };
       if (noValues) return { present: true, revision: stored.revision };
-      if (stored.value.length > room)
-        return { present: true, leftOut: true, valueLength: stored.value.length, revision: stored.revision };
-      room -= stored.value.length;
+      if (stored.value.length > remainingBytes)
+        return { present: true, valueOmitted: true, valueLength: stored.value.length, revision: stored.revision };
+      remainingBytes -= stored.value.length;
       return { present: true, value: stored.value, revision: stored.revision };
     });
-    return readResult(this.revision, entries);
+    return buildReadResult(this.revision, entries);
   }
 
   #scan(body: Uint8Array, request: number): Uint8Array {
-    const ask = decodeScanRequest(body);
-    let { snapshot } = ask;
+    const scanRequest = decodeScanRequest(body);
+    let { snapshot } = scanRequest;
     if (snapshot === 1) {
-      snapshot = ++this.#view;
-      this.views.set(snapshot, new Map(this.state));
+      snapshot = ++this.#lastSnapshotId;
+      this.readSnapshots.set(snapshot, new Map(this.state));
     }
-    const state = snapshot === 0 ? this.state : this.views.get(snapshot);
+    const state = snapshot === 0 ? this.state : this.readSnapshots.get(snapshot);
     if (state === undefined) return encodeError(new EraftError('ERAFT_SNAPSHOT_LOST', 'no such read snapshot'), 1, request);
-    const range = sorted(state, ask.first, ask.end);
-    if (ask.reverse) range.reverse();
-    const page = range.slice(0, Math.min(ask.limit, this.pageEntriesMax));
+    const range = entriesInRange(state, scanRequest.first, scanRequest.end);
+    if (scanRequest.reverse) range.reverse();
+    const page = range.slice(0, Math.min(scanRequest.limit, this.pageEntriesMax));
     const more = page.length < range.length;
-    if (!more) this.views.delete(snapshot);
+    if (!more) this.readSnapshots.delete(snapshot);
     const entries = page.map((e) => ({
       present: true,
       key: e.key,
-      value: ask.keysOnly ? Buffer.alloc(0) : e.value,
+      value: scanRequest.keysOnly ? Buffer.alloc(0) : e.value,
       revision: e.revision,
     }));
     return encodeFrame(
@@ -257,32 +257,32 @@ export class Model {
       1,
       request,
       0,
-      scanPage({ revision: this.revision, more, snapshot: more ? snapshot : 0, entries }),
+      buildScanPage({ revision: this.revision, more, snapshot: more ? snapshot : 0, entries }),
     );
   }
 }
 
-function topLevel(commands: readonly DecodedCommand[]): number {
+function countTopLevel(commands: readonly DecodedCommand[]): number {
   let count = 0;
   for (let i = 0; i < commands.length; i++) {
     count++;
-    i += at(commands, i).parts;
+    i += itemAt(commands, i).parts;
   }
   return count;
 }
 
-function holds(state: State, c: DecodedCommand): boolean {
-  const entry = state.get(hex(c.key));
-  if (c.kind === COMMAND.revisionIs) return (entry?.revision ?? 0) === c.number;
-  if (c.kind === COMMAND.valueIs) return entry?.value.equals(c.value) === true;
-  return (c.kind === COMMAND.exists) === (entry !== undefined);
+function conditionHolds(state: State, condition: DecodedCommand): boolean {
+  const entry = state.get(hex(condition.key));
+  if (condition.kind === COMMAND.revisionIs) return (entry?.revision ?? 0) === condition.number;
+  if (condition.kind === COMMAND.valueIs) return entry?.value.equals(condition.value) === true;
+  return (condition.kind === COMMAND.exists) === (entry !== undefined);
 }
 
-function entryResult(entry: Stored | undefined): Result {
+function entryResult(entry: StoredEntry | undefined): CommandResultFields {
   return entry === undefined ? {} : { flags: 1, value: entry.value, revision: entry.revision };
 }
 
-function sorted(state: State, first: Uint8Array, end: Uint8Array): Stored[] {
+function entriesInRange(state: State, first: Uint8Array, end: Uint8Array): StoredEntry[] {
   return [...state.values()]
     .filter((e) => Buffer.compare(e.key, first) >= 0 && (end.length === 0 || Buffer.compare(e.key, end) < 0))
     .sort((a, b) => Buffer.compare(a.key, b.key));
@@ -292,7 +292,7 @@ function hex(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString('hex');
 }
 
-function at<T>(list: readonly T[], index: number): T {
+function itemAt<T>(list: readonly T[], index: number): T {
   const item = list[index];
   if (item === undefined) throw new Error(`no item at index ${index}`);
   return item;

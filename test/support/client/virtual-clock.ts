@@ -1,68 +1,68 @@
 // A `Clock` for client tests. Time advances only when the test calls `advance`.
 import type { Clock, Timer } from '../../../ts/base/clock.js';
 
-interface Alarm {
-  readonly at: number;
+interface PendingTimer {
+  readonly dueAt: number;
   readonly order: number;
-  readonly run: () => void;
+  readonly callback: () => void;
 }
 
 export class VirtualClock implements Clock {
   #now = 0;
-  #order = 0;
-  #alarms = new Set<Alarm>();
-  #turn: (() => void)[] = [];
+  #nextOrder = 0;
+  #timers = new Set<PendingTimer>();
+  #endOfTurnCallbacks: (() => void)[] = [];
 
   now(): number {
     return this.#now;
   }
 
-  after(ms: number, run: () => void): Timer {
-    const alarm = { at: this.#now + ms, order: this.#order++, run };
-    this.#alarms.add(alarm);
-    return { cancel: () => this.#alarms.delete(alarm) };
+  after(ms: number, callback: () => void): Timer {
+    const timer = { dueAt: this.#now + ms, order: this.#nextOrder++, callback };
+    this.#timers.add(timer);
+    return { cancel: () => this.#timers.delete(timer) };
   }
 
-  endOfTurn(run: () => void): void {
-    this.#turn.push(run);
+  endOfTurn(callback: () => void): void {
+    this.#endOfTurnCallbacks.push(callback);
   }
 
-  get alarms(): number {
-    return this.#alarms.size;
+  get timerCount(): number {
+    return this.#timers.size;
   }
 
   /** Ends only the current turn. Requests that the turn sends are then in flight, and have no response yet. */
   async endTurn(): Promise<void> {
-    for (const run of this.#turn.splice(0)) run();
+    for (const callback of this.#endOfTurnCallbacks.splice(0)) callback();
     await Promise.resolve();
   }
 
   /** Ends turns until no end-of-turn callback or microtask is pending. Does not advance time. */
-  async settle(): Promise<void> {
+  async runUntilIdle(): Promise<void> {
     do {
-      for (const run of this.#turn.splice(0)) run();
+      for (const callback of this.#endOfTurnCallbacks.splice(0)) callback();
       await new Promise((resolve) => setImmediate(resolve));
-    } while (this.#turn.length > 0);
+    } while (this.#endOfTurnCallbacks.length > 0);
   }
 
   /** Advances time by `ms`, and fires the timers that become due in order. */
-  async pass(ms: number): Promise<void> {
+  async advance(ms: number): Promise<void> {
     const end = this.#now + ms;
-    await this.settle();
-    for (let next = this.#next(end); next !== undefined; next = this.#next(end)) {
-      this.#alarms.delete(next);
-      this.#now = Math.max(this.#now, next.at);
-      next.run();
-      await this.settle();
+    await this.runUntilIdle();
+    for (let next = this.#nextDueTimer(end); next !== undefined; next = this.#nextDueTimer(end)) {
+      this.#timers.delete(next);
+      this.#now = Math.max(this.#now, next.dueAt);
+      next.callback();
+      await this.runUntilIdle();
     }
     this.#now = end;
   }
 
-  #next(end: number): Alarm | undefined {
-    let next: Alarm | undefined;
-    for (const alarm of this.#alarms) {
-      if (alarm.at > end) continue;
-      if (next === undefined || alarm.at < next.at || (alarm.at === next.at && alarm.order < next.order)) next = alarm;
+  #nextDueTimer(end: number): PendingTimer | undefined {
+    let next: PendingTimer | undefined;
+    for (const timer of this.#timers) {
+      if (timer.dueAt > end) continue;
+      if (next === undefined || timer.dueAt < next.dueAt || (timer.dueAt === next.dueAt && timer.order < next.order)) next = timer;
     }
     return next;
   }

@@ -21,7 +21,7 @@ import { CONSISTENCY, decodeReadResult, ReadKeyBuffer } from '../../../ts/proto/
 import { ResultReader } from '../../../ts/proto/result-batch.js';
 
 /** The secret of every session that a test opens with these frames. */
-export const SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
+export const SESSION_SECRET = Uint8Array.of(1, 2, 3, 4, 5, 6, 7, 8);
 
 export interface Put {
   readonly key: string;
@@ -35,30 +35,30 @@ export interface WriteOptions {
   readonly sequence?: number;
 }
 
-export function putFrame(puts: readonly Put[], o: WriteOptions = {}): Buffer {
+export function putFrame(puts: readonly Put[], options: WriteOptions = {}): Buffer {
   const scratch = new CommandBuffer();
   for (const { key, value } of puts) scratch.add(COMMAND.put, 0, 0, key, value);
-  return writeFrame(scratch, o);
+  return writeFrame(scratch, options);
 }
 
-export function appendFrame(key: string, suffix: string, o: WriteOptions = {}): Buffer {
+export function appendFrame(key: string, suffix: string, options: WriteOptions = {}): Buffer {
   const scratch = new CommandBuffer();
   scratch.add(COMMAND.append, 0, 0, key, suffix);
-  return writeFrame(scratch, o);
+  return writeFrame(scratch, options);
 }
 
-export function deleteFrame(key: string, o: WriteOptions = {}): Buffer {
+export function deleteFrame(key: string, options: WriteOptions = {}): Buffer {
   const scratch = new CommandBuffer();
   scratch.add(COMMAND.delete, 0, 0, key);
-  return writeFrame(scratch, o);
+  return writeFrame(scratch, options);
 }
 
-export function writeFrame(scratch: CommandBuffer, o: WriteOptions = {}): Buffer {
+export function writeFrame(scratch: CommandBuffer, options: WriteOptions = {}): Buffer {
   const frame = allocateWriteFrame(scratch.headerCount, scratch.dataBytes);
   scratch.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, scratch.headerCount);
   scratch.copyData(frame, writeFrameDataOffset(scratch.headerCount), 0, scratch.dataBytes);
-  if (o.session !== undefined) stampSession(frame, { id: o.session, secret: SECRET }, o.sequence ?? 0, 0);
-  stampRequest(frame, FRAME.write, o.request ?? 1, o.deadlineMs ?? 5000);
+  if (options.session !== undefined) stampSession(frame, { id: options.session, secret: SESSION_SECRET }, options.sequence ?? 0, 0);
+  stampRequest(frame, FRAME.write, options.request ?? 1, options.deadlineMs ?? 5000);
   return frame;
 }
 
@@ -69,11 +69,11 @@ export interface ReadOptions {
   readonly minRevision?: number;
 }
 
-export function readFrame(keys: readonly string[], o: ReadOptions = {}): Buffer {
+export function readFrame(keys: readonly string[], options: ReadOptions = {}): Buffer {
   const scratch = new ReadKeyBuffer();
   for (const key of keys) scratch.add(key);
-  const frame = scratch.frame(o.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable, 0, o.minRevision ?? 0);
-  stampRequest(frame, FRAME.read, o.request ?? 1, o.deadlineMs ?? 5000);
+  const frame = scratch.frame(options.stale === true ? CONSISTENCY.stale : CONSISTENCY.linearizable, 0, options.minRevision ?? 0);
+  stampRequest(frame, FRAME.read, options.request ?? 1, options.deadlineMs ?? 5000);
   return frame;
 }
 
@@ -83,14 +83,14 @@ export function membersFrame(request: MembersRequest, deadlineMs = 5_000): Buffe
   return frame;
 }
 
-export type Answer =
+export type DecodedResponse =
   | { readonly kind: 'written'; readonly status: number; readonly revision: number; readonly count: number }
   | { readonly kind: 'values'; readonly revision: number; readonly values: readonly (string | undefined)[] }
   | { readonly kind: 'members'; readonly members: MembersReply }
   | { readonly kind: 'error'; readonly error: EraftError }
   | { readonly kind: 'other'; readonly frame: number };
 
-export function readAnswer(frame: Uint8Array): Answer {
+export function decodeResponse(frame: Uint8Array): DecodedResponse {
   const { kind } = readFrameHeader(frame);
   const body = frameBody(frame);
   if (kind === FRAME.error) return { kind: 'error', error: decodeError(body) };
@@ -107,6 +107,6 @@ export function readAnswer(frame: Uint8Array): Answer {
 }
 
 /** Returns the error code of an error response, and the `kind` of any other response. */
-export function codeOf(answer: Answer): string {
-  return answer.kind === 'error' ? answer.error.code : answer.kind;
+export function errorCodeOrKind(response: DecodedResponse): string {
+  return response.kind === 'error' ? response.error.code : response.kind;
 }

@@ -4,56 +4,56 @@ import { BUILD } from '../../../ts/base/version.js';
 import { toJoinResult } from '../../../ts/embed/joining.js';
 import type { JoinResult, JoinRequest } from '../../../ts/kv/replica.js';
 import type { MembersReply, MembersRequest } from '../../../ts/proto/members.js';
-import { codeOf, membersFrame } from './frames.js';
-import type { Asker, Simulation } from './simulation.js';
+import { errorCodeOrKind, membersFrame } from './frames.js';
+import type { FrameClient, Simulation } from './simulation.js';
 
 /**
  * Sends a membership request to the current leader, and retries until it succeeds. Calls `betweenRetries` every 10 ms
  * while it waits to retry.
  */
-export function change(
+export function changeMembership(
   sim: Simulation,
-  asker: Asker,
+  client: FrameClient,
   request: MembersRequest,
-  meanwhile = (): void => undefined,
+  betweenRetries = (): void => undefined,
 ): MembersReply {
   for (let attempt = 0; attempt < 60; attempt++) {
-    const answer = asker.ask(sim.untilLeader(), membersFrame(request, 2_000));
-    if (answer.kind === 'members') return answer.members;
-    assert.ok(answer.kind === 'error', codeOf(answer));
-    assert.notEqual(answer.error.code, 'ERAFT_BAD_REQUEST', answer.error.message);
+    const response = client.call(sim.waitForLeader(), membersFrame(request, 2_000));
+    if (response.kind === 'members') return response.members;
+    assert.ok(response.kind === 'error', errorCodeOrKind(response));
+    assert.notEqual(response.error.code, 'ERAFT_BAD_REQUEST', response.error.message);
     for (let i = 0; i < 20; i++) {
       sim.run(10);
-      meanwhile();
+      betweenRetries();
     }
   }
   throw new Error(`the membership change never succeeded: ${JSON.stringify(request)}\n${sim.describe()}`);
 }
 
-interface Asked {
-  readonly newcomer: JoinRequest;
-  readonly answer: (joined: JoinResult) => void;
+interface PendingJoin {
+  readonly joiningNode: JoinRequest;
+  readonly respond: (joined: JoinResult) => void;
 }
 
 /** Starts a new node, joins it to the cluster and returns its id. */
-export function join(sim: Simulation, asker: Asker, build = BUILD): Promise<number> {
-  return joinBy(sim, async (newcomer) => change(sim, asker, { type: 'join', ...newcomer }), build);
+export function joinNode(sim: Simulation, client: FrameClient, build = BUILD): Promise<number> {
+  return joinNodeWith(sim, async (joiningNode) => changeMembership(sim, client, { type: 'join', ...joiningNode }), build);
 }
 
 /** Like `joinNode`, but `sendJoinRequest` delivers the join request to the cluster. */
-export async function joinBy(
+export async function joinNodeWith(
   sim: Simulation,
-  ask: (newcomer: JoinRequest) => Promise<MembersReply>,
+  sendJoinRequest: (joiningNode: JoinRequest) => Promise<MembersReply>,
   build = BUILD,
 ): Promise<number> {
   let started = Promise.resolve();
-  const { newcomer, answer } = await new Promise<Asked>((asked) => {
-    const replica = sim.add((newcomer) => new Promise((answer) => asked({ newcomer, answer })));
-    replica.build = build;
-    started = replica.start();
+  const { joiningNode, respond } = await new Promise<PendingJoin>((resolve) => {
+    const node = sim.addJoiningNode((joiningNode) => new Promise((respond) => resolve({ joiningNode, respond })));
+    node.build = build;
+    started = node.start();
   });
-  const joined = toJoinResult(await ask(newcomer), newcomer);
-  answer(joined);
+  const joined = toJoinResult(await sendJoinRequest(joiningNode), joiningNode);
+  respond(joined);
   await started;
   return joined.id;
 }

@@ -13,11 +13,11 @@ import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-net
 import { ClientNetwork } from '../../simulation/client-network.js';
 import { clientAddressOf } from '../../simulation/replica.js';
 import type { Store } from '../../simulation/workload.js';
-import { joinBy } from './members.js';
-import { until } from './shards.js';
+import { joinNodeWith } from './members.js';
+import { runUntilAsync } from './shards.js';
 import { Simulation } from './simulation.js';
 
-export interface ShardedOptions {
+export interface ShardedHarnessOptions {
   readonly seed: number;
   readonly nodes: number;
   /** The split keys, one per character. Default: the odd digits. */
@@ -26,80 +26,80 @@ export interface ShardedOptions {
   readonly serverLimits?: Partial<ServerLimits>;
 }
 
-export const KEYS = [...'0123456789'];
+export const DIGIT_KEYS = [...'0123456789'];
 /** A timeout for calls that must outlast any injected fault. */
-export const PATIENCE_MS = 300_000;
-const REPLICAS = 3;
+export const LONG_TIMEOUT_MS = 300_000;
+const REPLICATION_FACTOR = 3;
 /** The placement controller plans at least once within this time. */
-const PLAN_MS = 500;
+const PLACEMENT_INTERVAL_MS = 500;
 
-export class ShardedStore implements AsyncDisposable {
+export class ShardedHarness implements AsyncDisposable {
   readonly sim: Simulation;
   readonly #network: ClientNetwork;
   readonly #clients: Client[] = [];
   #client: Client | null = null;
 
-  private constructor({ seed, nodes, options = {}, serverLimits }: ShardedOptions) {
+  private constructor({ seed, nodes, options = {}, serverLimits }: ShardedHarnessOptions) {
     const ids = Array.from({ length: nodes }, (_, i) => i + 1);
     this.sim = new Simulation({ seed, ids, options });
     const { time, random } = this.sim;
     this.#network = new ClientNetwork({
       ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
       trace: new Trace(() => time.now(), null),
-      replicas: () => this.sim.replicas,
-      watch: { asked: () => undefined, answered: () => undefined },
+      nodes: () => this.sim.nodes,
+      checker: { onRequest: () => undefined, onResponse: () => undefined },
       latencyMs: () => 0.2 + 0.3 * random(),
-      onSettle: () => undefined, // `runUntil` already lets promises settle every millisecond
+      onPromiseSettled: () => undefined, // `runUntil` already lets promises settle every millisecond
     });
   }
 
   /** Starts the nodes, splits the key space, and waits until every shard has its three replicas. */
-  static async open(options: ShardedOptions): Promise<ShardedStore> {
+  static async open(options: ShardedHarnessOptions): Promise<ShardedHarness> {
     const { splits = '13579' } = options;
-    const store = new ShardedStore(options);
-    await store.start(...store.sim.ids);
-    store.#client = await store.connect();
-    for (const key of splits) await store.wait(store.cluster.split(key));
-    await store.settled(splits === '' ? options.nodes : Math.min(REPLICAS, options.nodes));
-    return store;
+    const harness = new ShardedHarness(options);
+    await harness.start(...harness.sim.ids);
+    harness.#client = await harness.connect();
+    for (const key of splits) await harness.runUntilDone(harness.cluster.split(key));
+    await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
+    return harness;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     const closing = Promise.all(this.#clients.map((client) => client.close({ timeoutMs: 1 })));
-    await this.pass(10);
+    await this.runFor(10);
     await closing;
     await this.sim[Symbol.asyncDispose]();
   }
 
   // ---- time and randomness
 
-  async pass(ms: number): Promise<void> {
+  async runFor(ms: number): Promise<void> {
     const end = this.sim.time.now() + ms;
-    await this.until(() => this.sim.time.now() >= end, 'time to pass', ms + 1_000);
+    await this.runUntil(() => this.sim.time.now() >= end, 'time to pass', ms + 1_000);
   }
 
-  until(is: () => boolean, what: string, ms = PATIENCE_MS): Promise<void> {
-    return until(this.sim, is, what, ms);
+  runUntil(condition: () => boolean, description: string, ms = LONG_TIMEOUT_MS): Promise<void> {
+    return runUntilAsync(this.sim, condition, description, ms);
   }
 
   /** Runs the simulation until `call` settles, and returns its result. */
-  async wait<T>(call: Promise<T>, what = 'a response'): Promise<T> {
-    let isOver = false;
-    const end = (): void => {
-      isOver = true;
+  async runUntilDone<T>(call: Promise<T>, description = 'a response'): Promise<T> {
+    let isDone = false;
+    const markDone = (): void => {
+      isDone = true;
     };
-    call.then(end, end);
-    await this.until(() => isOver, what);
+    call.then(markDone, markDone);
+    await this.runUntil(() => isDone, description);
     return await call;
   }
 
   /** Resolves after `ms` of virtual time. Unlike `runFor`, it does not advance the simulation itself. */
-  later(ms: number): Promise<void> {
+  sleep(ms: number): Promise<void> {
     return new Promise((resolve) => this.sim.time.at(this.sim.time.now() + ms, resolve));
   }
 
   /** Returns a random integer from 0 to `n` - 1. */
-  below(n: number): number {
+  randomInt(n: number): number {
     return Math.floor(this.sim.random() * n);
   }
 
@@ -109,21 +109,21 @@ export class ShardedStore implements AsyncDisposable {
    */
   set unreliable(unreliable: boolean) {
     const { hub } = this.sim;
-    const isOn = hub.faultModel !== null;
-    hub.faultModel = unreliable ? (_from, _to, frame) => this.#badWeather(frame) : null;
-    if (unreliable && !isOn) void this.#breakConnections();
+    const wasUnreliable = hub.faultModel !== null;
+    hub.faultModel = unreliable ? (_from, _to, frame) => this.#unreliableDelivery(frame) : null;
+    if (unreliable && !wasUnreliable) void this.#breakConnections();
   }
 
-  #badWeather(frame: Uint8Array): DeliveryPlan {
+  #unreliableDelivery(frame: Uint8Array): DeliveryPlan {
     const delay = 0.2 + 26 * this.sim.random();
     if (!isRaftFrame(frame)) return { delays: [delay], inOrder: true };
-    return { delays: this.below(10) === 0 ? [] : [delay], inOrder: false };
+    return { delays: this.randomInt(10) === 0 ? [] : [delay], inOrder: false };
   }
 
   async #breakConnections(): Promise<void> {
     while (this.sim.hub.faultModel !== null) {
-      await this.later(this.below(500));
-      this.#network.reset(1 + this.below(this.#clients.length));
+      await this.sleep(this.randomInt(500));
+      this.#network.resetClient(1 + this.randomInt(this.#clients.length));
     }
   }
 
@@ -131,23 +131,23 @@ export class ShardedStore implements AsyncDisposable {
 
   async connect(options: ClientOptions = {}): Promise<Client> {
     const clock = new ProcessClock(this.sim.time);
-    const dial = this.#network.dialOf(this.#clients.length + 1, clock);
-    const endpoints = this.sim.replicas.map(({ place }) => clientAddressOf(place));
+    const dial = this.#network.dialerFor(this.#clients.length + 1, clock);
+    const endpoints = this.sim.nodes.map(({ machineId }) => clientAddressOf(machineId));
     const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
-    const client = await this.wait(Client.connect(endpoints, { timeoutMs: PATIENCE_MS, ...options }, environment));
+    const client = await this.runUntilDone(Client.connect(endpoints, { timeoutMs: LONG_TIMEOUT_MS, ...options }, environment));
     this.#clients.push(client);
     return client;
   }
 
   /** Partitions the clients from all nodes. */
-  cutOff(...clients: readonly Client[]): void {
+  partitionClients(...clients: readonly Client[]): void {
     const ids = clients.map((client) => this.#clients.indexOf(client) + 1);
-    for (const { id } of this.sim.replicas) this.#network.cut(id, ids);
+    for (const { id } of this.sim.nodes) this.#network.partition(id, ids);
   }
 
   /** Resets the connections of one client. Clients are numbered from 1 in the order of their creation. */
-  reset(client: number): void {
-    this.#network.reset(client);
+  resetConnections(clientNumber: number): void {
+    this.#network.resetClient(clientNumber);
   }
 
   get client(): Client {
@@ -155,7 +155,7 @@ export class ShardedStore implements AsyncDisposable {
     return this.#client;
   }
 
-  get text(): Store {
+  get textKv(): Store {
     return this.client.as('utf8', 'utf8');
   }
 
@@ -168,7 +168,7 @@ export class ShardedStore implements AsyncDisposable {
   async start(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
       await this.sim.start(id);
-      this.#network.started(this.sim.process(id));
+      this.#network.onNodeStarted(this.sim.node(id));
     }
   }
 
@@ -178,16 +178,16 @@ export class ShardedStore implements AsyncDisposable {
   }
 
   /** Joins a new node and returns its id. The placement controller moves replicas to it afterwards. */
-  async join(): Promise<number> {
-    const id = await joinBy(this.sim, (newcomer) => this.wait(this.cluster.join(newcomer), 'the join response'));
-    this.#network.started(this.sim.process(id));
+  async addNode(): Promise<number> {
+    const id = await joinNodeWith(this.sim, (joiningNode) => this.runUntilDone(this.cluster.join(joiningNode), 'the join response'));
+    this.#network.onNodeStarted(this.sim.node(id));
     return id;
   }
 
   /** Removes the nodes one at a time. Each node is stopped after its replicas have moved to other nodes. */
-  async leave(...ids: readonly number[]): Promise<void> {
+  async removeNodes(...ids: readonly number[]): Promise<void> {
     for (const id of ids) {
-      await this.wait(this.cluster.remove(id), `node ${id} to be removed`);
+      await this.runUntilDone(this.cluster.remove(id), `node ${id} to be removed`);
       await this.sim.crash(id);
     }
   }
@@ -195,22 +195,22 @@ export class ShardedStore implements AsyncDisposable {
   // ---- shards
 
   /** Returns the shard configuration with the number `at`, or the current one. */
-  query(at?: number): Promise<Configuration> {
-    return this.wait(this.cluster.shards({ at }));
+  fetchShards(at?: number): Promise<Configuration> {
+    return this.runUntilDone(this.cluster.shards({ at }));
   }
 
   /** Waits until every shard has `replicaCount` voters and no learners, and the configuration has stopped changing. */
-  async settled(replicas = REPLICAS): Promise<Configuration> {
-    const end = this.sim.time.now() + PATIENCE_MS;
-    let last = 0;
+  async waitForStablePlacement(replicaCount = REPLICATION_FACTOR): Promise<Configuration> {
+    const end = this.sim.time.now() + LONG_TIMEOUT_MS;
+    let previousNumber = 0;
     for (;;) {
-      const found = await this.query();
-      const { number, shards } = found;
-      const isWhole = shards.every(({ nodes, learners }) => nodes.length === replicas && learners.length === 0);
-      if (isWhole && number === last) return found;
+      const configuration = await this.fetchShards();
+      const { number, shards } = configuration;
+      const isFullyReplicated = shards.every(({ nodes, learners }) => nodes.length === replicaCount && learners.length === 0);
+      if (isFullyReplicated && number === previousNumber) return configuration;
       assert.ok(this.sim.time.now() < end, `the placement did not stabilize\n${this.sim.describe()}`);
-      last = number;
-      await this.pass(PLAN_MS);
+      previousNumber = number;
+      await this.runFor(PLACEMENT_INTERVAL_MS);
     }
   }
 }

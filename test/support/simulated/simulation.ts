@@ -5,9 +5,9 @@ import { seededRandom } from '../../../ts/base/random.js';
 import type { KvNodeOptions } from '../../../ts/kv/replica.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { Cluster } from '../../simulation/cluster.js';
-import type { Replica } from '../../simulation/replica.js';
-import { Watch } from '../../simulation/watch.js';
-import { type Answer, readAnswer } from './frames.js';
+import type { SimulatedNode } from '../../simulation/replica.js';
+import { InvariantChecker } from '../../simulation/watch.js';
+import { type DecodedResponse, decodeResponse } from './frames.js';
 
 export interface SimulationOptions {
   readonly seed: number;
@@ -18,17 +18,17 @@ export interface SimulationOptions {
 /** A simulated cluster that checks the simulator's invariants after every step. */
 export class Simulation extends Cluster {
   readonly #trace: Hash = createHash('sha256');
-  readonly #watch: Watch;
+  readonly #invariants: InvariantChecker;
 
   constructor({ seed, ids = [1, 2, 3], options = {} }: SimulationOptions) {
-    const watch = new Watch();
-    super({ ids, random: seededRandom(seed), options, watch });
-    this.#watch = watch;
-    watch.add(...this.replicas);
-    watch.onChecked = (replica) => replica.noteRepair();
-    this.hub.onSend = (from, _, frame) => watch.sent(this.process(from), frame);
-    this.hub.onInvalidFrame = (from, to, error) => watch.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
-    this.hub.onDelivery = (from, to, frame) => this.note(`${from}>${to}`, frame);
+    const observer = new InvariantChecker();
+    super({ ids, random: seededRandom(seed), options, observer });
+    this.#invariants = observer;
+    observer.addNodes(...this.nodes);
+    observer.onChecked = (replica) => replica.pollRepair();
+    this.hub.onSend = (from, _, frame) => observer.onSend(this.node(from), frame);
+    this.hub.onInvalidFrame = (from, to, error) => observer.fail('NoGarbage', `node ${to} rejected a frame from node ${from}: ${error}`);
+    this.hub.onDelivery = (from, to, frame) => this.recordInTrace(`${from}>${to}`, frame);
   }
 
   static async start(options: SimulationOptions): Promise<Simulation> {
@@ -37,10 +37,10 @@ export class Simulation extends Cluster {
     return simulation;
   }
 
-  override add(...args: Parameters<Cluster['add']>): Replica {
-    const replica = super.add(...args);
-    this.#watch.add(replica);
-    return replica;
+  override addJoiningNode(...args: Parameters<Cluster['addJoiningNode']>): SimulatedNode {
+    const node = super.addJoiningNode(...args);
+    this.#invariants.addNodes(node);
+    return node;
   }
 
   /** A hash of all delivered frames and responses, with their order and times. Used to check determinism. */
@@ -48,77 +48,77 @@ export class Simulation extends Cluster {
     return this.#trace.copy().digest('hex');
   }
 
-  note(what: string, bytes: Uint8Array): void {
-    this.#trace.update(`${this.time.now()} ${what} `).update(bytes);
+  recordInTrace(label: string, bytes: Uint8Array): void {
+    this.#trace.update(`${this.time.now()} ${label} `).update(bytes);
   }
 
   run(ms: number): void {
     const end = this.time.now() + ms;
     while (this.time.nextDueAt <= end) {
       this.time.step();
-      this.#watch.check();
+      this.#invariants.check();
     }
     this.time.runTo(end);
   }
 
   /** Runs the simulation until `condition` is true. Throws after `ms` of virtual time. */
-  until(is: () => boolean, what: string, ms = 20_000): void {
+  runUntil(condition: () => boolean, description: string, ms = 20_000): void {
     const end = this.time.now() + ms;
-    while (!is()) {
-      if (this.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${what}\n${this.describe()}`);
+    while (!condition()) {
+      if (this.time.now() > end) throw new Error(`timed out after ${ms} ms waiting for: ${description}\n${this.describe()}`);
       this.run(1);
     }
   }
 
-  untilLeader(among: readonly number[] = this.ids): number {
-    this.until(() => this.leader(among) !== 0, 'a leader');
+  waitForLeader(among: readonly number[] = this.ids): number {
+    this.runUntil(() => this.leader(among) !== 0, 'a leader');
     return this.leader(among);
   }
 }
 
 /** Sends raw request frames to a node's key-value service, and stores the responses by request id. */
-export class Asker implements Requester {
+export class FrameClient implements Requester {
   alive = true;
-  readonly answers = new Map<number, Answer>();
-  readonly others: number[] = [];
+  readonly responses = new Map<number, DecodedResponse>();
+  readonly unsolicitedFrameKinds: number[] = [];
   readonly #simulation: Simulation;
-  #next = 1;
+  #nextRequestId = 1;
 
   constructor(simulation: Simulation) {
     this.#simulation = simulation;
   }
 
   reply(frame: Uint8Array): void {
-    this.#simulation.note('answer', frame);
-    const request = new DataView(frame.buffer, frame.byteOffset).getUint32(8, true);
-    const answer = readAnswer(frame);
-    if (request === 0) this.others.push(frame[0] ?? 0);
-    else if (this.answers.has(request)) throw new Error(`request ${request} received two responses`);
-    else this.answers.set(request, answer);
+    this.#simulation.recordInTrace('answer', frame);
+    const requestId = new DataView(frame.buffer, frame.byteOffset).getUint32(8, true);
+    const response = decodeResponse(frame);
+    if (requestId === 0) this.unsolicitedFrameKinds.push(frame[0] ?? 0);
+    else if (this.responses.has(requestId)) throw new Error(`request ${requestId} received two responses`);
+    else this.responses.set(requestId, response);
   }
 
   /** Sends a request without waiting, and returns its request id. */
-  send(to: number, frame: Buffer): number {
-    const request = this.#next++;
-    frame.writeUInt32LE(request, 8);
-    this.#simulation.node(to).service.handle(frame, this);
+  send(nodeId: number, frame: Buffer): number {
+    const requestId = this.#nextRequestId++;
+    frame.writeUInt32LE(requestId, 8);
+    this.#simulation.kvNode(nodeId).service.handle(frame, this);
     frame.fill(0xff); // overwrite the frame: the service must not use it after the call
-    return request;
+    return requestId;
   }
 
   /** Sends a request, and runs the simulation until the response arrives. */
-  ask(to: number, frame: Buffer): Answer {
-    const request = this.send(to, frame);
-    this.#simulation.until(() => this.answers.has(request), `a response to request ${request} from node ${to}`);
-    const answer = this.answers.get(request);
-    if (answer === undefined) throw new Error('no response');
-    return answer;
+  call(nodeId: number, frame: Buffer): DecodedResponse {
+    const requestId = this.send(nodeId, frame);
+    this.#simulation.runUntil(() => this.responses.has(requestId), `a response to request ${requestId} from node ${nodeId}`);
+    const response = this.responses.get(requestId);
+    if (response === undefined) throw new Error('no response');
+    return response;
   }
 }
 
 /** Makes the node's storage report a full disk. Returns a function that undoes this. */
 export function fillDisk(simulation: Simulation, id: number): () => void {
-  const { storage } = simulation.process(id);
+  const { storage } = simulation.node(id);
   if (storage === null) throw new Error(`node ${id} is not running`);
   const poll = storage.poll.bind(storage);
   storage.poll = () => Object.assign(poll(), { diskFull: true });
