@@ -5,7 +5,7 @@ import { useState } from 'preact/hooks';
 import type { ShardStatus } from '../ts/proto/status.js';
 import { requestJson, isOutcomeUnknown, errorMessage } from './api.js';
 import { encodeQueryBytes, unescapeBytes } from './bytes.js';
-import { Dialog, RAW_INPUT_ATTRIBUTES } from './parts.js';
+import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 
 export interface ClusterAction {
   readonly title: string;

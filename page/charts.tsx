@@ -1,7 +1,7 @@
 // Charts of the last hour. Each chart shows its latest values above it, or the values under the pointer.
 import { useEffect, useRef, useState } from 'preact/hooks';
 import uPlot from 'uplot';
-import { formatBytes, formatDuration } from '../ts/base/words.js';
+import { formatBytes, formatDuration } from '../ts/base/format.js';
 import { SAMPLE_INTERVAL_MS, type TrendPoint } from '../ts/doctor/trend.js';
 
 interface ChartSpec {

@@ -5,7 +5,7 @@ import type { JsonBytes } from '../ts/base/bytes.js';
 import { requestJson, isOutcomeUnknown, HttpError, errorMessage } from './api.js';
 import { fromJsonBytes, isPlainText, toJsonBytes, preview, escapeBytes, startsWith, unescapeBytes } from './bytes.js';
 import type { Entry } from './entries.js';
-import { Dialog, RAW_INPUT_ATTRIBUTES } from './parts.js';
+import { Dialog, RAW_INPUT_ATTRIBUTES } from './components.js';
 
 /** A browser takes seconds to lay out longer text. */
 const EDITABLE_LENGTH_MAX = 200_000;

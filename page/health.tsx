@@ -1,10 +1,10 @@
 // The health summary and the list of checks. The findings are the same as those of `eraft doctor`.
-import { formatCount } from '../ts/base/words.js';
+import { formatCount } from '../ts/base/format.js';
 import type { Diagnosis } from '../ts/doctor/diagnose.js';
-import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
+import { assessGroups, isParticipating } from '../ts/doctor/group-health.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
-import type { ClusterSnapshot } from './live.js';
-import { Icon, TextWithCode } from './parts.js';
+import type { ClusterSnapshot } from './cluster-state.js';
+import { Icon, TextWithCode } from './components.js';
 
 export const HEALTH_LABELS = { ok: 'Healthy', warning: 'Needs attention', critical: 'Critical' };
 /** The diagram is omitted for larger clusters, which would not fit. */

@@ -1,13 +1,13 @@
 // The Keys view: browses, watches and edits keys by prefix.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import type { JsonBytes } from '../ts/base/bytes.js';
-import { formatBytes, formatCount } from '../ts/base/words.js';
+import { formatBytes, formatCount } from '../ts/base/format.js';
 import type { Rights } from '../ts/proto/users.js';
 import { errorMessage, poll, httpStatusOf } from './api.js';
 import { preview, escapeBytes } from './bytes.js';
 import { KeyEditor } from './editor.js';
 import { type Entry, type Listing, listEntries, type WatchState, watchPrefix } from './entries.js';
-import { TableHead, Pager, formSubmitHandler, RAW_INPUT_ATTRIBUTES } from './parts.js';
+import { TableHead, Pager, formSubmitHandler, RAW_INPUT_ATTRIBUTES } from './components.js';
 
 /** The minimum interval between reloads of the list while keys keep changing. */
 const RELOAD_MS = 500;

@@ -1,11 +1,11 @@
 // The table of nodes in the Overview.
-import { formatBytes, formatCount, formatDuration } from '../ts/base/words.js';
+import { formatBytes, formatCount, formatDuration } from '../ts/base/format.js';
 import { LAG_ENTRIES_MAX } from '../ts/doctor/groups.js';
-import { assessGroups, isParticipating } from '../ts/doctor/standing.js';
+import { assessGroups, isParticipating } from '../ts/doctor/group-health.js';
 import type { ClusterStatus, NodeStatus } from '../ts/proto/status.js';
 import type { FollowerLag } from '../ts/proto/vitals.js';
 import { type StartAction, ActionButton, transferLeadershipAction, removeNodeAction } from './actions.js';
-import { TableHead } from './parts.js';
+import { TableHead } from './components.js';
 
 const STAT_COLUMNS: Readonly<Record<string, (node: NodeStatus) => string | undefined>> = {
   Shards: ({ shardsHeld, shardsLed }) => `${shardsHeld}, leads ${shardsLed}`,

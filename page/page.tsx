@@ -2,9 +2,9 @@
 // bundles it.
 //
 // The console uses only the public HTTP API of its own node. Diagnosis is in ts/doctor, and the server enforces
-// permissions. Never build markup from strings: the content security policy in ts/server/http/page.ts forbids it.
+// permissions. Never build markup from strings: the content security policy in ts/server/http/console-files.ts forbids it.
 //
-// Start reading here, then page/live.ts.
+// Start reading here, then page/cluster-state.ts.
 import { render } from 'preact';
 import { useEffect, useLayoutEffect, useState } from 'preact/hooks';
 import { type ClusterAction, ConfirmationDialog } from './actions.js';
@@ -12,9 +12,9 @@ import { tokenStore } from './api.js';
 import { Charts } from './charts.js';
 import { Checks, Health, ConnectionLost, HEALTH_LABELS } from './health.js';
 import { KeysView } from './keys.js';
-import { type ClusterState, useClusterState } from './live.js';
+import { type ClusterState, useClusterState } from './cluster-state.js';
 import { NodeTable } from './nodes.js';
-import { Icon } from './parts.js';
+import { Icon } from './components.js';
 import { ShardsView } from './shards.js';
 import { SignIn } from './sign-in.js';
 

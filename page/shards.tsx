@@ -1,14 +1,14 @@
 // The Shards view: a table of all shards with their replicas, health and actions.
 import { useState } from 'preact/hooks';
-import { formatBytes, formatCount, formatIdList } from '../ts/base/words.js';
+import { formatBytes, formatCount, formatIdList } from '../ts/base/format.js';
 import { idsOf } from '../ts/doctor/finding.js';
-import { formatShardOrigin, blockedTransactionWarnings, unsplitShardWarnings } from '../ts/doctor/splits.js';
-import { type GroupHealth, assessGroups } from '../ts/doctor/standing.js';
+import { formatShardOrigin, blockedTransactionWarnings, unsplitShardWarnings } from '../ts/doctor/shard-messages.js';
+import { type GroupHealth, assessGroups } from '../ts/doctor/group-health.js';
 import type { ClusterStatus } from '../ts/proto/status.js';
 import { type StartAction, ActionButton, setShardLeaderAction, moveShardAction, releaseShardAction, splitShardAction } from './actions.js';
 import { preview } from './bytes.js';
 import { LagBadge } from './nodes.js';
-import { TableHead, Pager } from './parts.js';
+import { TableHead, Pager } from './components.js';
 
 const SHARDS_PER_PAGE = 50;
 /** Up to this many nodes, empty placeholders keep each node in the same position in every row. */

@@ -1,7 +1,7 @@
 // The sign-in form, shown when the node requires a token.
 import { useLayoutEffect, useRef, useState } from 'preact/hooks';
 import { tokenStore } from './api.js';
-import { formSubmitHandler } from './parts.js';
+import { formSubmitHandler } from './components.js';
 
 export function SignIn({ onTokenChange }: { onTokenChange: () => void }) {
   const [wasRejected] = useState(tokenStore.get() !== null);

@@ -20,22 +20,22 @@ const GROUPS = {
   // Virtual time or no time at all: these cannot fail because the machine is busy.
   quick: [
     ...['scenarios', 'kv', 'simulation/first-seeds', 'fuzz', 'client', 'placement', 'raft', 'simulation'],
-    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/runner'],
+    ...['host', 'proto', 'transport', 'base', 'checks', 'mutants', 'engine/snapshots'],
   ],
   sim: [
     ...['simulation/determinism', 'simulation/coverage', 'scenarios/snapshots', 'engine/simulation', 'kv/upgrades'],
-    ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/fates', 'scenarios/power'],
-    ...['scenarios/shards/by-themselves', 'scenarios/shards/concurrent', 'scenarios/shards/one-link'],
-    ...['scenarios/shards/controller', 'scenarios/shards/cut-sharing', 'scenarios/shards/partial'],
+    ...['scenarios/churn', 'scenarios/watch', 'kv/snapshots', 'simulation/outcome-resolver', 'scenarios/power-failure'],
+    ...['scenarios/shards/auto-split', 'scenarios/shards/concurrent', 'scenarios/shards/partial-partition'],
+    ...['scenarios/shards/placement-controller', 'scenarios/shards/cross-shard-snapshot-sharing', 'scenarios/shards/partial-availability'],
     ...['scenarios/shards/unreliable', 'simulation/linearizability-random'],
   ],
   manySeeds: ['simulation/seeds'],
   // Real time, sockets and processes.
   smoke: ['smoke'],
   integration: [
-    ...['cli', 'engine', 'access', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/replica'],
-    ...['client/client', 'client/process', 'client/replicas', 'client/web-socket', 'client/web-socket-hostile'],
-    ...['transport/strangers', 'transport/tcp-network'],
+    ...['cli', 'engine', 'access', 'redis', 'tls', 'adapters', 'embed', 'server', 'storage', 'kv/node'],
+    ...['client/client', 'client/process', 'client/failover', 'client/web-socket', 'client/web-socket-hostile'],
+    ...['transport/untrusted-peers', 'transport/tcp-network'],
   ],
   e2e: ['docs', 'cluster', 'package', 'bench', 'page', 'examples', 'doctor', 'monitoring', 'checks/workflows'],
 };
@@ -44,7 +44,7 @@ const GROUPS = {
 const REQUIREMENTS = {
   bench: ['Linux'],
   'checks/workflows': ['actionlint'],
-  'cli/advice': ['Linux', 'gcc'],
+  'cli/error-advice': ['Linux', 'gcc'],
   'cli/polling': ['Linux', 'taskset'],
   'cluster/disk': ['Linux', 'gcc'],
   'cluster/kill': ['Linux', 'gcc'],
@@ -63,7 +63,7 @@ const REQUIREMENTS = {
   ],
   'docs/site': ['Chromium'],
   'doctor/command': ['Linux', 'gcc', 'prlimit'],
-  'embed/small-disk': ['Linux', 'user namespaces'],
+  'embed/disk-full': ['Linux', 'user namespaces'],
   'monitoring/alerts': ['promtool'],
   mutants: ['git'],
   'page/cluster': ['Chromium'],

@@ -1,6 +1,6 @@
 // Measures how fast a node catches up on missed writes while the other nodes serve a steady load.
 import { setTimeout as delay } from 'node:timers/promises';
-import { prefillKeys } from '../../ts/cli/bench/load.js';
+import { prefillKeys } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';

@@ -5,7 +5,7 @@ import { EraftCluster } from '../lib/eraft-cluster.js';
 import { type EraftLoadOptions, type LoadMetrics, runEraftLoad } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { type RoundResults, measureInterleaved, type Measurable } from '../lib/rounds.js';
-import { diskBytesOf } from '../soak/watch.js';
+import { diskBytesOf } from '../soak/resource-sampler.js';
 
 export interface CompactionPlan {
   readonly rounds: number;

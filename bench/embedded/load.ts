@@ -1,7 +1,7 @@
 // A closed-loop load: each caller awaits one operation and then starts the next.
 import { seededRandom } from '../../ts/base/random.js';
 import { keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { LatencyHistogram } from './latencies.js';
+import { LatencyHistogram } from './latency-histogram.js';
 import type { MeasuredStore } from './store.js';
 
 export const KEY_BYTES = 16;

@@ -11,7 +11,7 @@
 // array batches instead of chained batches (less than half the throughput in LevelDB); a compressed log in RocksDB.
 import { createRequire } from 'node:module';
 import { join } from 'node:path';
-import { Batcher } from './gather.js';
+import { Batcher } from './batcher.js';
 import type { MeasuredStore } from './store.js';
 
 const MiB = 1024 * 1024;

@@ -5,7 +5,7 @@ import { fileURLToPath } from 'node:url';
 import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
 import { ProcessError } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 
 /** The bench/embedded source directory. The compiled file runs from build/bench/embedded. */
 const SOURCE_DIR = fileURLToPath(new URL('../../../bench/embedded/', import.meta.url));

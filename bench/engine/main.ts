@@ -1,7 +1,7 @@
 // npm run bench:engine: compares eraft with dragonboat on proposals to a no-op state machine.
 //
 // Each measurement starts a new cluster of three processes, and the leader proposes from within its own process.
-// replica.ts and go/main.go run the same `Job`.
+// node.ts and go/main.go run the same `Job`.
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
@@ -21,11 +21,11 @@ import { renderMachine } from '../lib/machine.js';
 import { CpuMeter } from '../lib/processes.js';
 import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib/report.js';
 import { measureInterleaved } from '../lib/rounds.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 import type { JobResult, Job } from './job.js';
 
 const GO_SOURCES = fileURLToPath(new URL('../../../bench/engine/go/', import.meta.url));
-const NODE_SCRIPT = fileURLToPath(new URL('./replica.js', import.meta.url));
+const NODE_SCRIPT = fileURLToPath(new URL('./node.js', import.meta.url));
 const LOADS = { many: { inFlight: 4_096, sampleEvery: 17 }, one: { inFlight: 1, sampleEvery: 1 } } as const;
 const CASES = ['many', 'one'] as const;
 const BYTES = 16;

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
 import { BenchError } from '../lib/errors.js';
 import type { ManagedProcess } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 
 const MEMBERS = 3;
 /** A member that was killed under load sometimes takes half a minute to restart. */

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { findProgram, fingerprintOf, cachedBuild } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 
 /** The Go source directory. The compiled file runs from build/bench/etcd, which has no copy of the Go sources. */
 const GO_SOURCES = fileURLToPath(new URL('../../../bench/etcd/go/', import.meta.url));

@@ -3,9 +3,9 @@
 import type { LoadMetrics } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
 
 /** The summary that the tool prints after a run. */
 export interface ToolResult {

@@ -5,7 +5,7 @@
 // times as much CPU per call as etcd's tool, so it is the bottleneck for highly concurrent reads.
 import { type ClientHttp2Session, connect, constants } from 'node:http2';
 import { setTimeout as delay } from 'node:timers/promises';
-import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load.js';
+import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { buildResult, startInterval } from '../../ts/cli/bench/report.js';

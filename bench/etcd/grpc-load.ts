@@ -4,9 +4,9 @@ import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import type { BenchResult } from '../../ts/cli/bench/report.js';
 import { toLoadMetrics, type LoadMetrics } from '../lib/eraft-load.js';
 import { CpuMeter } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 import type { EtcdCluster } from './etcd-cluster.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
 
 const CALLER_SCRIPT = fileURLToPath(new URL('./grpc-caller.js', import.meta.url));
 

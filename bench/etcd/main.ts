@@ -1,7 +1,7 @@
 // npm run bench:etcd: compares three eraft nodes with three etcd members, in interleaved rounds on one machine and one
 // disk.
 //
-// Both clusters stay up for the whole run, so the report includes their idle CPU and memory usage. Read works.ts first
+// Both clusters stay up for the whole run, so the report includes their idle CPU and memory usage. Read workloads.ts first
 // (the workloads), then systems.ts (how they are run).
 import { setTimeout as delay } from 'node:timers/promises';
 import { Option } from 'commander';
@@ -22,7 +22,7 @@ import { measureInterleaved } from '../lib/rounds.js';
 import { type EtcdSource, findEtcd } from './etcd-programs.js';
 import { type HttpBackendName, type SystemUnderTest, startEraft, startEtcd } from './systems.js';
 import { type EtcdRow, buildEtcdRow, type IdleUsage, renderIdle, renderRows } from './table.js';
-import { IN_FLIGHT_CHOICES, isPut, type Scenario, buildScenarios, WORKLOADS } from './works.js';
+import { IN_FLIGHT_CHOICES, isPut, type Scenario, buildScenarios, WORKLOADS } from './workloads.js';
 
 interface EtcdOptions extends CommonOptions {
   readonly server: HttpBackendName;

@@ -6,7 +6,7 @@ import { EtcdCluster } from './etcd-cluster.js';
 import type { EtcdPrograms } from './etcd-programs.js';
 import { EtcdTool } from './etcd-tool.js';
 import { GrpcLoad } from './grpc-load.js';
-import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './works.js';
+import { isPut, KEY_BYTES, type Scenario, VALUE_BYTES, WARMUP_SECONDS } from './workloads.js';
 
 export type SystemName = 'eraft' | 'eraftOnUws' | 'etcd';
 export type HttpBackendName = 'uws' | 'ws';

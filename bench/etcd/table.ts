@@ -3,7 +3,7 @@ import type { LoadMetrics } from '../lib/eraft-load.js';
 import { formatNumber, ratio, renderTable, formatRatio } from '../lib/report.js';
 import type { RoundResults } from '../lib/rounds.js';
 import type { HttpBackendName, SystemName } from './systems.js';
-import type { Scenario } from './works.js';
+import type { Scenario } from './workloads.js';
 
 export interface EtcdRow {
   readonly workload: Scenario['workload'];

@@ -15,7 +15,7 @@ import { formatNumber, ratio, renderTable, formatRatio, writeJson } from '../lib
 import { median } from '../lib/rounds.js';
 import { type FailoverSystem, startEraft, startEtcd } from './systems.js';
 import { runTrials, TRIALS, type Trial } from './trials.js';
-import type { WriteGap } from './writes.js';
+import type { WriteGap } from './writer.js';
 
 interface FailoverOptions extends BaseOptions {
   readonly rounds: number;

@@ -3,10 +3,10 @@ import { fileURLToPath } from 'node:url';
 import { EtcdCluster } from '../etcd/etcd-cluster.js';
 import { cleanEnvironment, EraftCluster } from '../lib/eraft-cluster.js';
 import type { ManagedProcess } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
-import { WRITER_CONFIG } from './writes.js';
+import type { Workspace } from '../lib/workspace.js';
+import { WRITER_CONFIG } from './writer.js';
 
-const ERAFT_WRITER_SCRIPT = fileURLToPath(new URL('./eraft-writes.js', import.meta.url));
+const ERAFT_WRITER_SCRIPT = fileURLToPath(new URL('./eraft-writer.js', import.meta.url));
 
 /** Both systems use these timings, which are also their defaults. */
 const HEARTBEAT_MS = 100;

@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import type { ManagedProcess } from '../lib/processes.js';
 import type { FailoverSystem } from './systems.js';
-import { type WriteGap, measureWriteGap } from './writes.js';
+import { type WriteGap, measureWriteGap } from './writer.js';
 
 export const TRIALS = ['stop', 'rolling', 'kill'] as const;
 export type Trial = (typeof TRIALS)[number];

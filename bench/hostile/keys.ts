@@ -1,6 +1,6 @@
 // Constants that the processes of bench:hostile share.
 
-/** The kinds of abusive behaviour; worst.ts implements them. */
+/** The kinds of abusive behaviour; attacker.ts implements them. */
 export const ATTACK_KINDS = ['reads', 'ranges', 'scans', 'downloads', 'appends'] as const;
 
 export const LARGE_KEY = 'large';

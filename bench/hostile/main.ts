@@ -16,7 +16,7 @@ import { EraftCluster } from '../lib/eraft-cluster.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
 import { ATTACK_KINDS, LARGE_KEY, RANGE_PREFIX, SMALL_KEYS, SMALL_PREFIX, TARGET_KEY } from './keys.js';
 
-const ATTACKER_SCRIPT = fileURLToPath(new URL('./worst.js', import.meta.url));
+const ATTACKER_SCRIPT = fileURLToPath(new URL('./attacker.js', import.meta.url));
 const MIB = 1024 * 1024;
 const VALUE_BYTES = 100;
 /** The number of closed-loop callers of the well-behaved client. */

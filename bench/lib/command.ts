@@ -8,7 +8,7 @@ import { BenchError, UsageError } from './errors.js';
 import { describeMachine } from './machine.js';
 import { ProcessError } from './processes.js';
 import { formatNumber, type Report } from './report.js';
-import { Workspace } from './workplace.js';
+import { Workspace } from './workspace.js';
 
 /** Options that every benchmark accepts: the JSON output file, and the parent directory for temporary data. */
 export interface BaseOptions {

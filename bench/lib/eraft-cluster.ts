@@ -3,9 +3,9 @@ import { mkdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
 import { fileURLToPath } from 'node:url';
 import { choosePorts } from '../../ts/cli/cluster/ports.js';
-import { SERVING_MARKER } from '../../ts/cli/cluster/replica.js';
+import { SERVING_MARKER } from '../../ts/cli/cluster/supervised-node.js';
 import type { ManagedProcess } from './processes.js';
-import type { Workspace } from './workplace.js';
+import type { Workspace } from './workspace.js';
 
 const MAIN = fileURLToPath(new URL('../../ts/cli/main.js', import.meta.url));
 

@@ -3,7 +3,7 @@ import type { BenchResult } from '../../ts/cli/bench/report.js';
 import { cleanEnvironment, ERAFT_COMMAND, type EraftCluster } from './eraft-cluster.js';
 import { BenchError } from './errors.js';
 import { CpuMeter } from './processes.js';
-import type { Workspace } from './workplace.js';
+import type { Workspace } from './workspace.js';
 
 /** The metrics that the cluster benchmarks report for each system. */
 export interface LoadMetrics {

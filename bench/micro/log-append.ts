@@ -6,7 +6,7 @@ import { fileURLToPath, pathToFileURL } from 'node:url';
 import { BenchError } from '../lib/errors.js';
 import { ratio } from '../lib/report.js';
 import { medianPerMetric } from '../lib/rounds.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 
 export const LOG_MODES = ['cached', 'direct'] as const;
 export type LogMode = (typeof LOG_MODES)[number];

@@ -1,7 +1,7 @@
 // Measures one case: the rate with benchmark.js, and the latency distribution with our own sampling.
 import Benchmark from 'benchmark';
 import { distributionOf, sampleAwaited, sampleCalls } from './samples.js';
-import type { BenchCase, CaseMetrics } from './work.js';
+import type { BenchCase, CaseMetrics } from './suite.js';
 
 /** @param seconds - The total duration, split evenly between benchmark.js and sampling. */
 export async function measureCase(benchCase: BenchCase, seconds: number): Promise<CaseMetrics> {

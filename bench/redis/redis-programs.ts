@@ -3,7 +3,7 @@ import { symlinkSync } from 'node:fs';
 import { join } from 'node:path';
 import { findProgram } from '../lib/competitors.js';
 import { BenchError } from '../lib/errors.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 
 export interface RedisPrograms {
   readonly server: string;

@@ -8,7 +8,7 @@ import { EraftCluster } from '../lib/eraft-cluster.js';
 import type { LoadMetrics } from '../lib/eraft-load.js';
 import { BenchError } from '../lib/errors.js';
 import { CpuMeter } from '../lib/processes.js';
-import type { Workspace } from '../lib/workplace.js';
+import type { Workspace } from '../lib/workspace.js';
 import type { RedisPrograms } from './redis-programs.js';
 import { parseRedisBenchmark } from './redis-tool.js';
 import {

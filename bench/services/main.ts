@@ -15,7 +15,7 @@ import { cpuMicrosOf } from '../lib/processes.js';
 import { formatNumber, writeJson } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
 import { steadyPlan } from '../shards/plans.js';
-import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from '../shards/store.js';
+import { LONG_TIMEOUT_MS, type ShardedCluster, withCluster } from '../shards/cluster.js';
 import { SteadyLoad } from '../soak/steady-load.js';
 
 const CASES = ['watch', 'expiry'] as const;

@@ -5,7 +5,7 @@ import { BenchError } from '../lib/errors.js';
 import { formatNumber } from '../lib/report.js';
 import { measureInterleaved, type Measurable } from '../lib/rounds.js';
 import { type GoalResult, goalResult } from './goals.js';
-import { splitEvenly, KEY_BYTES, type ShardedCluster, withCluster } from './store.js';
+import { splitEvenly, KEY_BYTES, type ShardedCluster, withCluster } from './cluster.js';
 
 export interface LoadOptions {
   readonly shards: number;

@@ -10,8 +10,8 @@ import {
 } from '../lib/command.js';
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
-import { type SplitMoveOptions, measureMove, measureSplit } from './bulk.js';
-import { type ManyGroupsOptions, measureFailover, measureIdleCost, measureRestart } from './crowd.js';
+import { type SplitMoveOptions, measureMove, measureSplit } from './split-and-move.js';
+import { type ManyGroupsOptions, measureFailover, measureIdleCost, measureRestart } from './many-groups.js';
 import { CASES, type CaseName, type GoalResult, renderGoalResults } from './goals.js';
 import { type LoadOptions, measureLoad } from './load.js';
 

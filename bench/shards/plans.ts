@@ -1,6 +1,6 @@
 // Load plans for filling shards and for probing their write availability.
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
-import { KEY_BYTES } from './store.js';
+import { KEY_BYTES } from './cluster.js';
 
 export const MIB = 1024 * 1024;
 export const VALUE_BYTES = 4_096;

@@ -15,9 +15,9 @@ import { BenchError } from '../lib/errors.js';
 import { renderMachine } from '../lib/machine.js';
 import { formatNumber, renderTable, writeJson } from '../lib/report.js';
 import { median } from '../lib/rounds.js';
-import type { WorkerCommand, WorkerStats } from './sharer.js';
+import type { WorkerCommand, WorkerStats } from './worker.js';
 
-const WORKER_SCRIPT = fileURLToPath(new URL('./sharer.js', import.meta.url));
+const WORKER_SCRIPT = fileURLToPath(new URL('./worker.js', import.meta.url));
 const HEAVY_IN_FLIGHT = 256;
 /** The time to wait after the kill. The new owner's recovery delays the calls that start within this window. */
 const TAKEOVER_WINDOW_MS = 500;

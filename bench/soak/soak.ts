@@ -2,14 +2,14 @@
 // period.
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
-import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load.js';
+import { prefillKeys, LoadGenerator } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { Client } from '../../ts/client/client.js';
 import type { BenchContext } from '../lib/command.js';
 import { EraftCluster } from '../lib/eraft-cluster.js';
 import { SteadyLoad } from './steady-load.js';
-import { ResourceSampler, type ResourceUsage } from './watch.js';
+import { ResourceSampler, type ResourceUsage } from './resource-sampler.js';
 
 const NODE_COUNT = 3;
 const CLUSTER_DIR = 'eraft';

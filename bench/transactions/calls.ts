@@ -8,7 +8,7 @@ import { cpuMicrosOf } from '../lib/processes.js';
 import { formatNumber } from '../lib/report.js';
 import { measureInterleaved, median } from '../lib/rounds.js';
 import { goal, type GoalResult } from '../shards/goals.js';
-import { NODES, LONG_TIMEOUT_MS, type ShardedCluster } from '../shards/store.js';
+import { NODES, LONG_TIMEOUT_MS, type ShardedCluster } from '../shards/cluster.js';
 
 export interface CallOptions extends CommonOptions {
   readonly callers: number;

@@ -3,9 +3,9 @@ import { type BenchContext, benchCommand, runBench, runIfMain, integerParser } f
 import { renderMachine } from '../lib/machine.js';
 import { writeJson } from '../lib/report.js';
 import { type GoalResult, renderGoalResults } from '../shards/goals.js';
-import { withCluster } from '../shards/store.js';
+import { withCluster } from '../shards/cluster.js';
 import { type CallOptions, measureContention, measureGetMany, measureRepeatedGetMany, measureLatency, spreadLeaders, measureThroughput } from './calls.js';
-import { type SnapshotScanOptions, measureSnapshotPause } from './cut.js';
+import { type SnapshotScanOptions, measureSnapshotPause } from './snapshot-scan.js';
 
 const CASES = ['latency', 'throughput', 'getMany', 'getManyAgain', 'contended', 'cut'] as const;
 

@@ -4,7 +4,7 @@ import { writeFile } from 'node:fs/promises';
 import { join } from 'node:path';
 import { Client } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { encodeHello } from '../../ts/proto/control-frames.js';
+import { encodeHello } from '../../ts/proto/connection-frames.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { encodeJson } from '../../ts/proto/json-frames.js';
 import { hashToken } from '../../ts/proto/users.js';

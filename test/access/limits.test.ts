@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { systemClock } from '../../ts/base/clock.js';
-import { Quota } from '../../ts/kv/access/allowance.js';
+import { Quota } from '../../ts/kv/access/quota.js';
 import { bearerHeader, authNodeTest, HOUR_MS, ROOT_TOKEN, createUserWithToken } from '../support/access-control.js';
 import { TestWebSocket, connectRaw } from '../support/http.js';
 import { sendInlineCommands } from '../support/redis.js';

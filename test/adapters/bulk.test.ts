@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftLevel } from '../../ts/adapters/level.js';
-import { writeEach } from '../../ts/adapters/many.js';
+import { writeEach } from '../../ts/adapters/bulk.js';
 import { Store } from '../../ts/embed/store.js';
 import { withTempDir } from '../support/directories.js';
 

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setTimeout as delay } from 'node:timers/promises';
-import { Batcher } from '../../bench/embedded/gather.js';
-import { LatencyHistogram } from '../../bench/embedded/latencies.js';
+import { Batcher } from '../../bench/embedded/batcher.js';
+import { LatencyHistogram } from '../../bench/embedded/latency-histogram.js';
 import { EmbeddedLoad } from '../../bench/embedded/load.js';
 import { main } from '../../bench/embedded/main.js';
 import { buildScenarios, integerListParser } from '../../bench/embedded/matrix.js';

@@ -5,7 +5,7 @@ import { parseToolOutput, toolArguments } from '../../bench/etcd/etcd-tool.js';
 import { encodeGrpcMessage } from '../../bench/etcd/grpc-caller.js';
 import { main } from '../../bench/etcd/main.js';
 import { buildEtcdRow, renderIdle, renderRows } from '../../bench/etcd/table.js';
-import { type Scenario, buildScenarios, WORKLOADS } from '../../bench/etcd/works.js';
+import { type Scenario, buildScenarios, WORKLOADS } from '../../bench/etcd/workloads.js';
 import { BenchError, UsageError } from '../../bench/lib/errors.js';
 import { goldenFile } from '../support/golden.js';
 

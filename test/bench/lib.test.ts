@@ -11,7 +11,7 @@ import { fileSystemFromMountInfo } from '../../bench/lib/machine.js';
 import { CpuMeter, cpuMicrosOf, rssBytesOf } from '../../bench/lib/processes.js';
 import { formatNumber, ratio, renderTable, formatRatio } from '../../bench/lib/report.js';
 import { measureInterleaved, median, medianPerMetric } from '../../bench/lib/rounds.js';
-import { Workspace } from '../../bench/lib/workplace.js';
+import { Workspace } from '../../bench/lib/workspace.js';
 
 test('the median is the middle value, or the mean of the two middle values', () => {
   assert.equal(median([9, 1, 5]), 5);

@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { BenchError } from '../../bench/lib/errors.js';
-import { frameSuite } from '../../bench/micro/frame-subject.js';
+import { frameSuite } from '../../bench/micro/frame-suite.js';
 import { buildLogRow, parseAppends } from '../../bench/micro/log-append.js';
 import { measureCase } from '../../bench/micro/measure.js';
-import { raftSuite } from '../../bench/micro/raft-subject.js';
+import { raftSuite } from '../../bench/micro/raft-suite.js';
 import { distributionOf, percentile, sampleAwaited, sampleCalls } from '../../bench/micro/samples.js';
 import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';

@@ -10,7 +10,7 @@ import { main, planOf, seriesOf } from '../../bench/soak/main.js';
 import { theilSen } from '../../bench/soak/slope.js';
 import type { Period } from '../../bench/soak/soak.js';
 import { formatAmount, detectDrift, overallVerdict, type SeriesVerdict } from '../../bench/soak/verdict.js';
-import { diskBytesOf, ResourceSampler } from '../../bench/soak/watch.js';
+import { diskBytesOf, ResourceSampler } from '../../bench/soak/resource-sampler.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ERRORS } from '../../ts/base/errors.js';
 import { LIMITS } from '../../ts/base/limits.js';
-import { ADVICE } from '../../ts/cli/advice.js';
+import { ADVICE } from '../../ts/cli/error-advice.js';
 import { readText } from '../support/sources.js';
 
 /** Returns the cells, without backticks, of each table row in a Markdown file whose first cell is code. */

@@ -6,7 +6,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import { Histogram } from '../../ts/cli/bench/histogram.js';
 import { KeyBuffer, keyAt, keyIndexGenerator } from '../../ts/cli/bench/keys.js';
-import { LoadGenerator } from '../../ts/cli/bench/load.js';
+import { LoadGenerator } from '../../ts/cli/bench/load-generator.js';
 import type { BenchPlan } from '../../ts/cli/bench/plan.js';
 import { Recorder } from '../../ts/cli/bench/recorder.js';
 import { renderResult, buildResult, startInterval } from '../../ts/cli/bench/report.js';

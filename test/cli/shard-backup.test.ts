@@ -7,7 +7,7 @@ import { EXIT } from '../../ts/cli/exit.js';
 import { Client } from '../../ts/client.js';
 import type { Survivor } from '../../ts/embed/survivor.js';
 import { Store } from '../../ts/index.js';
-import type { InspectedBackup } from '../../ts/storage/files.js';
+import type { InspectedBackup } from '../../ts/storage/offline-tools.js';
 import { eraft } from '../support/cli.js';
 import { withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';

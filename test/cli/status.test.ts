@@ -5,7 +5,7 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { mergeStatuses, formatStatus } from '../../ts/cli/commands/status.js';
 import { EXIT } from '../../ts/cli/exit.js';
-import { KvNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/kv-node.js';
 import type { ClusterStatus, PeerStatus } from '../../ts/proto/status.js';
 import { Server } from '../../ts/server/server.js';
 import { eraft } from '../support/cli.js';

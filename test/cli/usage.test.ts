@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { ERRORS, EraftError, type ErrorCode } from '../../ts/base/errors.js';
-import { ADVICE } from '../../ts/cli/advice.js';
+import { ADVICE } from '../../ts/cli/error-advice.js';
 import { EXIT, exitCodeOf, renderError } from '../../ts/cli/exit.js';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';

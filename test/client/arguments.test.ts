@@ -2,7 +2,7 @@
 // request.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { createFixture } from './fake-link.js';
+import { createFixture } from './fake-transport.js';
 
 type UntypedMethods = Record<string, (...args: unknown[]) => Promise<unknown>>;
 

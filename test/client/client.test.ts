@@ -6,13 +6,13 @@ import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { Client } from '../../ts/client/client.js';
-import { encodeError, encodeWelcome } from '../../ts/proto/control-frames.js';
+import { encodeError, encodeWelcome } from '../../ts/proto/connection-frames.js';
 import { FRAME, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import { GroupModel } from '../support/client/model.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, maskNumbers } from '../support/messages.js';
-import { CLUSTER_ID, FakeNode, welcomeFrom } from './fake-replica.js';
-import { connect, toClose, startFakeNode } from './over-sockets.js';
+import { CLUSTER_ID, FakeNode, welcomeFrom } from './fake-node.js';
+import { connect, toClose, startFakeNode } from './socket-helpers.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

@@ -14,7 +14,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import { seededRandom } from '../../ts/base/random.js';
 import type { WriteResult } from '../../ts/client/key-value.js';
 import { consecutiveSeeds } from '../support/seeds.js';
-import { createFixture, type Tracked, track } from './fake-link.js';
+import { createFixture, type Tracked, track } from './fake-transport.js';
 
 const SEEDS = consecutiveSeeds(60);
 

@@ -6,8 +6,8 @@ import { EraftError } from '../../ts/base/errors.js';
 import { decodeBatchSummary, decodeCommands } from '../../ts/proto/command-batch.js';
 import { frameBody } from '../../ts/proto/frame.js';
 import { assertMentions } from '../support/messages.js';
-import { track } from './fake-link.js';
-import { fixtureWithSession, errorSummary } from './outcome.js';
+import { track } from './fake-transport.js';
+import { fixtureWithSession, errorSummary } from './outcome-helpers.js';
 
 const NOT_LEADER = new EraftError('ERAFT_NOT_LEADER', 'ask 2', { leader: { id: 2, address: '127.0.0.1:2461' } });
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
@@ -196,7 +196,7 @@ test('if stored results were discarded, a put returns its revision and other wri
   const put = track(kv.put('a', ''));
   const increment = track(kv.increment('n'));
   await clock.runUntilIdle();
-  const { buildResultBatch } = await import('../support/read-results.js');
+  const { buildResultBatch } = await import('../support/result-encoders.js');
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   const request = readFrameHeader(transport.sent[0] ?? Buffer.alloc(16)).request;
   transport.deliver(
@@ -264,7 +264,7 @@ test('the abort listener is removed when the call settles', async () => {
 
 test('a failed transaction whose entries did not fit in the response is retried in its own batch', async () => {
   const { kv, transport, clock } = await fixtureWithSession();
-  const { buildResultBatch } = await import('../support/read-results.js');
+  const { buildResultBatch } = await import('../support/result-encoders.js');
   const { FRAME, encodeFrame, readFrameHeader } = await import('../../ts/proto/frame.js');
   transport.actionFor = (_frame, index) => (index === 0 ? 'hold' : 'respond');
   const put = track(kv.put('a', '1'));

@@ -5,14 +5,14 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { FakeNode } from './fake-replica.js';
+import { FakeNode } from './fake-node.js';
 
-/** Runs a scenario of lonely.ts in a child process until it exits, and returns its stdout. */
+/** Runs a scenario of process-child.ts in a child process until it exits, and returns its stdout. */
 async function runInChild(scenario: string, prepare: (server: FakeNode) => void = () => undefined): Promise<string> {
   const server = await FakeNode.listen(1);
   prepare(server);
   try {
-    const program = fileURLToPath(new URL('./lonely.js', import.meta.url));
+    const program = fileURLToPath(new URL('./process-child.js', import.meta.url));
     const child = spawn(process.execPath, [program, scenario, server.address], { stdio: ['ignore', 'pipe', 'inherit'] });
     let stdout = '';
     child.stdout.on('data', (text) => {

@@ -4,8 +4,8 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
 import { decodeReadSummary } from '../../ts/proto/read-batch.js';
-import { buildReadResult } from '../support/read-results.js';
-import { type Fixture, createFixture, track } from './fake-link.js';
+import { buildReadResult } from '../support/result-encoders.js';
+import { type Fixture, createFixture, track } from './fake-transport.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no leader');
 

@@ -7,7 +7,7 @@ import type { ScanOptions } from '../../ts/client/key-value.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
-import { type Fixture, createFixture } from './fake-link.js';
+import { type Fixture, createFixture } from './fake-transport.js';
 
 const KEYS = ['a', 'b', 'b1', 'b2', 'c', '\u{10ffff}'];
 

@@ -12,11 +12,11 @@ import { seededRandom } from '../../ts/base/random.js';
 import type { Entry } from '../../ts/client/key-value.js';
 import { COMMAND } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
-import { decodeBatchKind } from '../../ts/proto/loans.js';
+import { decodeBatchKind } from '../../ts/proto/txn.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';
 import type { AppliedCommand } from '../support/client/model.js';
 import { consecutiveSeeds } from '../support/seeds.js';
-import { type Fixture, createFixtureFor, type Tracked, track } from './fake-link.js';
+import { type Fixture, createFixtureFor, type Tracked, track } from './fake-transport.js';
 
 const SEEDS = consecutiveSeeds(100);
 

@@ -7,9 +7,9 @@ import { decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { decodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';
-import { track } from './fake-link.js';
-import { errorSummary } from './outcome.js';
-import { collectAll, groupsSentTo, type ShardedFixture, runUntilSettled, createShardedFixture } from './sharded.js';
+import { track } from './fake-transport.js';
+import { errorSummary } from './outcome-helpers.js';
+import { collectAll, groupsSentTo, type ShardedFixture, runUntilSettled, createShardedFixture } from './sharded-fixture.js';
 
 const KEYS = ['a', 'b', 'f', 'g', 'm', 'n', 't', 'u'];
 const SPLITS = ['f', 'm', 't'];

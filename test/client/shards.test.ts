@@ -3,9 +3,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
-import { TEST_LIMITS, track } from './fake-link.js';
-import { errorSummary } from './outcome.js';
-import { groupsSentTo, runUntilSettled, createShardedFixture } from './sharded.js';
+import { TEST_LIMITS, track } from './fake-transport.js';
+import { errorSummary } from './outcome-helpers.js';
+import { groupsSentTo, runUntilSettled, createShardedFixture } from './sharded-fixture.js';
 
 const UNAVAILABLE = new EraftError('ERAFT_UNAVAILABLE', 'no quorum');
 

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { afterEach, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
 import { goldenFile } from '../support/golden.js';
-import { acceptKeyFor, closeAll, closeLater, dial, dialOpen, rawServer, waitUntil, upgradeResponse } from './web-sockets.js';
+import { acceptKeyFor, closeAll, closeLater, dial, dialOpen, rawServer, waitUntil, upgradeResponse } from './web-socket-helpers.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

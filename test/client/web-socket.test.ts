@@ -6,7 +6,7 @@ import { afterEach, describe, test } from 'node:test';
 import { type WebSocket, WebSocketServer } from 'ws';
 import { LISTEN_EXCLUSIVELY, loadUws, type UwsSocket } from '../../ts/server/fronts/uws-loader.js';
 import { assertMentions } from '../support/messages.js';
-import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, waitUntil } from './web-sockets.js';
+import { closeAll, closeLater, dialOpen, MESSAGE_BYTES_MAX, PATH, waitUntil } from './web-socket-helpers.js';
 
 afterEach(closeAll);
 

@@ -6,7 +6,7 @@ import { COMMAND, decodeBatchSummary, decodeCommands } from '../../ts/proto/comm
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
-import { createFixture, track } from './fake-link.js';
+import { createFixture, track } from './fake-transport.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { AppendWorkload } from './workload.js';
+import { AppendWorkload } from './append-workload.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const KILLS = process.env.ERAFT_SOAK === '1' ? 100 : 10;

@@ -4,7 +4,7 @@ import { writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { Prng } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/prng.js';
 import { checkHistory, explain, HistoryRecorder } from '../simulation/linearizability/index.js';
 import { Workload } from '../simulation/workload.js';
 import { ProcessCluster } from '../support/process-cluster.js';

@@ -3,8 +3,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Client, ShardInfo } from '../../ts/client.js';
-import { withClusterUnderLoad } from './fleet.js';
-import type { AppendWorkload } from './workload.js';
+import { withClusterUnderLoad } from './elastic-cluster.js';
+import type { AppendWorkload } from './append-workload.js';
 
 /** These split keys give each shard the keys of two of the sixteen writers. */
 const SPLIT_KEYS = ['1', '11', '13', '15', '3', '5', '7'].map((digits) => `writer-${digits}`);

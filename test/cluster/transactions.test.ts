@@ -9,7 +9,7 @@ import { type TestContext, test } from 'node:test';
 import { fileURLToPath } from 'node:url';
 import { type Client, EraftError } from '../../ts/client.js';
 import { Store } from '../../ts/index.js';
-import { Prng } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/prng.js';
 import { readBackupEntries } from '../simulation/backup-file.js';
 import { ACCOUNTS, ACCOUNT_PREFIXES, sumByGetMany, sumByScan, type TextKeyValue, transfer } from '../support/bank.js';
 import { eraft } from '../support/cli.js';
@@ -18,7 +18,7 @@ import { ProcessCluster } from '../support/process-cluster.js';
 import { SEED } from '../support/seeds.js';
 
 const ROUNDS = process.env.ERAFT_SOAK === '1' ? 50 : 3;
-const CRASHING_CLIENT = fileURLToPath(new URL('./dying-teller.js', import.meta.url));
+const CRASHING_CLIENT = fileURLToPath(new URL('./crashing-client.js', import.meta.url));
 /** This only guards against hangs. On a saturated machine, constant transfers have starved a `getMany` for a minute. */
 const TIMEOUT_MS = 300_000;
 const INITIAL_SPLITS = ['d', 'h'];

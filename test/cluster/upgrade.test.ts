@@ -11,8 +11,8 @@ import { assertMentions, numbersIn } from '../support/messages.js';
 import { makeNextVersion, NEXT_VERSION } from '../support/next-version.js';
 import { freePort } from '../support/ports.js';
 import { EXECUTABLE, ProcessCluster } from '../support/process-cluster.js';
-import { eventually } from '../support/until.js';
-import { AppendWorkload } from './workload.js';
+import { eventually } from '../support/eventually.js';
+import { AppendWorkload } from './append-workload.js';
 
 test(
   'a rolling upgrade under load, with one node temporarily downgraded, fails no write and raises the feature level',

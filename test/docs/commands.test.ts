@@ -3,13 +3,13 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { assertOptionsExist, isCommandSynopsis, isKnownOption, optionsIn } from '../support/documented-names.js';
-import { Sandbox } from './lab.js';
+import { Sandbox } from './sandbox.js';
 import { NOT_RUN } from './not-run.js';
-import { PAGES, type Snippet, snippetsOf } from './pages.js';
-import { DEVELOPMENT_DOC_TESTS } from './walks/building.js';
-import { DEPLOYMENT_DOC_TESTS } from './walks/deploying.js';
-import { OPERATIONS_DOC_TESTS } from './walks/operating.js';
-import { PRODUCTION_SETUP_DOC_TESTS } from './walks/setting-up.js';
+import { PAGES, type Snippet, snippetsOf } from './snippets.js';
+import { DEVELOPMENT_DOC_TESTS } from './walks/development.js';
+import { DEPLOYMENT_DOC_TESTS } from './walks/deployment.js';
+import { OPERATIONS_DOC_TESTS } from './walks/operations.js';
+import { PRODUCTION_SETUP_DOC_TESTS } from './walks/production-setup.js';
 
 const DOC_TESTS = { ...DEVELOPMENT_DOC_TESTS, ...DEPLOYMENT_DOC_TESTS, ...PRODUCTION_SETUP_DOC_TESTS, ...OPERATIONS_DOC_TESTS };
 const SNIPPETS = new Map(PAGES.map((path) => [path, snippetsOf(path)]));

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { pathToFileURL } from 'node:url';
 import { createPageVisitor } from '../support/browser.js';
 import { listFiles, ROOT, readText } from '../support/sources.js';
-import { PAGES } from './pages.js';
+import { PAGES } from './snippets.js';
 
 const SITE = pathToFileURL(join(ROOT, 'build/site/')).href;
 const TOC_ITEMS = [...readText('docs/README.md').matchAll(/^(-|\d+\.) \[.+?\]\((.+?)\)/gm)];

@@ -5,7 +5,7 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { createInterface } from 'node:readline';
 import { test } from 'node:test';
-import { recordBytes } from '../../ts/host/log/stage.js';
+import { recordBytes } from '../../ts/host/log/staging.js';
 import { EraftError, Store } from '../../ts/index.js';
 import { cleanEnvironment, CLI_PATH } from '../support/cli.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';

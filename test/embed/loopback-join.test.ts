@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { networkInterfaces } from 'node:os';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { joinCluster } from '../../ts/embed/joining.js';
+import { joinCluster } from '../../ts/embed/join.js';
 import { Store } from '../../ts/index.js';
 import { SMALL_STORE_OPTIONS } from '../support/access-control.js';
 import { eraft } from '../support/cli.js';

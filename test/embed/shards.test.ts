@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftError, Store } from '../../ts/index.js';
 import { withTempDir } from '../support/directories.js';
 import { freePort } from '../support/ports.js';
-import { StoreCluster } from './trio.js';
+import { StoreCluster } from './store-cluster.js';
 
 test('a standalone store can be split, and reports the key range of each shard', { timeout: 60_000 }, () =>
   withTempDir(async (dir) => {

@@ -8,7 +8,7 @@ import { fileURLToPath } from 'node:url';
 import { Worker } from 'node:worker_threads';
 import { storeTest } from '../support/stores.js';
 
-const CHILD_PROGRAM = fileURLToPath(new URL('./sharer.js', import.meta.url));
+const CHILD_PROGRAM = fileURLToPath(new URL('./shared-child.js', import.meta.url));
 const WRITERS = 20;
 
 const OWNER_EXITS: Record<string, (dir: string) => [sharer: EventEmitter, end: () => unknown]> = {

@@ -6,7 +6,7 @@ import { connect } from 'node:net';
 import { join } from 'node:path';
 import { buffer } from 'node:stream/consumers';
 import { Client } from '../../ts/client.js';
-import { warmUp } from '../../ts/embed/shared/rehearsal.js';
+import { warmUp } from '../../ts/embed/shared/warm-up.js';
 import type { EraftError, Store } from '../../ts/index.js';
 import { openStorage, type StorageOptions } from '../../ts/storage/index.js';
 import { freePort } from '../support/ports.js';

@@ -5,12 +5,12 @@ import { readdirSync } from 'node:fs';
 import { setTimeout as delay } from 'node:timers/promises';
 import { rssBytesOf } from '../../bench/lib/processes.js';
 import type { Client } from '../../ts/client.js';
-import { Prng } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/prng.js';
 import type { TextKeyValue } from '../support/bank.js';
 import { withTempDir } from '../support/directories.js';
 import { EVENT_TIMEOUT_MS, FATAL_EVENTS, NON_FATAL_EVENTS, type EventContext, waitUntilHealthy, upgrade, withRestoredBackup } from './events.js';
-import { MACHINE_COUNT, EnduranceCluster } from './site.js';
-import { SHARD_PREFIXES, Workloads } from './users.js';
+import { MACHINE_COUNT, EnduranceCluster } from './cluster.js';
+import { SHARD_PREFIXES, Workloads } from './workloads.js';
 
 export interface EnduranceOptions {
   readonly seed: number;

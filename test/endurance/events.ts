@@ -8,8 +8,8 @@ import { Client } from '../../ts/client.js';
 import { sumByGetMany, type TextKeyValue } from '../support/bank.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
-import { MACHINE_COUNT, type Machine, CALL_TIMEOUT_MS, type EnduranceCluster } from './site.js';
-import { COUNTERS, type Workloads } from './users.js';
+import { MACHINE_COUNT, type Machine, CALL_TIMEOUT_MS, type EnduranceCluster } from './cluster.js';
+import { COUNTERS, type Workloads } from './workloads.js';
 
 export interface EventContext {
   readonly cluster: EnduranceCluster;

@@ -1,8 +1,8 @@
 // The child process of processes.test.ts. It proposes commands in a loop, and prints `<position> <command>` for each
 // acknowledged one.
 import { ReplicatedStateMachine } from '../../ts/index.js';
-import { ListStateMachine } from './machines.js';
-import { FAST_OPTIONS } from './place.js';
+import { ListStateMachine } from './state-machines.js';
+import { FAST_OPTIONS } from './fixture.js';
 
 const options = JSON.parse(process.argv[2] ?? '');
 const replica = await ReplicatedStateMachine.open({ ...FAST_OPTIONS, ...options, stateMachine: new ListStateMachine(), snapshotAfterBytes: 1 });

@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { promisify } from 'node:util';
 import { ROOT } from '../support/sources.js';
-import { Fixture, threePeers } from './place.js';
+import { Fixture, threePeers } from './fixture.js';
 
 const LEDGER = join(ROOT, 'examples/ledger');
 const IDS = [1, 2, 3];

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type SimulationCheck, type SeededRandom, FAULTS, type SimulationReport, simulate } from '../../ts/simulation.js';
-import { ChecksumStateMachine, textOf } from './machines.js';
+import { ChecksumStateMachine, textOf } from './state-machines.js';
 
 const CORRECT_SETUP = {
   stateMachine: () => new ChecksumStateMachine(),

@@ -7,7 +7,7 @@ import { createInterface } from 'node:readline';
 import { describe, test } from 'node:test';
 import { cleanEnvironment, eraft, CLI_PATH } from '../support/cli.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
-import { withServedNode } from '../support/served-replica.js';
+import { withServedNode } from '../support/served-node.js';
 import { ROOT } from '../support/sources.js';
 
 class Program {

@@ -2,8 +2,8 @@
 import assert from 'node:assert/strict';
 import { X509Certificate } from 'node:crypto';
 import { test } from 'node:test';
-import { issueCertificate, createAuthority } from '../../ts/cli/authority.js';
-import { parseCredentials } from '../../ts/tls/material.js';
+import { issueCertificate, createAuthority } from '../../ts/cli/certificate-authority.js';
+import { parseCredentials } from '../../ts/tls/credentials.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';
 import { SEED } from '../support/seeds.js';

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { fc } from '../support/fast-check.js';
 import { bufferOf, type Decoder, checkInvariants, CORPUS_ENTRIES, hasErrorCode } from './decoder.js';
-import { mutate } from './edits.js';
+import { mutate } from './mutations.js';
 
 export interface FuzzOptions {
   readonly seed: number;

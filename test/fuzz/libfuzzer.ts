@@ -6,7 +6,7 @@ import { join } from 'node:path';
 import { text } from 'node:stream/consumers';
 import { pathToFileURL } from 'node:url';
 import { ROOT } from '../support/sources.js';
-import type { FuzzResult, FuzzRun } from './outcome.js';
+import type { FuzzResult, FuzzRun } from './run.js';
 
 const INPUT_BYTES_MAX = 1024;
 

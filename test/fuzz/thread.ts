@@ -2,7 +2,7 @@
 import { once } from 'node:events';
 import { parentPort, Worker, workerData } from 'node:worker_threads';
 import { fuzz } from './fuzzer.js';
-import type { FuzzResult, FuzzRun } from './outcome.js';
+import type { FuzzResult, FuzzRun } from './run.js';
 import { TARGETS } from './targets/index.js';
 
 /**

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { InboundAppends } from '../../ts/host/log/inbound.js';
-import { BufferPool, StagingArea } from '../../ts/host/log/stage.js';
+import { BufferPool, StagingArea } from '../../ts/host/log/staging.js';
 import { encodeGroupConf, initialConf } from '../../ts/proto/group-conf.js';
 import type { Append } from '../../ts/raft/messages.js';
 import {

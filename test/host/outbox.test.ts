@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type AppendSource, Outbox } from '../../ts/host/peers/outbox.js';
-import { RequestTags } from '../../ts/host/tags.js';
+import { RequestTags } from '../../ts/host/request-tags.js';
 import { decodeRaftFrame, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import type { LogStore } from '../../ts/storage/index.js';

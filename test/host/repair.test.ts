@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LogRepair } from '../../ts/host/members/repair.js';
-import { RecoveryQuorum } from '../../ts/host/members/witnesses.js';
+import { RecoveryQuorum } from '../../ts/host/members/recovery-quorum.js';
 import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import type { Append, Message } from '../../ts/raft/messages.js';
 import { RaftNode } from '../../ts/raft/raft-node.js';

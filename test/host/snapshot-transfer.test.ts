@@ -5,7 +5,7 @@ import { EraftError } from '../../ts/base/errors.js';
 import type { SnapshotReceiver } from '../../ts/host/snapshots/receiver.js';
 import { decodeSnapshotAck } from '../../ts/proto/snapshot-frames.js';
 import { diskWithSnapshot, emptyDisk, type MemorySnapshotFiles, type SnapshotDisk } from './memory-snapshots.js';
-import { SnapshotHarness } from './snapshot-stage.js';
+import { SnapshotHarness } from './snapshot-harness.js';
 
 const KiB = 1024;
 

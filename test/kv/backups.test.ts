@@ -7,10 +7,10 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import { type Compaction, decodeCompactReply, encodeCompactRequest, END_OF_BACKUP } from '../../ts/proto/backup-frames.js';
 import { frameBody } from '../../ts/proto/frame.js';
-import { inspectFiles } from '../../ts/storage/files.js';
+import { inspectFiles } from '../../ts/storage/offline-tools.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { sendRequest, part } from './backups.js';
+import { sendRequest, part } from './backup-client.js';
 
 async function snapshotRevision(bytes: Uint8Array): Promise<number> {
   const directory = mkdtempSync(join(tmpdir(), 'eraft-backups-'));

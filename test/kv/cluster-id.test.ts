@@ -1,7 +1,7 @@
 // The cluster id: a random id that is assigned through the log, is the same on all nodes, and never changes.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
+import { decodeError, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors } from '../support/messages.js';

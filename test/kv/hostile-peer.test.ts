@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
 import { encodeRaftFrame, PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import type { Message } from '../../ts/raft/index.js';
-import { refusedByPeer, type PeerError } from '../../ts/transport/trouble.js';
+import { refusedByPeer, type PeerError } from '../../ts/transport/peer-error.js';
 import { goldenFile } from '../support/golden.js';
 import { maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { seeds } from '../support/seeds.js';
 import { errorCodeOrKind, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { checkAppendHistory, AppendClient } from './marks.js';
+import { checkAppendHistory, AppendClient } from './append-workload.js';
 
 for (const seed of seeds(301, 302, 303, 304)) {
   test(`reads and appends are linearizable under leader changes, crashes and partitions; seed ${seed}`, async () => {

@@ -5,7 +5,7 @@ import type { ShardInfo } from '../../ts/proto/placement.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
-import { joinNode } from '../support/simulated/members.js';
+import { joinNode } from '../support/simulated/membership.js';
 import { base64, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 

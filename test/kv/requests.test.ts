@@ -1,7 +1,7 @@
 // Request handling in the key-value service: forwarding, batching, deadlines, admission control and malformed frames.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { encodeHello } from '../../ts/proto/control-frames.js';
+import { encodeHello } from '../../ts/proto/connection-frames.js';
 import { FRAME, encodeFrame } from '../../ts/proto/frame.js';
 import { encodeScanRequest, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { assertMentions } from '../support/messages.js';

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { test } from 'node:test';
 import { encodeBackupRequest } from '../../ts/proto/backup-frames.js';
-import { decodeError } from '../../ts/proto/control-frames.js';
+import { decodeError } from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
 import type { ShardInfo } from '../../ts/proto/placement.js';
 import { readBackupEntries } from '../simulation/backup-file.js';
@@ -12,7 +12,7 @@ import { maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
 import { base64, withGroup, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { sendRequest, backup } from './backups.js';
+import { sendRequest, backup } from './backup-client.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

@@ -2,7 +2,7 @@
 // in virtual time.
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { KvNodeOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { errorCodeOrKind, deleteFrame, putFrame, readFrame } from '../support/simulated/frames.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { encodeGroupConf } from '../../ts/proto/group-conf.js';
-import { encodeControlMessages } from '../../ts/proto/group-words.js';
+import { encodeControlMessages } from '../../ts/proto/control-messages.js';
 import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
 import { errorCodeOrKind, putFrame, readFrame } from '../support/simulated/frames.js';
-import { joinNode } from '../support/simulated/members.js';
+import { joinNode } from '../support/simulated/membership.js';
 import { base64, replicaOn, pauseApply, withGroup, runForAsync, requestPlacement, runUntilAsync } from '../support/simulated/shards.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
 

@@ -7,9 +7,9 @@ import { BUILD } from '../../ts/base/version.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { errorCodeOrKind, membersFrame, putFrame, readFrame } from '../support/simulated/frames.js';
-import { changeMembership, joinNode } from '../support/simulated/members.js';
+import { changeMembership, joinNode } from '../support/simulated/membership.js';
 import { FrameClient, Simulation } from '../support/simulated/simulation.js';
-import { checkAppendHistory, AppendClient } from './marks.js';
+import { checkAppendHistory, AppendClient } from './append-workload.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

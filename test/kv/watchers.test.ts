@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Builder } from 'flatbuffers';
-import { PendingRequest } from '../../ts/kv/pending.js';
+import { PendingRequest } from '../../ts/kv/pending-request.js';
 import { DISCARD_RESPONSE } from '../../ts/kv/requester.js';
 import { UNBOUNDED_END } from '../../ts/kv/watches/range-index.js';
-import { PrefixFilter } from '../../ts/kv/watches/stems.js';
+import { PrefixFilter } from '../../ts/kv/watches/prefix-filter.js';
 import { WatcherSet } from '../../ts/kv/watches/watchers.js';
 import { CHANGE } from '../../ts/proto/change-frames.js';
 import { ChangePage } from '../../ts/proto/generated/command/change-page.js';

@@ -16,7 +16,7 @@ import { Redis } from 'ioredis';
 import { type InstrumentOptions, instrument } from '../../ts/adapters/opentelemetry.js';
 import { Client } from '../../ts/client.js';
 import { ReplicatedStateMachine, Store } from '../../ts/index.js';
-import { eventually } from '../support/until.js';
+import { eventually } from '../support/eventually.js';
 
 const exporter = new InMemorySpanExporter();
 new NodeTracerProvider({ spanProcessors: [new SimpleSpanProcessor(exporter)] }).register();

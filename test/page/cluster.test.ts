@@ -12,7 +12,7 @@ import { eraft } from '../support/cli.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { ProcessCluster } from '../support/process-cluster.js';
-import { eventually } from '../support/until.js';
+import { eventually } from '../support/eventually.js';
 import { textOf } from './text.js';
 
 const assertGolden = goldenFile(import.meta.url);

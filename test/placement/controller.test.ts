@@ -2,11 +2,11 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ShardMapCache } from '../../ts/cluster/atlas.js';
+import { ShardMapCache } from '../../ts/cluster/shard-map-cache.js';
 import { PlacementController } from '../../ts/cluster/controller.js';
 import { initialConf } from '../../ts/proto/group-conf.js';
-import type { ControlMessage, ShardDescriptor } from '../../ts/proto/group-words.js';
-import { MemorySystemKeys } from './rows.js';
+import type { ControlMessage, ShardDescriptor } from '../../ts/proto/control-messages.js';
+import { MemorySystemKeys } from './memory-system-keys.js';
 
 const MINUTE_MS = 60_000;
 

@@ -16,7 +16,7 @@ import {
   encodeLeader,
   encodeStatusReply,
   encodeWelcome,
-} from '../../ts/proto/control-frames.js';
+} from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../ts/proto/frame.js';
 import { ErrorReply } from '../../ts/proto/generated/client/error-reply.js';
 import { parseClusterStatus } from '../../ts/proto/status.js';

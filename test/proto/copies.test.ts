@@ -1,7 +1,7 @@
 // Copying byte ranges out of a response buffer.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SliceCopier } from '../../ts/proto/copies.js';
+import { SliceCopier } from '../../ts/proto/slice-copier.js';
 import { fc } from '../support/fast-check.js';
 
 test('copied ranges are unaffected by later changes to the source, and retain only small buffers', () => {

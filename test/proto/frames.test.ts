@@ -22,7 +22,7 @@ import { decodeReadSummary, decodeReadKeys, decodeReadResult, ReadKeyBuffer } fr
 import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, decodeScanRequest, encodeScanRequest } from '../../ts/proto/scan-frames.js';
 import { fc } from '../support/fast-check.js';
-import { buildReadResult, buildResultBatch, buildScanPage } from '../support/read-results.js';
+import { buildReadResult, buildResultBatch, buildScanPage } from '../support/result-encoders.js';
 
 const bytes = fc.uint8Array({ maxLength: 200 });
 const u53 = fc.maxSafeNat();

@@ -1,4 +1,4 @@
-// The test harness for the Raft core: a cluster of RaftNodes, each with a simulated disk (test/raft/member.ts), and the
+// The test harness for the Raft core: a cluster of RaftNodes, each with a simulated disk (test/raft/test-replica.ts), and the
 // links between them.
 //
 // A link queues messages until the test delivers, reorders, drops or duplicates them. Nothing runs in the background,
@@ -6,9 +6,9 @@
 
 import assert from 'node:assert/strict';
 import type { ConfState, RaftConfig, RaftNode, ReplicaId, SnapshotPosition } from '../../ts/raft/index.js';
-import { DEFAULT_CONFIG, type Disk, diskWith, type ReplicaEvent, confWithVoters, TestReplica, type WireMessage } from './member.js';
+import { DEFAULT_CONFIG, type Disk, diskWith, type ReplicaEvent, confWithVoters, TestReplica, type WireMessage } from './test-replica.js';
 
-export * from './member.js';
+export * from './test-replica.js';
 
 export interface ClusterOptions extends Partial<Omit<RaftConfig, 'id'>> {
   readonly voters: readonly ReplicaId[];

@@ -39,7 +39,7 @@
 
 import assert from 'node:assert/strict';
 import type { Health } from '../../ts/raft/index.js';
-import { formatEntry, formatLinks, formatLog, formatMessage, formatProgress, formatState } from './describe.js';
+import { formatEntry, formatLinks, formatLog, formatMessage, formatProgress, formatState } from './format.js';
 import { TestCluster, type ClusterOptions, type Disk, diskWith, type ReplicaEvent, type TestReplica } from './harness.js';
 
 interface Block {

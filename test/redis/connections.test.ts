@@ -6,7 +6,7 @@ import { connect } from 'node:net';
 import { test } from 'node:test';
 import { fromLatin1 } from '../../ts/base/bytes.js';
 import { MiB } from '../../ts/base/limits.js';
-import type { AccessPolicy, Permission } from '../../ts/kv/access/access.js';
+import type { AccessPolicy, Permission } from '../../ts/kv/access/access-control.js';
 import { array, bulk, RedisError, toByteString } from '../../ts/redis/replies.js';
 import { RequestReader, type Args } from '../../ts/redis/request-reader.js';
 import { fc } from '../support/fast-check.js';

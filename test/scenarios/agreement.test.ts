@@ -3,7 +3,7 @@
 // entry.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
+import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
 
 test('BasicAgree2B: each proposal is committed on all replicas at the next index, and nothing is committed earlier', async () => {
   await using lab = await RaftHarness.open({ seed: 2201, replicas: 3 });

@@ -1,7 +1,7 @@
 // Churn tests from MIT 6.824, lab 2C: clients keep proposing while replicas are partitioned, crash and restart.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
+import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
 
 const POLL_DELAYS_MS = [10, 20, 50, 100, 200];
 

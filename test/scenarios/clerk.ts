@@ -6,7 +6,7 @@ import type { Requester } from '../../ts/kv/requester.js';
 import { encodeRegisterFrame, stampSession } from '../../ts/proto/command-batch.js';
 import { BATCH_STATUS } from '../../ts/proto/result-batch.js';
 import { type DecodedResponse, appendFrame, putFrame, decodeResponse, readFrame, SESSION_SECRET } from '../support/simulated/frames.js';
-import type { RaftHarness } from '../support/simulated/lab.js';
+import type { RaftHarness } from '../support/simulated/raft-harness.js';
 
 export type Operation =
   | { readonly op: 'put' | 'append'; readonly key: string; readonly value: string }

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness } from '../support/simulated/lab.js';
+import { RaftHarness } from '../support/simulated/raft-harness.js';
 
 test('InitialElection2A: one leader is elected, and the leader and term stay unchanged without failures', async () => {
   await using lab = await RaftHarness.open({ seed: 2101, replicas: 3 });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
 import { goldenErrors, maskNumbers } from '../support/messages.js';
-import { ShardedHarness } from '../support/simulated/sharded-store.js';
+import { ShardedHarness } from '../support/simulated/sharded-harness.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

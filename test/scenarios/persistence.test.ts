@@ -2,7 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/lab.js';
+import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/raft-harness.js';
 
 for (const seed of seeds(2301, 2302)) {
   seededTest(

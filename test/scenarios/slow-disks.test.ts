@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../support/simulated/frames.js';
-import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
+import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
 
 function proposeAt(lab: RaftHarness, leader: number): Proposal {

@@ -5,13 +5,13 @@
 // state the bound in terms of `maxLogBytes`.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { KvNodeOptions } from '../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { seededTest, seeds } from '../support/seeds.js';
-import { RaftHarness } from '../support/simulated/lab.js';
+import { RaftHarness } from '../support/simulated/raft-harness.js';
 import { Clerk } from './clerk.js';
-import { type WorkloadOptions, runOwnKeyWorkload } from './generic.js';
-import { runRandomKeyWorkload } from './random-keys.js';
-import { appendSequentially } from './speed.js';
+import { type WorkloadOptions, runOwnKeyWorkload } from './generic-workload.js';
+import { runRandomKeyWorkload } from './random-key-workload.js';
+import { appendSequentially } from './sequential-appends.js';
 
 const KiB = 1024;
 const MiB = 1024 * KiB;

@@ -7,7 +7,7 @@ import { FRAME_HEADER_BYTES } from '../../ts/proto/frame.js';
 import { encodeRaftFrame, RAFT_MESSAGE_BYTES } from '../../ts/proto/peer-frames.js';
 import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
 import { readFrame } from '../support/simulated/frames.js';
-import { RaftHarness, type Proposal } from '../support/simulated/lab.js';
+import { RaftHarness, type Proposal } from '../support/simulated/raft-harness.js';
 import { FrameClient } from '../support/simulated/simulation.js';
 
 const FOLLOWERS = 2;

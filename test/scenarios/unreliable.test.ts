@@ -1,8 +1,8 @@
 // Tests from MIT 6.824, lab 2C, on a network that drops 10% of messages, and delays and reorders the others.
 import assert from 'node:assert/strict';
 import { seededTest, seeds } from '../support/seeds.js';
-import type { CommitAttempt } from '../support/simulated/agreement.js';
-import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/lab.js';
+import type { CommitAttempt } from '../support/simulated/commit-attempt.js';
+import { RaftHarness, QUICK_ELECTIONS } from '../support/simulated/raft-harness.js';
 
 for (const seed of seeds(2401, 2402, 2403)) {
   seededTest(

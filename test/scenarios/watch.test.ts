@@ -7,7 +7,7 @@ import { NativeStateMachine } from '../../ts/storage/state-machine.js';
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors } from '../support/messages.js';
 import { seededTest, seeds } from '../support/seeds.js';
-import { DIGIT_KEYS, ShardedHarness } from '../support/simulated/sharded-store.js';
+import { DIGIT_KEYS, ShardedHarness } from '../support/simulated/sharded-harness.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

@@ -5,7 +5,7 @@ import { Client } from '../../ts/client.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { HTTP_BACKENDS, http } from '../support/http.js';
-import { startServedNode, stopServedNode, withServedNode } from '../support/served-replica.js';
+import { startServedNode, stopServedNode, withServedNode } from '../support/served-node.js';
 
 for (const backend of HTTP_BACKENDS) {
   describe(`client over ${backend}`, { timeout: TEST_TIMEOUT_MS }, () => {

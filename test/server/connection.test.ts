@@ -3,14 +3,14 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/control-frames.js';
+import { decodeError, decodeLeader, decodeWelcome, encodeHello } from '../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../ts/proto/frame.js';
-import { ITEM_OVERHEAD_BYTES } from '../../ts/server/held.js';
+import { ITEM_OVERHEAD_BYTES } from '../../ts/server/request-memory.js';
 import { Server, type ServerLimits } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS, http, TestWebSocket, connectRaw } from '../support/http.js';
-import { CLUSTER_ID, FakeNode, HELLO, writeFrame } from './fake-replica.js';
+import { CLUSTER_ID, FakeNode, HELLO, writeFrame } from './fake-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

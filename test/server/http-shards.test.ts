@@ -6,7 +6,7 @@ import type { ShardStatus } from '../../ts/proto/status.js';
 import { TEST_TIMEOUT_MS } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS, httpJson } from '../support/http.js';
-import { withServedNode } from '../support/served-replica.js';
+import { withServedNode } from '../support/served-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

@@ -7,7 +7,7 @@ import { EventSource } from 'eventsource';
 import { Client } from '../../ts/client/client.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
-import { startServedNode, stopServedNode, withServedNode } from '../support/served-replica.js';
+import { startServedNode, stopServedNode, withServedNode } from '../support/served-node.js';
 
 /** A drain timeout longer than the test timeout, so the test fails if shutdown waits for a watch. */
 const LONG_DRAIN = { drainMs: 10 * TEST_TIMEOUT_MS };

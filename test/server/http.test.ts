@@ -2,12 +2,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { KvNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/kv-node.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS, http, httpJson } from '../support/http.js';
-import { withServedNode } from '../support/served-replica.js';
+import { withServedNode } from '../support/served-node.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError } from '../../ts/base/errors.js';
-import { encodeError } from '../../ts/proto/control-frames.js';
+import { encodeError } from '../../ts/proto/connection-frames.js';
 import { FRAME, readFrameHeader } from '../../ts/proto/frame.js';
 import { IdempotentWriter, parseIdempotencyKey } from '../../ts/server/http/idempotent-writer.js';
 import { FakeCluster } from '../support/client/fake-cluster.js';

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { Client } from '../../ts/client/client.js';
-import { KvNode } from '../../ts/kv/replica.js';
+import { KvNode } from '../../ts/kv/kv-node.js';
 import { Server } from '../../ts/server/server.js';
 import { TEST_TIMEOUT_MS, withTempDir } from '../support/directories.js';
 import { HTTP_BACKENDS, type HttpResponse, http, httpJson } from '../support/http.js';
 import { freePort } from '../support/ports.js';
-import { startServedNode, stopServedNode, withServedNode } from '../support/served-replica.js';
+import { startServedNode, stopServedNode, withServedNode } from '../support/served-node.js';
 
 interface ResponseBody {
   readonly code?: string;

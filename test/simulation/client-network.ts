@@ -1,21 +1,21 @@
 // The simulated network between clients and nodes. A WebSocket delivers whole messages in order. An HTTP connection
 // carries one request.
-import type { Dial, MessageSocket } from '../../ts/client/network/replica-socket.js';
+import type { Dial, MessageSocket } from '../../ts/client/network/node-socket.js';
 import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
 import { type BatchSummary, decodeBatchSummary } from '../../ts/proto/command-batch.js';
 import { FRAME, frameBody } from '../../ts/proto/frame.js';
-import { copySlice } from '../../ts/proto/table.js';
-import type { ConnectionEvents, BackendSocket } from '../../ts/server/fronts/front.js';
+import { copySlice } from '../../ts/proto/table-reader.js';
+import type { ConnectionEvents, BackendSocket } from '../../ts/server/fronts/backend.js';
 import { FrameInbox, INBOX_FULL } from '../../ts/server/fronts/inbox.js';
-import type { RequestMemory } from '../../ts/server/held.js';
+import type { RequestMemory } from '../../ts/server/request-memory.js';
 import type { ServerLimits } from '../../ts/server/limits.js';
 import type { Trace } from '../../ts/simulation/trace.js';
 import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
-import { SimulatedListeners } from './doors.js';
+import { SimulatedListeners } from './listeners.js';
 import { HttpExchange, type HttpNetwork, type HttpRequest, type HttpResponse } from './http-exchange.js';
-import { clientAddressOf, type SimulatedNode } from './replica.js';
-import type { InvariantChecker } from './watch.js';
-import { SimulatedConnection, type ConnectionOptions } from './wire.js';
+import { clientAddressOf, type SimulatedNode } from './node.js';
+import type { InvariantChecker } from './invariant-checker.js';
+import { SimulatedConnection, type ConnectionOptions } from './connection.js';
 
 export interface ClientNetworkOptions {
   readonly time: VirtualTime;

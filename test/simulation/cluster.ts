@@ -1,9 +1,9 @@
 // A cluster that runs in one process and in virtual time. Its nodes use the real storage engine in stepped mode, on
 // in-memory disks.
-import type { KvNode, KvNodeOptions } from '../../ts/kv/replica.js';
+import type { KvNode, KvNodeOptions } from '../../ts/kv/kv-node.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
 import { MemoryHub } from '../../ts/transport/memory-network.js';
-import { SimulatedNode, type NodeObserver, type NodeEnvironment } from './replica.js';
+import { SimulatedNode, type NodeObserver, type NodeEnvironment } from './node.js';
 
 const MiB = 1024 * 1024;
 const SMALL_STORAGE = { segmentBytes: 16 * MiB, tailBytes: 4 * MiB, cacheBytes: 4 * MiB, memtableBytes: 4 * MiB };

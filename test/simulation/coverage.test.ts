@@ -1,7 +1,7 @@
 // Checks that the simulator reaches specific situations. Each of them was once intended but silently never occurred.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { RunEvent } from './faults/stage.js';
+import type { RunEvent } from './faults/context.js';
 import { drawOptions, applySettings } from './options.js';
 import { runSeed } from './run-seed.js';
 import { Simulation } from './simulation.js';

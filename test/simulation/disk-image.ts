@@ -2,7 +2,7 @@
 // the most that a crash may leave.
 import { decodeSplit } from '../../ts/proto/split-record.js';
 import { RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
-import { hex } from './scope.js';
+import { hex } from './shard-range.js';
 
 /** Identifies a log entry. Two records with equal headers have the same bytes. */
 export interface EntryHeader {

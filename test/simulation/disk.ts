@@ -1,5 +1,5 @@
 // A node's in-memory disk, which outlives its processes, and the faults that can be injected into it.
-import { Incarnations } from '../../ts/host/members/openings.js';
+import { Incarnations } from '../../ts/host/members/incarnations.js';
 import {
   copyMemoryDisk,
   injectStoreFailures,
@@ -9,7 +9,7 @@ import {
   corruptMemoryDisk,
   type Storage,
 } from '../../ts/storage/index.js';
-import type { ReplicaTracker } from './holdings.js';
+import type { ReplicaTracker } from './replica-tracker.js';
 
 /** A saved copy of a data directory. */
 interface DirectoryCopy {

@@ -1,7 +1,7 @@
 // Simulates an application that uses the HTTP API. It sends to any node, and retries writes with the same idempotency
 // key.
 import { EraftError } from '../../ts/base/errors.js';
-import type { Prng } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/prng.js';
 import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
 import type { ClientNetwork } from './client-network.js';
 import type { HttpRequest, HttpResponse } from './http-exchange.js';

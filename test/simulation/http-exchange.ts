@@ -1,8 +1,8 @@
 // One simulated HTTP request and its response, on a dedicated connection.
 import { EraftError } from '../../ts/base/errors.js';
-import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/fronts/front.js';
-import type { SimulatedNode } from './replica.js';
-import { SimulatedConnection, type ConnectionOptions } from './wire.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../../ts/server/fronts/backend.js';
+import type { SimulatedNode } from './node.js';
+import { SimulatedConnection, type ConnectionOptions } from './connection.js';
 
 export interface HttpRequest {
   readonly method: string;

@@ -4,15 +4,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { EraftError, type ErrorCode } from '../../ts/base/errors.js';
 import { allocateWriteFrame, stampRequest, stampSession } from '../../ts/proto/command-batch.js';
-import { encodeError } from '../../ts/proto/control-frames.js';
+import { encodeError } from '../../ts/proto/connection-frames.js';
 import { FRAME } from '../../ts/proto/frame.js';
 import { encodeRaftFrame } from '../../ts/proto/peer-frames.js';
 import { Configuration } from '../../ts/raft/configuration.js';
 import type { Message } from '../../ts/raft/messages.js';
 import { DiskImage, type HardState, type EntryHeader, type RecoveredLog } from './disk-image.js';
-import type { TrackedReplica } from './holding.js';
-import type { SimulatedNode } from './replica.js';
-import { InvariantChecker } from './watch.js';
+import type { TrackedReplica } from './tracked-replica.js';
+import type { SimulatedNode } from './node.js';
+import { InvariantChecker } from './invariant-checker.js';
 
 interface Raft {
   role: string;

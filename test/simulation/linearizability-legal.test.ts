@@ -2,7 +2,7 @@
 // An "unknown write" is one whose outcome the client never learned.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { by, notApplied, withoutRevisions } from './history-makers.js';
+import { by, notApplied, withoutRevisions } from './history-builders.js';
 import {
   type CheckOptions,
   checkHistory,

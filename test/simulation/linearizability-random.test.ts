@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
 import { seeds } from '../support/seeds.js';
 import { execute, isLinearizable, type Store } from './exhaustive.js';
-import { withoutRevisions } from './history-makers.js';
+import { withoutRevisions } from './history-builders.js';
 import {
   checkHistory,
   describe,

@@ -1,9 +1,9 @@
 // Tests the checks that use revisions, including those of stale reads, which the search cannot verify.
 
 import { goldenFile } from '../support/golden.js';
-import { by } from './history-makers.js';
-import { type IllegalHistory, ok, testRejected } from './illegal.js';
-import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './small-histories.js';
+import { by } from './history-builders.js';
+import { type IllegalHistory, ok, testRejected } from './illegal-histories.js';
+import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './shared-operations.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

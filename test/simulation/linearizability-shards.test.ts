@@ -1,12 +1,12 @@
 // Tests the checker for sharded histories, which can be legal for each key but illegal as a whole.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { by } from './history-makers.js';
-import { ok } from './illegal.js';
+import { by } from './history-builders.js';
+import { ok } from './illegal-histories.js';
 import { historiesByKey } from './linearizability/by-key.js';
 import { checkHistory, explain, type History } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
-import { PUT_XY_1, PUT_XY_2 } from './small-histories.js';
+import { PUT_XY_1, PUT_XY_2 } from './shared-operations.js';
 
 const putBoth = (value: string) => ['x', 'y'].map((key) => ({ put: key, value }));
 const TORN = { x: '2@2', y: '1@1' };

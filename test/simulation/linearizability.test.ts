@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { goldenFile } from '../support/golden.js';
-import { by, notApplied, withoutRevisions } from './history-makers.js';
-import { failed, type IllegalHistory, ok, testRejected, okWithPrevious } from './illegal.js';
+import { by, notApplied, withoutRevisions } from './history-builders.js';
+import { failed, type IllegalHistory, ok, testRejected, okWithPrevious } from './illegal-histories.js';
 import { checkHistory } from './linearizability/index.js';
-import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './small-histories.js';
+import { PREFIX_P, PUT_PA, PUT_PB, PUT_XY_1, PUT_XY_2 } from './shared-operations.js';
 
 const assertGolden = goldenFile(import.meta.url);
 

@@ -1,7 +1,7 @@
 // The options of a run, drawn from its seed. They are printed before the run, and `--set` overrides any of them to help
 // isolate a failure.
 import { KiB, LIMITS, MiB } from '../../ts/base/limits.js';
-import { Prng } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/prng.js';
 import { OPT_IN_FAULTS, FAULTS, type FaultName } from './faults/names.js';
 
 export interface RunOptions {

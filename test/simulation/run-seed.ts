@@ -1,10 +1,10 @@
 // Runs one seed, checks the resulting histories and builds the report.
-import type { RunEvent } from './faults/stage.js';
+import type { RunEvent } from './faults/context.js';
 import { checkHistory, describe } from './linearizability/index.js';
 import { checkShardedHistory } from './linearizability/shards.js';
 import { describeOptions, type RunOptions, overridesOf } from './options.js';
 import { type ClusterHistory, type SimulationOutcome, Simulation } from './simulation.js';
-import type { CrossShardCounts } from './spans.js';
+import type { CrossShardCounts } from './cross-shard-counts.js';
 
 /** The report of a run, which a worker can send to its parent process. */
 export interface RunResult {

@@ -21,31 +21,31 @@
 // - liveness-phase.ts: the second phase
 // - linearizability/: the checker for the clients' history
 import { DEFAULT_SERVER_LIMITS } from '../../ts/server/limits.js';
-import { Prng } from '../../ts/simulation/chance.js';
+import { Prng } from '../../ts/simulation/prng.js';
 import { Trace } from '../../ts/simulation/trace.js';
-import { NetworkFaults } from '../../ts/simulation/weather.js';
-import { FaultBudget } from './atlas.js';
-import { WorkloadRunner } from './callers.js';
+import { NetworkFaults } from '../../ts/simulation/network-faults.js';
+import { FaultBudget } from './fault-budget.js';
+import { WorkloadRunner } from './workload-runner.js';
 import { ClientNetwork } from './client-network.js';
 import { Cluster } from './cluster.js';
-import { failedOperation, type InjectedFault } from './excuses.js';
-import { OutcomeResolver } from './fates.js';
+import { failedOperation, type InjectedFault } from './expected-failures.js';
+import { OutcomeResolver } from './outcome-resolver.js';
 import { FAULT_INJECTORS } from './faults/index.js';
-import type { RunEvent, SimulationContext } from './faults/stage.js';
+import type { RunEvent, SimulationContext } from './faults/context.js';
 import { type History, HistoryRecorder } from './linearizability/history.js';
-import { NodeReplacer } from './members/caretaker.js';
-import { MembershipChanger, type MembershipChangerDeps } from './members/operator.js';
-import { PlacementChanger } from './members/placer.js';
+import { NodeReplacer } from './members/node-replacer.js';
+import { MembershipChanger, type MembershipChangerDeps } from './members/membership-changer.js';
+import { PlacementChanger } from './members/placement-changer.js';
 import type { RunOptions } from './options.js';
-import { installPeerNetworkHooks } from './overhear.js';
-import { TimeStepper, drainMicrotasks } from './pace.js';
-import { ProcessSupervisor } from './processes.js';
-import { LivenessPhase } from './recovery.js';
-import type { SimulatedNode } from './replica.js';
-import { nodeOptions } from './replica-options.js';
-import { CoordinationWorkload } from './services.js';
-import { countCall, countLog, type CrossShardCounts } from './spans.js';
-import { Violation, InvariantChecker } from './watch.js';
+import { installPeerNetworkHooks } from './peer-network-hooks.js';
+import { TimeStepper, drainMicrotasks } from './time-stepper.js';
+import { ProcessSupervisor } from './process-supervisor.js';
+import { LivenessPhase } from './liveness-phase.js';
+import type { SimulatedNode } from './node.js';
+import { nodeOptions } from './node-options.js';
+import { CoordinationWorkload } from './coordination-workload.js';
+import { countCall, countLog, type CrossShardCounts } from './cross-shard-counts.js';
+import { Violation, InvariantChecker } from './invariant-checker.js';
 import { Workload } from './workload.js';
 
 export interface SimulationOutcome {

@@ -1,5 +1,5 @@
 import type { RunResult } from './run-seed.js';
-import { addCount, CROSS_SHARD_KINDS, type CrossShardCounts } from './spans.js';
+import { addCount, CROSS_SHARD_KINDS, type CrossShardCounts } from './cross-shard-counts.js';
 
 /** The minimum number of cross-shard operations of each kind, over all runs. */
 const CROSS_SHARD_COUNT_MIN = 10;

@@ -1,7 +1,7 @@
 // Generates client requests: operations of every kind on a few keys, in which every written value is unique.
 import type { EraftError } from '../../ts/base/errors.js';
 import type { KeyValue, Operation, ScanOptions } from '../../ts/client/key-value.js';
-import type { Prng } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/prng.js';
 import type { Change, Condition, HistoryRecorder, Input, Output, ObservedEntry } from './linearizability/history.js';
 import { keysWrittenBy } from './linearizability/tasks.js';
 

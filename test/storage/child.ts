@@ -1,4 +1,4 @@
-// The child process of life-cycle.test.ts. It opens the storage engine, and then exits in the way that its `scenario`
+// The child process of lifecycle.test.ts. It opens the storage engine, and then exits in the way that its `scenario`
 // argument selects.
 import { Worker } from 'node:worker_threads';
 import { COMMAND } from '../../ts/proto/command-batch.js';

@@ -8,7 +8,7 @@ import { deleteMemoryDisk, setMemoryDiskCapacity, corruptMemoryDisk, type Storag
 import { goldenFile } from '../support/golden.js';
 import { assertMentions, goldenErrors, maskNumbers } from '../support/messages.js';
 import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
-import { errorWithCode } from './refused.js';
+import { errorWithCode } from './error-matcher.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const goldenError = goldenErrors(assertGolden);

@@ -11,7 +11,7 @@ import { ResultReader } from '../../ts/proto/result-batch.js';
 import { decodeScanPage, SNAPSHOT } from '../../ts/proto/scan-frames.js';
 import { RECORD_INFO, RECORD_INFO_LENGTH, CACHED_READ, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../ts/storage/index.js';
 import { makeTempDir, encodePart, GROUP, StorageDriver, putBatch, fullScanRequest } from '../support/storage.js';
-import { errorWithCode } from './refused.js';
+import { errorWithCode } from './error-matcher.js';
 
 const text = (bytes: Uint8Array): string => Buffer.from(bytes).toString();
 

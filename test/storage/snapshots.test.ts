@@ -17,7 +17,7 @@ import {
   type Storage,
 } from '../../ts/storage/index.js';
 import { makeTempDir, GROUP, StorageDriver, putBatch, SMALL_STORAGE_OPTIONS, fullScanRequest } from '../support/storage.js';
-import { errorWithCode } from './refused.js';
+import { errorWithCode } from './error-matcher.js';
 
 const CLUSTER = '0123456789abcdef0123456789abcdef';
 const CONF = Uint8Array.from([1, 2, 3, 4]);

@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { Worker } from 'node:worker_threads';
 import { attachStorage } from '../../ts/storage/index.js';
 import { makeTempDir, GROUP, StorageDriver, putBatch } from '../support/storage.js';
-import { errorWithCode } from './refused.js';
+import { errorWithCode } from './error-matcher.js';
 
 function startAttachedWorker(token: number): Worker {
   return new Worker(new URL('./worker.js', import.meta.url), { workerData: { token, how: 'attached' } });

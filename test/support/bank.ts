@@ -1,7 +1,7 @@
 // The bank workload: accounts in several shards. Transfers only move money between them, so the balances always sum to
 // 0.
 import type { KeyValue } from '../../ts/client/key-value.js';
-import type { Prng } from '../../ts/simulation/chance.js';
+import type { Prng } from '../../ts/simulation/prng.js';
 
 export type TextKeyValue = KeyValue<string, string>;
 

@@ -5,7 +5,7 @@ import { connect as connectPlain } from 'node:net';
 import { join } from 'node:path';
 import { setTimeout as delay } from 'node:timers/promises';
 import { connect } from 'node:tls';
-import { issueCertificate, createAuthority, type CertificateSubject } from '../../ts/cli/authority.js';
+import { issueCertificate, createAuthority, type CertificateSubject } from '../../ts/cli/certificate-authority.js';
 import { parseHostPort } from '../../ts/transport/address.js';
 
 export type Pems = Readonly<Record<'ca' | 'cert' | 'key', string>>;

@@ -13,9 +13,9 @@ import type {
   BackendOptions,
   BackendRequest,
   BackendResponse,
-} from '../../ts/server/fronts/front.js';
-import { openBackend } from '../../ts/server/fronts/fronts.js';
-import { RequestMemory } from '../../ts/server/held.js';
+} from '../../ts/server/fronts/backend.js';
+import { openBackend } from '../../ts/server/fronts/open-backend.js';
+import { RequestMemory } from '../../ts/server/request-memory.js';
 
 /**
  * Every server test runs on each of these backends. uWebSockets.js is a dev dependency, so it must load wherever the

@@ -19,7 +19,7 @@ import { assertMentions, rejectionMessage } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { seededBytes } from '../support/seeds.js';
 import { storeTest } from '../support/stores.js';
-import { maskDates, peerRejectionReason } from './refusals.js';
+import { maskDates, peerRejectionReason } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const freeAddress = async (): Promise<string> => `127.0.0.1:${await freePort()}`;

@@ -11,7 +11,7 @@ import { goldenFile } from '../support/golden.js';
 import { assertMentions } from '../support/messages.js';
 import { freePort } from '../support/ports.js';
 import { ServerProcess } from '../support/server-process.js';
-import { clientRejectionReason, peerRejectionReason } from './refusals.js';
+import { clientRejectionReason, peerRejectionReason } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const IDS = [1, 2, 3];

@@ -27,7 +27,7 @@ import { goldenFile } from '../support/golden.js';
 import { HTTP_BACKENDS } from '../support/http.js';
 import { freePort } from '../support/ports.js';
 import { storeTest } from '../support/stores.js';
-import { clientRejectionReason, maskDates, peerRejectionReason } from './refusals.js';
+import { clientRejectionReason, maskDates, peerRejectionReason } from './rejections.js';
 
 const assertGolden = goldenFile(import.meta.url);
 const BOTH_CAS = ca + UNTRUSTED_CA.cert;

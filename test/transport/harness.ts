@@ -8,7 +8,7 @@ import type { PeerHello } from '../../ts/proto/peer-hello.js';
 import { validateHello } from '../../ts/transport/handshake.js';
 import type { NetworkHandler } from '../../ts/transport/network.js';
 import { TcpNetwork } from '../../ts/transport/tcp-network.js';
-import type { Refusal, PeerError } from '../../ts/transport/trouble.js';
+import type { Refusal, PeerError } from '../../ts/transport/peer-error.js';
 
 const WAIT_TIMEOUT_MS = 20_000;
 

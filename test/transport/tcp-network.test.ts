@@ -6,7 +6,7 @@ import type { Socket } from 'node:net';
 import { test } from 'node:test';
 import { encodeForward, encodeRaftFrame, PEER_FRAME } from '../../ts/proto/peer-frames.js';
 import { encodePeerHello, encodePeerRefusal } from '../../ts/proto/peer-hello.js';
-import type { PeerError } from '../../ts/transport/trouble.js';
+import type { PeerError } from '../../ts/transport/peer-error.js';
 import { closeAll, dial, startFakePeer, startAndConnect, RecordingHandler, createTestNode, uidOf, toWireBytes } from './harness.js';
 
 const forwardFrame = (request: number, tail: string): Uint8Array =>

@@ -2,7 +2,7 @@
 // adapter that implements all of the methods below.
 import { EventEmitter } from 'node:events';
 import type { KeyValue } from '../client/key-value.js';
-import { deleteAll, putWithTtl, readEach, writeEach } from './many.js';
+import { deleteAll, putWithTtl, readEach, writeEach } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';

@@ -3,10 +3,10 @@
 import { type AbstractDatabaseOptions, AbstractLevel } from 'abstract-level';
 import { type Bytes, copyBytes, assertBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
-import { PendingCalls } from '../base/under-way.js';
+import { PendingCalls } from '../base/pending-calls.js';
 import type { KeyValue } from '../client/key-value.js';
 import { asBuffer, type IteratorOptions, LevelIterator, type LevelRange, toScanOptions } from './level-iterator.js';
-import { deleteAll, readEach } from './many.js';
+import { deleteAll, readEach } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';

@@ -1,8 +1,8 @@
 // The entry point `eraft/unstorage`: a driver for unstorage.
 import type { Driver, TransactionOptions, Unwatch, WatchCallback } from 'unstorage';
 import type { Bytes, KeyValue } from '../client/key-value.js';
-import { isHistoryLost, isTransientError } from '../client/watches/history.js';
-import { deleteAll, putWithTtl } from './many.js';
+import { isHistoryLost, isTransientError } from '../client/watches/change-log.js';
+import { deleteAll, putWithTtl } from './bulk.js';
 import { LazyStore, type Source } from './source.js';
 
 export type { Source } from './source.js';

@@ -1,6 +1,6 @@
 // Rejects unknown options and suggests the likely name, because a misspelled option would otherwise go unnoticed.
 import { EraftError } from './errors.js';
-import { closestMatch } from './nearest.js';
+import { closestMatch } from './closest-match.js';
 
 /** The valid option names of each section (a nested options object). The section '' is the top level. */
 export type OptionNames = Readonly<Record<string, readonly string[]>>;

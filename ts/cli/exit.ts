@@ -1,6 +1,6 @@
 // Exit codes and error output. An error is printed with its cause, the next step, and whether anything was changed.
 import { EraftError, type ErrorCode } from '../base/errors.js';
-import { ADVICE } from './advice.js';
+import { ADVICE } from './error-advice.js';
 
 /** The exit codes, which are documented in docs/errors.md. */
 export const EXIT = { ok: 0, failure: 1, usage: 2, environment: 3, notFound: 4, outcomeUnknown: 5 } as const;

@@ -3,7 +3,7 @@ import { realpathSync } from 'node:fs';
 import { resolve } from 'node:path';
 import type { Readable, Writable } from 'node:stream';
 
-export { formatBytes } from '../base/words.js';
+export { formatBytes } from '../base/format.js';
 
 export interface Io {
   readonly stdin: Readable;

@@ -2,7 +2,7 @@
 import { pino } from 'pino';
 import { systemClock } from '../base/clock.js';
 import { AUDIT_MESSAGE, type Logger, SILENT_LOGGER } from '../base/logger.js';
-import { LogRateLimiter, REPEATS_MAX } from './log-limit.js';
+import { LogRateLimiter, REPEATS_MAX } from './log-rate-limiter.js';
 import { openLogWriter } from './log-writer.js';
 
 const LEVELS = ['debug', 'info', 'warn', 'error'] as const;

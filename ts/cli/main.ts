@@ -9,7 +9,7 @@
 import { realpathSync } from 'node:fs';
 import { fileURLToPath } from 'node:url';
 import type { ExitCode } from './exit.js';
-import { ignoreSighupIfDetached } from './hang-up.js';
+import { ignoreSighupIfDetached } from './signals.js';
 import { setV8Flags } from './serve/v8.js';
 
 /** After a command finishes, the process waits at most this long for its pending stderr output to be read. */

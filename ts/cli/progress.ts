@@ -3,7 +3,7 @@
 import { EraftError } from '../base/errors.js';
 import type { Configuration } from '../client/admin/cluster.js';
 import type { Client } from '../client/client.js';
-import { type ClientFlags, withClient } from './commands/shared.js';
+import { type ClientFlags, withClient } from './commands/client-options.js';
 import { type Io, write } from './io.js';
 
 /**

@@ -1,7 +1,7 @@
 // Formats the shard table of `eraft status` and `eraft shard`.
 
 import type { JsonBytes } from '../base/bytes.js';
-import { formatShardOrigin } from '../doctor/splits.js';
+import { formatShardOrigin } from '../doctor/shard-messages.js';
 import { META_GROUP } from '../proto/frame.js';
 import { areSameNodes } from '../proto/placement.js';
 import type { ShardStatus } from '../proto/status.js';

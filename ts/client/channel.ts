@@ -1,9 +1,9 @@
 // Sends requests over a transport and matches responses to them by request id.
 import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import { decodeError, decodeLeader } from '../proto/control-frames.js';
+import { decodeError, decodeLeader } from '../proto/connection-frames.js';
 import { META_GROUP, FRAME, frameBody, readFrameHeader, stampNeighbor, writeFrameHeader } from '../proto/frame.js';
-import type { ClientTransport, TransportEvents, TransportLimits } from './link.js';
+import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
 
 /**
  * Handles the response to one request. Exactly one of the three methods is called, unless the transport stays up and

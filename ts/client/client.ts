@@ -1,16 +1,16 @@
 // `Client`: accesses a cluster over the network.
 import { EventEmitter } from 'node:events';
 import { type Clock, type Random, systemClock } from '../base/clock.js';
-import { emitSafely } from '../base/emit.js';
+import { emitSafely } from '../base/user-callbacks.js';
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { TokenSource } from '../base/token.js';
 import { loadTls } from '../tls/load.js';
 import { type ClientTlsOptions, validateClientTlsOptions } from '../tls/options.js';
-import { CALL_DEFAULTS, KeyValueClient } from './linked-key-value.js';
-import { NetworkTransport } from './network/cluster-link.js';
+import { CALL_DEFAULTS, KeyValueClient } from './key-value-client.js';
+import { NetworkTransport } from './network/network-transport.js';
 import { parseEndpoints } from './network/endpoints.js';
-import { type Dial, dialWebSocket, withToken } from './network/replica-socket.js';
+import { type Dial, dialWebSocket, withToken } from './network/node-socket.js';
 import { validateInteger, assertOptionsObject, parseTimeout } from './options.js';
 
 /** Options for {@link Client.connect}. */

@@ -17,8 +17,8 @@ import { abortError } from './call.js';
 import type { Lock, LockOptions } from './key-value.js';
 import { createCommand, validateInteger, validateOptionNames, parseFlag, parseSignal, TIMEOUT_MS_MAX, parseTimeout } from './options.js';
 import { parseRange } from './range.js';
-import { formatKey } from './shown.js';
-import { fetchChanges, type WatchDeps, isHistoryLost, isTransientError, sleepWithJitter, type CommandResult, submitCommand } from './watches/history.js';
+import { formatKey } from './format-key.js';
+import { fetchChanges, type WatchDeps, isHistoryLost, isTransientError, sleepWithJitter, type CommandResult, submitCommand } from './watches/change-log.js';
 
 const TTL_MS = { default: 10_000, min: 100 };
 /** Fractions of the TTL: the holder renews after the first, and considers the lock lost after the second. */

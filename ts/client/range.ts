@@ -2,7 +2,7 @@
 import { type Bytes, compareBytes, copyBytes, assertBytes, prefixEnd, nextKey } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { validateOptionNames } from './options.js';
-import { keyTooLarge } from './sizes.js';
+import { keyTooLarge } from './size-errors.js';
 
 export interface RangeOptions {
   readonly prefix?: Bytes;

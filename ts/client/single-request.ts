@@ -5,7 +5,7 @@ import { META_GROUP, FRAME } from '../proto/frame.js';
 import { Backoff } from './backoff.js';
 import { abortError, Call } from './call.js';
 import { type ResponseHandler, type ChannelListener, isNodeFailure } from './channel.js';
-import type { PipelineDeps } from './pipeline-parts.js';
+import type { PipelineDeps } from './pipeline-deps.js';
 import { isRetryableRead, readTimeoutError } from './reads/call.js';
 
 export interface SingleRequestOptions<T> {

@@ -1,16 +1,16 @@
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { confStateOf, type GroupConf } from '../proto/group-conf.js';
-import type { ControlMessage, ShardDescriptor } from '../proto/group-words.js';
+import type { ControlMessage, ShardDescriptor } from '../proto/control-messages.js';
 import type { Configuration, AutoSplitRequest, PlacementRequest, ShardInfo } from '../proto/placement.js';
 import { areSameNodes } from '../proto/placement.js';
 import { effectiveSplitLimits } from '../proto/splitting.js';
-import { type ShardMapCache, FIRST_SHARD } from './atlas.js';
-import { PlacementOverrides } from './choices.js';
-import { LayoutHistory } from './history.js';
-import { MoveScheduler } from './moves.js';
+import { type ShardMapCache, FIRST_SHARD } from './shard-map-cache.js';
+import { PlacementOverrides } from './overrides.js';
+import { LayoutHistory } from './layout-history.js';
+import { MoveScheduler } from './move-scheduler.js';
 import type { PlanNode } from './plan-input.js';
-import type { SystemKeys } from './rows.js';
+import type { SystemKeys } from './system-keys.js';
 import { base64ToLatin1Key, checkShardLimit, checkAutoSplit } from './split-rules.js';
 
 export interface PlacementControllerDeps {

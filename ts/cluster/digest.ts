@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto';
-import type { ShardDescriptor } from '../proto/group-words.js';
+import type { ShardDescriptor } from '../proto/control-messages.js';
 
 /** On a mismatch, anti-entropy resends every descriptor in the bucket, which is about 1/256 of all shards. */
 const BUCKETS = 256;

@@ -11,12 +11,12 @@
 // - replica-balance.ts, leader-balance.ts: the allowed moves of replicas and of leaderships.
 // - move-candidates.ts: the shards that can be moved off each node.
 
-import { balance } from './even-out.js';
-import { CandidateNodes } from './holders.js';
-import { TargetPlacement } from './homes.js';
-import { LeaderBalance } from './leaderships.js';
+import { balance } from './balance.js';
+import { CandidateNodes } from './candidate-nodes.js';
+import { TargetPlacement } from './target-placement.js';
+import { LeaderBalance } from './leader-balance.js';
 import type { PlanNode, PlanShard } from './plan-input.js';
-import { ReplicaBalance } from './replicas.js';
+import { ReplicaBalance } from './replica-balance.js';
 
 export interface Plan {
   /** The complete target node set of each shard that should move, with the most urgent move first. */

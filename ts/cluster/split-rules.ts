@@ -1,8 +1,8 @@
 // The conditions under which a requested split is rejected.
-import type { ShardDescriptor } from '../proto/group-words.js';
+import type { ShardDescriptor } from '../proto/control-messages.js';
 import type { AutoSplitRequest } from '../proto/placement.js';
 import type { SplitLimits } from '../proto/splitting.js';
-import type { PlacementOverrides } from './choices.js';
+import type { PlacementOverrides } from './overrides.js';
 import type { PlanNode } from './plan-input.js';
 
 /** Load is temporary but splits are permanent, so load-based splits are capped. This many per node spread any load. */

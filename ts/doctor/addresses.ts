@@ -1,5 +1,5 @@
 // Checks that the nodes can reach each other, and that they are reachable at the addresses they advertise to clients.
-import { formatCount, formatIdList } from '../base/words.js';
+import { formatCount, formatIdList } from '../base/format.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
 
 export const LOCAL_ADDRESS = /^(localhost|127\.[\d.]+|\[::1?\]|0\.0\.0\.0):/;

@@ -1,5 +1,5 @@
 // Checks certificate expiry, and whether TLS is fully enabled.
-import { formatCount, formatDuration, formatIdList } from '../base/words.js';
+import { formatCount, formatDuration, formatIdList } from '../base/format.js';
 import { LOCAL_ADDRESS } from './addresses.js';
 import { type Check, type Finding, idsOf } from './finding.js';
 

@@ -1,7 +1,7 @@
 // Diagnoses a cluster from its status, and suggests remedies. `eraft doctor` and the web console both display the
 // findings. trend.ts computes the points of the console's charts.
 //
-// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/words.ts
+// This module also runs in the browser, so it uses no I/O, clock or Node.js API. It may import only ts/base/format.ts
 // and types from ts/proto.
 //
 // Start reading here, then groups.ts.

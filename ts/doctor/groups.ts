@@ -1,8 +1,8 @@
 // Checks that every Raft group has a quorum and a leader, and that every node participates in replication.
-import { formatCount, formatIdList } from '../base/words.js';
+import { formatCount, formatIdList } from '../base/format.js';
 import type { NodeRole, NodeStatus } from '../proto/status.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
-import { type GroupHealth, assessGroups, isParticipating } from './standing.js';
+import { type GroupHealth, assessGroups, isParticipating } from './group-health.js';
 
 /** The lag above which a replica is reported. Under load, a healthy replica lags by a few dozen entries. */
 export const LAG_ENTRIES_MAX = 1_000;

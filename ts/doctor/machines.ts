@@ -1,7 +1,7 @@
 // Checks the machines that the nodes run on: disks, clocks, open-file limits and eraft versions.
-import { formatBytes, formatDuration, formatIdList } from '../base/words.js';
+import { formatBytes, formatDuration, formatIdList } from '../base/format.js';
 import { type Check, type Finding, idsOf, type CheckInput } from './finding.js';
-import { assessGroups } from './standing.js';
+import { assessGroups } from './group-health.js';
 
 /** An fsync takes 1 to 2 ms on an SSD, and up to 10 ms on a cloud volume. */
 const SYNC_MS_MAX = 25;

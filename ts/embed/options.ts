@@ -1,15 +1,15 @@
 // The options of an embedded node, which Store and ReplicatedStateMachine share.
-import { safeLogger } from '../base/emit.js';
+import { safeLogger } from '../base/user-callbacks.js';
 import { EraftError } from '../base/errors.js';
 import { assertKnownOptions } from '../base/known-options.js';
 import type { Logger } from '../base/logger.js';
 import { validateLogSizes, DEFAULT_NODE_LIMITS } from '../host/options.js';
-import type { JoinRequest, KvNodeOptions } from '../kv/replica.js';
+import type { JoinRequest, KvNodeOptions } from '../kv/kv-node.js';
 import { validateTuning, STORAGE_DEFAULTS } from '../storage/index.js';
 import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
 import type { TlsContext } from '../tls/tls.js';
 import { validateExposure } from '../transport/exposure.js';
-import { joinCluster } from './joining.js';
+import { joinCluster } from './join.js';
 
 /**
  * Options for a node that runs in your process. With only `dir`, it is a standalone store: durable, but not replicated.

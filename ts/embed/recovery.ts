@@ -6,7 +6,7 @@ import { assertKnownOptions } from '../base/known-options.js';
 import { BUILD } from '../base/version.js';
 import { encodeGroupConf, type GroupConf, ROLE } from '../proto/group-conf.js';
 import { openStorage, recoverDataDir, type Storage } from '../storage/index.js';
-import { type SurvivingLog, survivingLogOf } from './holdings.js';
+import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 import { findSurvivingShards } from './surviving-shards.js';
 import { restoreLogWriteTime, lastLogWriteTime, type Survivor, inspectSurvivor } from './survivor.js';
 

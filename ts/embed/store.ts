@@ -1,28 +1,28 @@
 // ts/embed runs a node inside the application's process, behind the same KeyValue interface as a network client. A
 // Store sends its requests over an in-process transport to the node's key-value service.
 //
-// It may import ts/server, ts/kv, ts/client and lower layers. After this file, read home.ts (where the node runs),
-// doors.ts (serving other processes) and shared/folder.ts (several processes on one directory).
+// It may import ts/server, ts/kv, ts/client and lower layers. After this file, read node-handle.ts (where the node runs),
+// serve.ts (serving other processes) and shared/shared-directory.ts (several processes on one directory).
 import { EventEmitter } from 'node:events';
 import { type Bytes, byteLength, assertBytes, type OwnedBytes } from '../base/bytes.js';
 import { EraftError } from '../base/errors.js';
 import { LIMITS } from '../base/limits.js';
 import { SILENT_LOGGER } from '../base/logger.js';
 import type { EncodingName, Encoding, KeyValue } from '../client/key-value.js';
-import { KeyValueClient } from '../client/linked-key-value.js';
+import { KeyValueClient } from '../client/key-value-client.js';
 import { parseFlag } from '../client/options.js';
-import type { ReadCached } from '../client/reads/direct.js';
-import { closedError } from '../client/view.js';
-import { KvNode, type KvNodeOptions } from '../kv/replica.js';
-import { resolveTls } from '../kv/replica-options.js';
+import type { ReadCached } from '../client/reads/cached-reads.js';
+import { closedError } from '../client/typed-handle.js';
+import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
+import { resolveTls } from '../kv/node-options.js';
 import type { MetricsSnapshot } from '../kv/status/metrics.js';
 import type { NodeRole } from '../kv/status/status.js';
-import { type ServeDefaults, EmbeddedServer, type ServeOptions, type ServerHandle } from './doors.js';
-import { type NodeHandle, localNodeHandle } from './home.js';
+import { type ServeDefaults, EmbeddedServer, type ServeOptions, type ServerHandle } from './serve.js';
+import { type NodeHandle, localNodeHandle } from './node-handle.js';
 import { keepAliveUntil } from './keep-alive.js';
 import { validateNodeOptions, type NodeOptions, toKvNodeOptions } from './options.js';
 import { type RecoverOptions, recover } from './recovery.js';
-import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS, SharedDirectory } from './shared/folder.js';
+import { SHARED_LIMIT_DEFAULTS, SHARED_STORAGE_DEFAULTS, SharedDirectory } from './shared/shared-directory.js';
 
 /** Options for {@link Store.open}. */
 export interface StoreOptions extends NodeOptions {

@@ -1,8 +1,8 @@
 import { type JsonBytes, toJsonBytes } from '../base/bytes.js';
-import { formatKey } from '../client/shown.js';
+import { formatKey } from '../client/format-key.js';
 import { replicaOnNode } from '../host/shards/shard-members.js';
 import type { GroupRange, Storage } from '../storage/index.js';
-import { type SurvivingLog, survivingLogOf } from './holdings.js';
+import { type SurvivingLog, survivingLogOf } from './surviving-log.js';
 
 /** A shard that has a replica in the data directory that {@link Store.recover} inspects. */
 export interface SurvivingShard {

@@ -5,7 +5,7 @@ import type { NodeInfo } from '../client/admin/cluster.js';
 import { type Member, ROLE } from '../proto/group-conf.js';
 import type { GroupRecovery, Storage } from '../storage/index.js';
 import { parseHostPort } from '../transport/address.js';
-import type { SurvivingLog } from './holdings.js';
+import type { SurvivingLog } from './surviving-log.js';
 import type { SurvivingData, SurvivingShard } from './surviving-shards.js';
 
 /**

@@ -4,8 +4,8 @@ import { EraftError } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
 import { Turn } from '../client/turn.js';
 import { type Batch, BatchWriter, COMMAND_BYTES_MAX } from './batch.js';
-import type { JournalStore } from './rows.js';
-import type { ApplyWaiters } from './waits.js';
+import type { JournalStore } from './journal-store.js';
+import type { ApplyWaiters } from './apply-waiters.js';
 
 /** The limit on proposals that await a result. Their total size is bounded by the write queue of `JournalStore`. */
 const PROPOSALS_MAX = 131_072;

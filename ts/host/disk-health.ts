@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import type { Health } from '../raft/messages.js';
-import type { RaftDriver } from './group.js';
+import type { RaftDriver } from './raft-driver.js';
 
 /** How long a replica keeps a lower election priority after its disk was full or stalled. */
 const DEGRADED_MS = 600_000;

@@ -1,9 +1,9 @@
 import type { Timer } from '../base/clock.js';
-import type { RaftDriver } from '../host/group.js';
+import type { RaftDriver } from '../host/raft-driver.js';
 import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
 import { FRAME, encodeFrame } from '../proto/frame.js';
 import type { KvContext } from './context.js';
-import type { PendingRequest } from './pending.js';
+import type { PendingRequest } from './pending-request.js';
 
 /**
  * While any key has a TTL, log time is written at least this often. This bounds the time that is lost when a leader

@@ -1,9 +1,9 @@
-import type { RaftDriver } from '../host/group.js';
+import type { RaftDriver } from '../host/raft-driver.js';
 import type { KvContext } from './context.js';
-import { RequestBudget, type PendingRequest } from './pending.js';
-import type { ReadQueue } from './reads/reads.js';
-import { ReadExecutor } from './reads/serving.js';
-import { ResultDispatcher } from './results.js';
+import { RequestBudget, type PendingRequest } from './pending-request.js';
+import type { ReadQueue } from './reads/read-queue.js';
+import { ReadExecutor } from './reads/read-executor.js';
+import { ResultDispatcher } from './result-dispatcher.js';
 import { Shard, type SharedShardState } from './shard.js';
 import type { Gauges } from './status/metrics.js';
 

@@ -1,8 +1,8 @@
 import type { EraftError } from '../base/errors.js';
 import type { TlsContext } from '../tls/tls.js';
-import type { UserOptions } from './access/user-desk.js';
+import type { UserOptions } from './access/user-handler.js';
 import type { KvContext } from './context.js';
-import type { HandshakeOptions } from './routing/greeting.js';
+import type { HandshakeOptions } from './routing/handshake.js';
 import type { NodeStatus } from './status/status.js';
 import type { VitalSigns } from './status/vital-signs.js';
 

@@ -4,9 +4,9 @@
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
 // elections to ts/host. This module may import ts/host and the layers below it.
 //
-// service.ts and desks.ts make up the service. replica.ts assembles a whole node from storage, network, `MultiRaft` and
+// service.ts and desks.ts make up the service. kv-node.ts assembles a whole node from storage, network, `MultiRaft` and
 // the service. shard.ts holds the request state of one group, and local-shards.ts the state that all groups share.
-// writes.ts proposes writes and responds to them in log order.
+// write-pipeline.ts proposes writes and responds to them in log order.
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
@@ -19,13 +19,13 @@
 // - ts/kv/backups: backups and compaction requests.
 // - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
-import type { MultiRaft } from '../host/host.js';
+import type { MultiRaft } from '../host/multi-raft.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { AccessControl } from './access/access.js';
-import type { SnapshotHandler } from './backups/snapshot-desk.js';
+import type { AccessControl } from './access/access-control.js';
+import type { SnapshotHandler } from './backups/snapshot-handler.js';
 import { Desks } from './desks.js';
-import type { PendingRequest } from './pending.js';
-import type { CachedValue, CachedReads } from './reads/peeks.js';
+import type { PendingRequest } from './pending-request.js';
+import type { CachedValue, CachedReads } from './reads/cached-reads.js';
 import type { Requester } from './requester.js';
 import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
 import type { KvServiceOptions } from './service-options.js';

@@ -1,18 +1,18 @@
 import { EraftError } from '../base/errors.js';
-import type { RaftDriver } from '../host/group.js';
-import type { ReplicaListener } from '../host/group-listener.js';
+import type { RaftDriver } from '../host/raft-driver.js';
+import type { ReplicaListener } from '../host/replica-listener.js';
 import type { PendingRecord } from '../host/log/proposals.js';
 import type { KvContext } from './context.js';
 import { KeyExpiry } from './expiry.js';
-import { Transactions } from './loans/loans.js';
-import type { RequestBudget, PendingRequest } from './pending.js';
-import { ReadQueue, type SharedReadState } from './reads/reads.js';
-import type { ResultDispatcher } from './results.js';
+import { Transactions } from './loans/transactions.js';
+import type { RequestBudget, PendingRequest } from './pending-request.js';
+import { ReadQueue, type SharedReadState } from './reads/read-queue.js';
+import type { ResultDispatcher } from './result-dispatcher.js';
 import { LeaderHints } from './routing/leader-hints.js';
-import { LeaderWaitQueue } from './routing/waiting.js';
-import { LoadMeter } from './splitting/meter.js';
+import { LeaderWaitQueue } from './routing/leader-wait-queue.js';
+import { LoadMeter } from './splitting/load-meter.js';
 import { ChangeFeed } from './watches/change-feed.js';
-import { type WriteBudgets, WritePipeline } from './writes.js';
+import { type WriteBudgets, WritePipeline } from './write-pipeline.js';
 
 const REPLICA_MOVED_MESSAGE = 'the replica that was handling the write moved to another node. The write may have been applied';
 

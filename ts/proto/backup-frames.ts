@@ -2,7 +2,7 @@
 import { Builder } from 'flatbuffers';
 import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import * as wire from './generated/client.js';
-import { malformed, TableReader } from './table.js';
+import { malformed, TableReader } from './table-reader.js';
 
 export interface BackupRequest {
   /** A random id below 2^53 that the client chose for this backup. */

@@ -6,7 +6,7 @@ import { FRAME, encodeFrame } from './frame.js';
 import { ChangePage as WirePage } from './generated/command/change-page.js';
 import { ChangeRequest as Wire } from './generated/command/change-request.js';
 import { u16At, u32At } from './integers.js';
-import { malformed, readU64, TableReader } from './table.js';
+import { malformed, readU64, TableReader } from './table-reader.js';
 
 export const CHANGE = { put: 1, delete: 2, split: 3, touch: 4, lockAvailable: 5, message: 6 } as const;
 

@@ -15,8 +15,8 @@ import type { Bytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from './frame.js';
 import { u16At, u32At } from './integers.js';
-import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './scratch.js';
-import { malformed, readI64, TableReader } from './table.js';
+import { assertLittleEndian, ByteBuffer, Uint32Buffer } from './growable-buffers.js';
+import { malformed, readI64, TableReader } from './table-reader.js';
 
 /** Command kinds. proto/command.fbs describes each kind and each flag. */
 export const COMMAND = {

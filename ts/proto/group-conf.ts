@@ -6,7 +6,7 @@ import type { ConfState, ReplicaId } from '../raft/messages.js';
 import { ConfState as ConfTable } from './generated/command/conf-state.js';
 import { Member as MemberTable } from './generated/command/member.js';
 import { isSplitLimitOverrides, pickSplitLimits, type ShardOrigin, SPLIT_CAUSES, type SplitLimits } from './splitting.js';
-import { malformed, TableReader } from './table.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /** Role bits. In a joint configuration, a member that votes in both halves has both `voter` and `outgoing`. */
 export const ROLE = { voter: 1, outgoing: 2, learner: 4 } as const;

@@ -2,7 +2,7 @@
 import { Builder } from 'flatbuffers';
 import { encodeFrame } from './frame.js';
 import { Members } from './generated/client/members.js';
-import { malformed, TableReader } from './table.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /** Encodes a whole frame whose body is `content`. */
 export function encodeJson(content: object, kind: number, group: number, request: number): Uint8Array {

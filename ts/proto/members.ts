@@ -5,10 +5,10 @@ import type { BuildInfo, FeatureLevel } from '../base/feature-level.js';
 import { UINT32_MAX } from '../base/limits.js';
 import { FRAME } from './frame.js';
 import { VOTERS_MAX } from './group-conf.js';
-import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-forms.js';
+import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { isSplitLimitOverrides, pickSplitLimits, type SplitLimits } from './splitting.js';
-import { malformed } from './table.js';
+import { malformed } from './table-reader.js';
 
 /** The kind of state that a cluster replicates: the key-value store, or an application's own state machine. */
 export type ClusterKind = 'store' | 'engine';

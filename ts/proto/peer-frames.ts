@@ -16,7 +16,7 @@ import type { OwnedBytes } from '../base/bytes.js';
 import type { Random } from '../base/clock.js';
 import { type Entry, HEALTH, type Health, type Message } from '../raft/messages.js';
 import { putU32, u16At, u32At } from './integers.js';
-import { malformed, readU64, TableReader, writeI64 } from './table.js';
+import { malformed, readU64, TableReader, writeI64 } from './table-reader.js';
 
 export const PEER_PREFIX_BYTES = 24;
 const PEER_VERSION = 1;

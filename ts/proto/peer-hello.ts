@@ -6,8 +6,8 @@ import { Hello } from './generated/peer/hello.js';
 import { Refusal as RefusalTable } from './generated/peer/refusal.js';
 import { u32At } from './integers.js';
 import { PEER_FRAME } from './peer-frames.js';
-import { finishPeerFrame } from './peer-table.js';
-import { malformed, TableReader } from './table.js';
+import { finishPeerFrame } from './peer-frame-builder.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /** A directory id, as 16 hex digits. */
 export type Uid = string;

@@ -3,10 +3,10 @@
 
 import { LIMITS, UINT32_MAX } from '../base/limits.js';
 import { META_GROUP, FRAME } from './frame.js';
-import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-forms.js';
+import { hasFields, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
 import { decodeJson, encodeJson } from './json-frames.js';
 import { type ExceededLimit, isOrigin, type ShardOrigin, SPLIT_LIMIT_MAX } from './splitting.js';
-import { malformed } from './table.js';
+import { malformed } from './table-reader.js';
 
 /**
  * Sent by the leader of the shard [start, end), which has exceeded a split limit, to request a split at `key`. An empty

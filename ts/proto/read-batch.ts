@@ -11,11 +11,11 @@
 // ```
 
 import type { Bytes } from '../base/bytes.js';
-import { EntryReader } from './entries.js';
+import { EntryReader } from './entry-reader.js';
 import { FRAME_HEADER_BYTES } from './frame.js';
 import { u32At } from './integers.js';
-import { ByteBuffer, Uint32Buffer } from './scratch.js';
-import { malformed, TableReader } from './table.js';
+import { ByteBuffer, Uint32Buffer } from './growable-buffers.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /**
  * Read consistency levels. With `crossShardSnapshot`, the `minRevision` field holds the id of the snapshot to read

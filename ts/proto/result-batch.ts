@@ -2,7 +2,7 @@
 
 import type { OwnedBytes } from '../base/bytes.js';
 import { u16At, u32At } from './integers.js';
-import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table.js';
+import { copySlice, malformed, readI64, readU64, type Span, TableReader } from './table-reader.js';
 
 /** The status of a whole batch. proto/command.fbs describes each value. */
 export const BATCH_STATUS = {

@@ -1,10 +1,10 @@
 // Codecs for ScanRequest and ScanPage, with which a client reads a key range page by page.
 import { Builder } from 'flatbuffers';
-import { EntryReader } from './entries.js';
+import { EntryReader } from './entry-reader.js';
 import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import { ScanRequest as Wire } from './generated/command/scan-request.js';
 import { CONSISTENCY } from './read-batch.js';
-import { malformed, TableReader } from './table.js';
+import { malformed, TableReader } from './table-reader.js';
 
 /**
  * Special values of `ScanRequest.snapshot`: `none` reads the current state, and `open` opens a read snapshot. Any other

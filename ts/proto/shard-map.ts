@@ -7,7 +7,7 @@ import { LIMITS, MiB } from '../base/limits.js';
 import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import { ShardMap as Wire } from './generated/client/shard-map.js';
 import { u16At, u32At } from './integers.js';
-import { malformed, type Span, TableReader } from './table.js';
+import { malformed, type Span, TableReader } from './table-reader.js';
 
 const NO_BYTES = new Uint8Array(0);
 

@@ -5,8 +5,8 @@ import { SnapshotChunk as ChunkTable } from './generated/peer/snapshot-chunk.js'
 import { SnapshotOffer as OfferTable } from './generated/peer/snapshot-offer.js';
 import { SnapshotWant as AckTable } from './generated/peer/snapshot-want.js';
 import { PEER_FRAME } from './peer-frames.js';
-import { finishPeerFrame } from './peer-table.js';
-import { malformed, TableReader } from './table.js';
+import { finishPeerFrame } from './peer-frame-builder.js';
+import { malformed, TableReader } from './table-reader.js';
 
 const TEXT_BYTES_MAX = 1024;
 const SNAPSHOT_ID_PATTERN = /^[0-9a-f]{32}$/;

@@ -4,7 +4,7 @@
 // 0         1      4             8            12            16
 // | version | zero | child group | key length | conf length | key … | conf … |
 // ```
-import { malformed } from './table.js';
+import { malformed } from './table-reader.js';
 
 export interface Split {
   /** The id of the child group. Never zero. */

@@ -1,6 +1,6 @@
 // Types and validators for automatic shard splits: the limits that trigger them, and how they are reported.
 import { UINT32_MAX } from '../base/limits.js';
-import { type Validator, hasFields, isNonNegativeInteger } from './json-forms.js';
+import { type Validator, hasFields, isNonNegativeInteger } from './json-validators.js';
 
 /** The limits above which a shard splits automatically. */
 export interface SplitLimits {

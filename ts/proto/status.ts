@@ -3,7 +3,7 @@
 import type { JsonBytes } from '../base/bytes.js';
 import type { TlsStatus } from '../tls/status.js';
 import type { ShardOrigin, SplitLimits, BlockedSplit } from './splitting.js';
-import { malformed } from './table.js';
+import { malformed } from './table-reader.js';
 import type { Vitals } from './vitals.js';
 
 /**

@@ -5,7 +5,7 @@ import { META_GROUP, FRAME, encodeFrame } from './frame.js';
 import { CommandBatch } from './generated/command/command-batch.js';
 import { CommandHeader } from './generated/command/command-header.js';
 import { ScanRequest } from './generated/command/scan-request.js';
-import { TableReader } from './table.js';
+import { TableReader } from './table-reader.js';
 
 export type SystemCommand =
   | { readonly put: string; readonly value: string }

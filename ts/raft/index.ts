@@ -21,7 +21,7 @@
 export type { InitialState, RaftConfig } from './config.js';
 export { Configuration, type Members } from './configuration.js';
 export { InvariantError } from './invariant.js';
-export type { ConfChangeRejection } from './member-change.js';
+export type { ConfChangeRejection } from './conf-change.js';
 export type {
   Append,
   AppendReply,

@@ -1,8 +1,8 @@
-import type { CandidateState } from './candidacy.js';
+import type { CandidateState } from './candidate.js';
 import type { Configuration, Members } from './configuration.js';
-import { type LeaderState, EMPTY } from './leadership.js';
+import { type LeaderState, EMPTY } from './leader.js';
 import { LogMarks } from './log-marks.js';
-import type { ConfChangeRejection } from './member-change.js';
+import type { ConfChangeRejection } from './conf-change.js';
 import type { Health, ReplicaId } from './messages.js';
 import type { ProgressStatus } from './progress.js';
 import type { RaftLog } from './raft-log.js';

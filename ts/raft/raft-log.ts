@@ -1,6 +1,6 @@
-import { EntrySizes } from './byte-totals.js';
+import { EntrySizes } from './entry-sizes.js';
 import type { InitialState } from './config.js';
-import { ConfigurationHistory } from './configurations.js';
+import { ConfigurationHistory } from './configuration-history.js';
 import { invariant } from './invariant.js';
 import type { ConfState, Entry } from './messages.js';
 import { TermRuns } from './term-runs.js';
@@ -204,7 +204,7 @@ export class RaftLog {
   // Assumes: only `#truncateAfter` and `restore` replace entries, and both start a new epoch. The replacing write is
   //          either emitted afterwards with its own notification, or completed before `restore` is called, so nothing
   //          waits for an ignored notification.
-  // Tested:  transcripts/async-storage-aba.txt; rules.test.ts (rule 3).
+  // Tested:  transcripts/async-storage-aba.txt; safety-rules.test.ts (rule 3).
   markDurable(index: number, term: number, epoch: number): boolean {
     if (epoch !== this.#epoch || index <= this.#durable) return false;
     invariant(index <= this.#emitted, 'durable <= handed', index, this.#emitted);

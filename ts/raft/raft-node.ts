@@ -1,12 +1,12 @@
-import { HardStateTracker } from './ballot.js';
-import { CandidateState } from './candidacy.js';
+import { HardStateTracker } from './hard-state.js';
+import { CandidateState } from './candidate.js';
 import { validateRaftConfig, type InitialState, type RaftConfig } from './config.js';
 import { replyToStaleTerm, leaderImpliedBy, hasProspectiveTerm, voteReply } from './election.js';
-import { FollowerState } from './followership.js';
-import { ReadyBuilder } from './handout.js';
+import { FollowerState } from './follower.js';
+import { ReadyBuilder } from './ready-builder.js';
 import { invariant, unreachable } from './invariant.js';
 import { LeaderView } from './leader-view.js';
-import { LeaderState } from './leadership.js';
+import { LeaderState } from './leader.js';
 import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
 import { Outbox } from './outbox.js';
 import { RaftLog } from './raft-log.js';
@@ -117,7 +117,7 @@ export class RaftNode extends LeaderView {
   //          for the limit).
   // Assumes: the caller passes `afterPause` after a gap of more than two heartbeat intervals, and polls the sockets
   //          before the next tick.
-  // Tested:  transcripts/paused-process.txt; rules.test.ts (rule 8).
+  // Tested:  transcripts/paused-process.txt; safety-rules.test.ts (rule 8).
   /** Advances the logical clock by one tick. `afterPause` is true if the process was paused since the previous tick. */
   tick(afterPause = false): void {
     if (this.leaderState !== null) {

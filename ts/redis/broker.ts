@@ -2,15 +2,15 @@
 // with subscribers follows. Subscribers therefore receive each message once and in order, even across leader changes.
 import { equalBytes } from '../base/bytes.js';
 import type { Logger } from '../base/logger.js';
-import type { RawChange } from '../client/watches/history.js';
+import type { RawChange } from '../client/watches/change-log.js';
 import { CHANGE } from '../proto/change-frames.js';
 import { SMALLEST_KEY } from '../proto/command-batch.js';
-import { ChangeFeed } from './feed.js';
+import { ChangeFeed } from './change-feed.js';
 import { matchesGlob, literalPrefix } from './glob.js';
 import { EVENT_PREFIX, KEY_CHANGE_KINDS, KeyspaceEvents } from './keyspace-events.js';
-import type { TimeSlicer } from './pace.js';
+import type { TimeSlicer } from './time-slicer.js';
 import { bulk, push, throwRedisError } from './replies.js';
-import { NUMSUB_CHANNEL, ClusterNumsub } from './roll-call.js';
+import { NUMSUB_CHANNEL, ClusterNumsub } from './numsub.js';
 import type { RedisStats } from './service.js';
 import type { Session, RedisContext } from './session.js';
 import type { RedisStore } from './store.js';

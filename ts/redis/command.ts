@@ -1,5 +1,5 @@
 // The definition of a Redis command in the command table.
-import { ALL_KEYS, type AclScope, type Permission } from '../kv/access/access.js';
+import { ALL_KEYS, type AclScope, type Permission } from '../kv/access/access-control.js';
 import type { ReplyOrPromise, Reply } from './replies.js';
 import type { Args } from './request-reader.js';
 import type { Session } from './session.js';

@@ -1,9 +1,9 @@
 // Looks up the command of a request, checks that the client may run it, and executes it.
 import { EraftError } from '../base/errors.js';
 import { type Command, type OrderingClass, argAt } from './command.js';
-import { KEY_COMMANDS, GET_COMMAND, getThroughLog } from './data.js';
-import { CONNECTION_COMMANDS, NO_AUTH } from './greetings.js';
-import { KEYSPACE_COMMANDS } from './listing.js';
+import { KEY_COMMANDS, GET_COMMAND, getThroughLog } from './key-commands.js';
+import { CONNECTION_COMMANDS, NO_AUTH } from './connection-commands.js';
+import { KEYSPACE_COMMANDS } from './keyspace-commands.js';
 import { PUBSUB_COMMANDS } from './pubsub.js';
 import { type ReplyOrPromise, lowerCaseArg, OK, throwRedisError, catchToReply, toByteString, throwWrongArity } from './replies.js';
 import { REQUEST_BYTES_MAX, type Args } from './request-reader.js';

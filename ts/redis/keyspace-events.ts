@@ -1,5 +1,5 @@
 // Translates changes to Redis keyspace notifications, and holds the `notify-keyspace-events` setting.
-import type { RawChange } from '../client/watches/history.js';
+import type { RawChange } from '../client/watches/change-log.js';
 import { CHANGE } from '../proto/change-frames.js';
 import { throwRedisError, toByteString } from './replies.js';
 

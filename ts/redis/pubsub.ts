@@ -2,7 +2,7 @@
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
 import { parseRange } from '../client/range.js';
-import { type Permission, keyPermission, OBSERVE } from '../kv/access/access.js';
+import { type Permission, keyPermission, OBSERVE } from '../kv/access/access-control.js';
 import { mayMatchKeyspaceEvents, type SubscriptionKind, SENTINEL_CHANNELS } from './broker.js';
 import { type Command, type Commands, requireReadAll, argAt } from './command.js';
 import { validatePattern, matchesGlob, literalPrefix } from './glob.js';

@@ -4,7 +4,7 @@
 
 import { createHash } from 'node:crypto';
 import { fromLatin1 } from '../base/bytes.js';
-import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../kv/access/access.js';
+import { ADMIN, keyPermission, READ_EMPTY_RANGE } from '../kv/access/access-control.js';
 import { type Command, type Commands, argAt } from './command.js';
 import { array, integer, lowerCaseArg, OK, parseInteger, throwRedisError } from './replies.js';
 import type { Args } from './request-reader.js';

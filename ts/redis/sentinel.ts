@@ -2,7 +2,7 @@
 // every command, so reporting a stale master costs an extra hop but loses no data.
 import type { Broker } from './broker.js';
 import type { Command, Commands } from './command.js';
-import { discoverRedisNodes, type RedisNode } from './other-doors.js';
+import { discoverRedisNodes, type RedisNode } from './discovery.js';
 import { array, bulk, map, type Reply, throwRedisError } from './replies.js';
 import type { RedisService } from './service.js';
 

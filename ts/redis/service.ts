@@ -1,6 +1,6 @@
 // The interface through which the Redis server uses its node, and the statistics that it exports.
-import type { FrameService } from '../client/local-link.js';
-import type { AccessControl } from '../kv/access/access.js';
+import type { FrameService } from '../client/local-transport.js';
+import type { AccessControl } from '../kv/access/access-control.js';
 import type { ClusterStatus } from '../kv/status/status.js';
 
 /** The part of KvService that the Redis server uses. */

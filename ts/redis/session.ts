@@ -3,16 +3,16 @@
 import type { Clock } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { Caller, Credentials } from '../kv/access/access.js';
+import type { Caller, Credentials } from '../kv/access/access-control.js';
 import type { Broker } from './broker.js';
 import { postProcessReply, type ReplicatedCommand } from './command.js';
-import type { TimeSlicer } from './pace.js';
-import type { LruCache } from './recent.js';
+import type { TimeSlicer } from './time-slicer.js';
+import type { LruCache } from './lru-cache.js';
 import type { Reply } from './replies.js';
 import type { Sentinel } from './sentinel.js';
 import type { RedisStats, RedisService } from './service.js';
 import type { RedisStore } from './store.js';
-import type { PreAuthConnections } from './strangers.js';
+import type { PreAuthConnections } from './pre-auth.js';
 import { Transaction } from './transaction.js';
 
 export interface RedisContext {

@@ -3,12 +3,12 @@
 import { fromLatin1 } from '../base/bytes.js';
 import { KiB, LIMITS } from '../base/limits.js';
 import { createCodec } from '../client/codec.js';
-import { KeyValueClient } from '../client/linked-key-value.js';
+import { KeyValueClient } from '../client/key-value-client.js';
 import type { Command } from '../client/options.js';
 import { createCommand } from '../client/options.js';
-import type { TypedHandleDeps } from '../client/view.js';
+import type { TypedHandleDeps } from '../client/typed-handle.js';
 import { appliedWithoutResult, assertCommandOk, WriteCall, type ResultDecoder } from '../client/writes/call.js';
-import type { AclScope } from '../kv/access/access.js';
+import type { AclScope } from '../kv/access/access-control.js';
 import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, SMALLEST_KEY } from '../proto/command-batch.js';
 import { type Reply, throwRedisError, toByteString } from './replies.js';
 import type { Args } from './request-reader.js';

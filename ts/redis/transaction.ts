@@ -8,7 +8,7 @@
 // Tested:  test/redis/commands.test.ts
 import { fromLatin1 } from '../base/bytes.js';
 import { LIMITS } from '../base/limits.js';
-import { keyPermission } from '../kv/access/access.js';
+import { keyPermission } from '../kv/access/access-control.js';
 import { type Command, type Commands, postProcessReply, type ReplicatedCommand } from './command.js';
 import { type ReplyOrPromise, array, OK, type Reply, throwRedisError, catchToReply, toByteString } from './replies.js';
 import { REQUEST_BYTES_MAX, type Args, estimateMemoryBytes } from './request-reader.js';

@@ -2,17 +2,17 @@
 import { type Clock, systemClock } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import type { Caller } from '../kv/access/access.js';
+import type { Caller } from '../kv/access/access-control.js';
 import type { Requester } from '../kv/requester.js';
-import { encodeError, encodeLeader } from '../proto/control-frames.js';
+import { encodeError, encodeLeader } from '../proto/connection-frames.js';
 import { META_GROUP, readFrameHeader } from '../proto/frame.js';
 import { CLOSE_CODE, ClientConnection, type ConnectionDeps } from './connection.js';
 import { parseCredentials } from './credentials.js';
-import type { BackendSocket, UpgradeRequest } from './fronts/front.js';
-import { RequestMemory, ITEM_OVERHEAD_BYTES } from './held.js';
+import type { BackendSocket, UpgradeRequest } from './fronts/backend.js';
+import { RequestMemory, ITEM_OVERHEAD_BYTES } from './request-memory.js';
 import type { ServerLimits } from './limits.js';
-import type { LeaderInfo, ServedService } from './served.js';
-import { ResponseMemory } from './unread.js';
+import type { LeaderInfo, ServedService } from './node-interface.js';
+import { ResponseMemory } from './response-memory.js';
 
 /** The first three fields are gauges. The others are cumulative counters. */
 export interface ConnectionStats {

@@ -1,4 +1,4 @@
-// One client's WebSocket connection: the handshake and admission control. answers.ts writes the responses.
+// One client's WebSocket connection: the handshake and admission control. response-writer.ts writes the responses.
 //
 // States: `new` until the hello frame arrives, `greeting` until the service has responded to it, then `open`, `closing`
 // once the close frame is sent, and `closed`.
@@ -8,15 +8,15 @@
 import type { Timer } from '../base/clock.js';
 import { EraftError, type ErrorCode } from '../base/errors.js';
 import { NumberMap } from '../base/number-map.js';
-import type { SendCapacity } from '../base/room.js';
-import type { Caller } from '../kv/access/access.js';
-import { FrameAuditor } from '../kv/access/frame-acts.js';
-import { framePermissions } from '../kv/access/frame-needs.js';
+import type { SendCapacity } from '../base/send-capacity.js';
+import type { Caller } from '../kv/access/access-control.js';
+import { FrameAuditor } from '../kv/access/frame-auditor.js';
+import { framePermissions } from '../kv/access/frame-permissions.js';
 import type { Requester } from '../kv/requester.js';
-import { encodeError } from '../proto/control-frames.js';
+import { encodeError } from '../proto/connection-frames.js';
 import { META_GROUP, FRAME, type FrameHeader, readFrameHeader, readRequestId } from '../proto/frame.js';
-import { ResponseWriter, type ResponseWriterDeps } from './answers.js';
-import type { ConnectionEvents, BackendSocket } from './fronts/front.js';
+import { ResponseWriter, type ResponseWriterDeps } from './response-writer.js';
+import type { ConnectionEvents, BackendSocket } from './fronts/backend.js';
 
 /** WebSocket close codes (RFC 6455, section 7.4.1). */
 export const CLOSE_CODE = { goingAway: 1001, protocol: 1002, unsupported: 1003, policy: 1008, tryLater: 1013 } as const;

@@ -6,11 +6,11 @@ import Registry from 'prom-client/lib/registry.js';
 import type { ErrorCode } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
 import { VERSION } from '../base/version.js';
-import type { RedisStats } from '../redis/door.js';
+import type { RedisStats } from '../redis/server.js';
 import type { ConnectionStats } from './connection-hub.js';
 import type { HttpStats } from './http/api.js';
-import type { MetricsSnapshot, ServedNode } from './served.js';
-import type { ResponseMemory } from './unread.js';
+import type { MetricsSnapshot, ServedNode } from './node-interface.js';
+import type { ResponseMemory } from './response-memory.js';
 
 interface Sample {
   readonly value: number;

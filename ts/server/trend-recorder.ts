@@ -4,7 +4,7 @@ import type { Clock, Timer } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import { appendTrendPoints, SAMPLE_INTERVAL_MS, type TrendPoint, computeTrendPoint } from '../doctor/trend.js';
 import type { NodeStatus } from '../proto/status.js';
-import type { ServedService } from './served.js';
+import type { ServedService } from './node-interface.js';
 
 export class TrendRecorder {
   points: readonly TrendPoint[] = [];

@@ -1,7 +1,7 @@
 import { EraftError } from '../base/errors.js';
-import { toJoinResult } from '../embed/joining.js';
-import type { StateMachineRuntime } from '../engine/engine.js';
-import { type SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './computer.js';
+import { toJoinResult } from '../embed/join.js';
+import type { StateMachineRuntime } from '../engine/runtime.js';
+import { type SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './simulated-node.js';
 import type { Fault } from './options.js';
 import type { World } from './world.js';
 

@@ -5,7 +5,7 @@ import { KiB, UINT32_MAX } from '../base/limits.js';
 import { validateInteger } from '../client/options.js';
 import { COMMAND_BYTES_MAX } from '../engine/batch.js';
 import type { StateMachine } from '../engine/state-machine.js';
-import type { Prng } from './chance.js';
+import type { Prng } from './prng.js';
 
 /**
  * All faults that a simulation can inject.

@@ -1,15 +1,15 @@
 // The entry point of ts/simulation, which tests an application's state machine in a cluster that runs in one process
 // and in virtual time.
 //
-// computer.ts runs the production code on an in-memory disk, load.ts generates calls, nemesis.ts injects faults, and
-// referee.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
+// simulated-node.ts runs the production code on an in-memory disk, workload.ts generates calls, nemesis.ts injects faults, and
+// oracle.ts checks the results. eraft's own simulator is separate (test/simulation), but shares this module's virtual
 // time, PRNG, network faults, storage driver and trace. This module may import ts/engine and the layers below it.
 import type { StateMachine } from '../engine/state-machine.js';
-import { SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './computer.js';
-import { Workload } from './load.js';
+import { SimulatedNode, type BootstrapOptions, TIMEOUT_MS } from './simulated-node.js';
+import { Workload } from './workload.js';
 import { Nemesis } from './nemesis.js';
 import { type SimulationOptions, type SimulationReport, resolveSettings } from './options.js';
-import { Oracle } from './referee.js';
+import { Oracle } from './oracle.js';
 import { World } from './world.js';
 
 /** The virtual time that is allowed for the cluster to form and to recover after the last fault. */

@@ -17,7 +17,7 @@ export {
   inspectFiles,
   recoverDataDir,
   restoreDataDir,
-} from './files.js';
+} from './offline-tools.js';
 export {
   RECORD_INFO,
   RECORD_INFO_LENGTH,
@@ -36,7 +36,7 @@ export {
 } from './memory-disks.js';
 export { loadOsScheduler } from './native.js';
 export { attachStorage, openStorage } from './native-storage.js';
-export type { IncarnationStore } from './opening-store.js';
+export type { IncarnationStore } from './incarnation-store.js';
 export { validateTuning, STORAGE_DEFAULTS, type StorageOptions, type StorageTuning } from './options.js';
 export type { SnapshotAnnouncement, Snapshot, SnapshotStore } from './snapshot-store.js';
 export {

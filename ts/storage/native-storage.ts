@@ -3,7 +3,7 @@
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { type LogStore, NativeLogStore } from './log-store.js';
 import { type Engine, toEraftError, loadAddon, callNative } from './native.js';
-import { NativeIncarnationStore, type IncarnationStore } from './opening-store.js';
+import { NativeIncarnationStore, type IncarnationStore } from './incarnation-store.js';
 import { toEngineOptions, type StorageOptions } from './options.js';
 import { NativeSnapshotStore, type SnapshotStore } from './snapshot-store.js';
 import { NativeStateMachine, type StateMachine } from './state-machine.js';

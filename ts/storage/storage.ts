@@ -11,7 +11,7 @@ import type {
   EngineRemoved,
   EngineStats,
 } from './native.js';
-import type { IncarnationStore } from './opening-store.js';
+import type { IncarnationStore } from './incarnation-store.js';
 import type { SnapshotStore } from './snapshot-store.js';
 import type { StateMachine } from './state-machine.js';
 

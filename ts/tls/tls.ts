@@ -1,7 +1,7 @@
 // Loads certificates, and makes and accepts TLS connections with a verified remote identity.
 //
-// This directory does not decide cluster membership (ts/host) or client permissions (ts/kv/access/access.ts), and does
-// not issue certificates (ts/cli/authority.ts). It imports only from ts/base. Other modules get a `TlsContext` from
+// This directory does not decide cluster membership (ts/host) or client permissions (ts/kv/access/access-control.ts), and does
+// not issue certificates (ts/cli/certificate-authority.ts). It imports only from ts/base. Other modules get a `TlsContext` from
 // load.ts, so that node:tls is loaded only if TLS is in use.
 //
 // Start here, then read acceptor.ts for incoming connections and identity.ts for certificate identities.
@@ -11,12 +11,12 @@ import { isDeepStrictEqual } from 'node:util';
 import type { Clock, Timer } from '../base/clock.js';
 import { EraftError } from '../base/errors.js';
 import type { Logger } from '../base/logger.js';
-import { TlsAcceptor, type TlsAcceptorOptions } from './gate.js';
+import { TlsAcceptor, type TlsAcceptorOptions } from './acceptor.js';
 import { certificateNodeId, checkNodeIdentity } from './identity.js';
-import { type TlsCredentials, parseCredentials, readPems, type PemTexts } from './material.js';
+import { type TlsCredentials, parseCredentials, readPems, type PemTexts } from './credentials.js';
 import { type ClientTlsOptions, isPath, PEM_FIELDS, type TlsOptions } from './options.js';
 import type { TlsStatus } from './status.js';
-import { verifyWithSelfHandshake } from './trial.js';
+import { verifyWithSelfHandshake } from './self-test.js';
 
 /**
  * The files are polled, because only rereading them detects changes on every file system and through swapped symlinks.

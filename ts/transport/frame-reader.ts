@@ -1,5 +1,5 @@
 import { checkPeerBody, PEER_PREFIX_BYTES, type PeerPrefix, readPeerPrefix } from '../proto/peer-frames.js';
-import { malformed } from '../proto/table.js';
+import { malformed } from '../proto/table-reader.js';
 
 const INITIAL_BYTES = 256 * 1024;
 

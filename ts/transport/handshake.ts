@@ -2,7 +2,7 @@ import type { ErrorCode } from '../base/errors.js';
 import { type FeatureLevel, checkBuildNotTooOld } from '../base/feature-level.js';
 import type { PeerHello, Uid } from '../proto/peer-hello.js';
 import type { ReplicaId } from '../raft/messages.js';
-import type { Refusal } from './trouble.js';
+import type { Refusal } from './peer-error.js';
 
 /** The local state against which a peer's hello is validated. */
 export interface LocalView {

@@ -2,8 +2,8 @@
 import { stampPeerFrameSequence } from '../proto/peer-frames.js';
 import { encodePeerRefusal, type PeerHello } from '../proto/peer-hello.js';
 import { isEncrypted, authenticatedNodeId, checkNodeIdentity } from '../tls/identity.js';
-import type { TcpConnection } from './tcp-link.js';
-import type { Refusal } from './trouble.js';
+import type { TcpConnection } from './tcp-connection.js';
+import type { Refusal } from './peer-error.js';
 
 /**
  * Returns a refusal unless the certificate names the node that sent the hello. Accepts unencrypted connections, which

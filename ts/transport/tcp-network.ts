@@ -16,14 +16,14 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { TlsContext } from '../tls/tls.js';
 import { tryParseHostPort } from './address.js';
 import { Backoff } from './backoff.js';
-import { PeerErrorLog } from './complaints.js';
+import { PeerErrorLog } from './peer-error-log.js';
 import { FrameReader } from './frame-reader.js';
 import type { Network, NetworkHandler, PeerCounters, PeerAddresses } from './network.js';
-import { PeerListener } from './peer-port.js';
+import { PeerListener } from './peer-listener.js';
 import { validateCertificate } from './peer-tls.js';
-import { type ConnectionEvents, TcpConnection } from './tcp-link.js';
+import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
 import { Peer, type DuplicateConnection } from './tcp-peer.js';
-import { refusedLocally, closedDuringTlsHandshake, duplicateNodeRefusal, unreachableError } from './trouble.js';
+import { refusedLocally, closedDuringTlsHandshake, duplicateNodeRefusal, unreachableError } from './peer-error.js';
 
 export interface TcpNetworkOptions {
   readonly id: ReplicaId;

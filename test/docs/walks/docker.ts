@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
-import type { Sandbox } from '../lab.js';
-import { ROOT_AUTH_FLAGS, type DeployedNode, addDeployMachine, shellQuote, testDeployedCluster } from './hosts.js';
-import { stopAll, type TakeSnippet } from './walk.js';
+import type { Sandbox } from '../sandbox.js';
+import { ROOT_AUTH_FLAGS, type DeployedNode, addDeployMachine, shellQuote, testDeployedCluster } from './deployed-cluster.js';
+import { stopAll, type TakeSnippet } from './doc-test.js';
 
 const DOCKERFILE = readText('deploy/docker/Dockerfile').replaceAll('\\\n', '');
 const instructionArgs = (instruction: string): string[] => DOCKERFILE.match(new RegExp(`(?<=^${instruction} ).*`, 'gm')) ?? [];

@@ -2,10 +2,10 @@
 import assert from 'node:assert/strict';
 import { parseAllDocuments } from 'yaml';
 import { readText } from '../../support/sources.js';
-import type { Sandbox, Machine } from '../lab.js';
+import type { Sandbox, Machine } from '../sandbox.js';
 import { IMAGE } from './docker.js';
-import { type DeployedNode, addDeployMachine, waitUntilHealthy, shellQuote, startNode, testDeployedCluster } from './hosts.js';
-import type { TakeSnippet } from './walk.js';
+import { type DeployedNode, addDeployMachine, waitUntilHealthy, shellQuote, startNode, testDeployedCluster } from './deployed-cluster.js';
+import type { TakeSnippet } from './doc-test.js';
 
 const { ConfigMap, Service, StatefulSet } = Object.fromEntries(
   parseAllDocuments(readText('deploy/kubernetes/eraft.yaml')).map((object) => [object.get('kind'), object.toJS()]),

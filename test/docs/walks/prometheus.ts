@@ -3,10 +3,10 @@
 import assert from 'node:assert/strict';
 import { parse } from 'yaml';
 import { readText } from '../../support/sources.js';
-import { eventually } from '../../support/until.js';
-import type { Sandbox, Machine, BackgroundProcess } from '../lab.js';
-import { addDeployMachine, shellQuote } from './hosts.js';
-import { PEER_LIST, type TakeSnippet } from './walk.js';
+import { eventually } from '../../support/eventually.js';
+import type { Sandbox, Machine, BackgroundProcess } from '../sandbox.js';
+import { addDeployMachine, shellQuote } from './deployed-cluster.js';
+import { PEER_LIST, type TakeSnippet } from './doc-test.js';
 
 const API = 'http://127.0.0.1:9090/api/v1';
 const CURL = 'curl --cacert eraft-certs/ca.crt';

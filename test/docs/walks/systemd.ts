@@ -1,8 +1,8 @@
 // Tests deploy/systemd. `systemd-analyze` checks the unit, and the unit's command line is run without systemd.
 import { readText } from '../../support/sources.js';
-import type { Sandbox } from '../lab.js';
-import { type DeployedNode, addDeployMachine, testDeployedCluster } from './hosts.js';
-import { stopAll, type TakeSnippet } from './walk.js';
+import type { Sandbox } from '../sandbox.js';
+import { type DeployedNode, addDeployMachine, testDeployedCluster } from './deployed-cluster.js';
+import { stopAll, type TakeSnippet } from './doc-test.js';
 
 const UNIT = 'deploy/systemd/eraft.service';
 

@@ -8,7 +8,7 @@ import { prefixToBytes, decodeUsersRequest, NO_RIGHTS, type UsersRequest } from 
 import { parseRights } from '../../../ts/server/http/users.js';
 import { certificateNodeId, nodeCommonName } from '../../../ts/tls/identity.js';
 import { bufferOf, decoder, type Target, hasErrorCode } from '../decoder.js';
-import { ID, jsonInTable, jsonOf, textOf, UID } from './forms.js';
+import { ID, jsonInTable, jsonOf, textOf, UID } from './helpers.js';
 
 const RIGHTS = { read: ['a/'], write: [{ base64: '/w==' }], admin: false, limits: { watches: 1 } };
 const TABLE: UserTable = {

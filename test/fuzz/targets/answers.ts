@@ -16,8 +16,8 @@ import {
   encodeLeader,
   encodeStatusReply,
   encodeWelcome,
-} from '../../../ts/proto/control-frames.js';
-import type { EntryReader } from '../../../ts/proto/entries.js';
+} from '../../../ts/proto/connection-frames.js';
+import type { EntryReader } from '../../../ts/proto/entry-reader.js';
 import { frameBody } from '../../../ts/proto/frame.js';
 import { ChangePage } from '../../../ts/proto/generated/command/change-page.js';
 import { decodeMembersReply } from '../../../ts/proto/members.js';
@@ -27,9 +27,9 @@ import { ResultReader } from '../../../ts/proto/result-batch.js';
 import { decodeScanPage } from '../../../ts/proto/scan-frames.js';
 import { decodeShardMap, encodeShardMap, shardIndexOf, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { parseClusterStatus } from '../../../ts/proto/status.js';
-import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/read-results.js';
+import { buildReadResult, buildResultBatch, buildScanPage } from '../../support/result-encoders.js';
 import { bufferOf, decoder, streamDecoder, type Target } from '../decoder.js';
-import { A, clientFrame, ID, jsonInTable, jsonOf, M, textOf, UID, Z } from './forms.js';
+import { A, clientFrame, ID, jsonInTable, jsonOf, M, textOf, UID, Z } from './helpers.js';
 
 const ENTRY = { present: true, value: Buffer.from('value'), revision: 5 };
 const isViolation = (error: unknown): boolean => error instanceof WebSocketProtocolError;

@@ -1,6 +1,6 @@
 // Fuzz targets for the requests that a client sends to a node.
 import assert from 'node:assert/strict';
-import { framePermissions } from '../../../ts/kv/access/frame-needs.js';
+import { framePermissions } from '../../../ts/kv/access/frame-permissions.js';
 import {
   decodeBackupRequest,
   decodeCompactRequest,
@@ -16,8 +16,8 @@ import {
   encodeSingleCommand,
   encodeRegisterFrame,
 } from '../../../ts/proto/command-batch.js';
-import { decodeCloseReadSnapshot, decodeHello, encodeCloseReadSnapshot, encodeHello } from '../../../ts/proto/control-frames.js';
-import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cut-frames.js';
+import { decodeCloseReadSnapshot, decodeHello, encodeCloseReadSnapshot, encodeHello } from '../../../ts/proto/connection-frames.js';
+import { decodeCrossShardSnapshot, decodeCrossShardSnapshotRequest } from '../../../ts/proto/cross-shard-snapshot.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import { decodeJson } from '../../../ts/proto/json-frames.js';
 import {
@@ -27,15 +27,15 @@ import {
   decodeLockRequests,
   emptyWriteSet,
   encodeLockRequests,
-} from '../../../ts/proto/loans.js';
+} from '../../../ts/proto/txn.js';
 import { decodeMembersRequest, encodeMembersRequest } from '../../../ts/proto/members.js';
 import { decodePlacementRequest } from '../../../ts/proto/placement.js';
 import { decodeReadSummary, decodeReadKeys, ReadKeyBuffer } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest, encodeScanRequest } from '../../../ts/proto/scan-frames.js';
 import { encodeSystemScan, encodeSystemWrite, isSystemRequest } from '../../../ts/proto/system-frames.js';
-import { readI64, readU64, TableReader } from '../../../ts/proto/table.js';
+import { readI64, readU64, TableReader } from '../../../ts/proto/table-reader.js';
 import { decoder, type Target } from '../decoder.js';
-import { A, clientFrame, ID, jsonInTable, jsonOf, M, UID, Z } from './forms.js';
+import { A, clientFrame, ID, jsonInTable, jsonOf, M, UID, Z } from './helpers.js';
 
 const RANGE = { first: A, end: Z, keysOnly: true, pageBytes: 100 };
 const SCAN = { ...RANGE, linearizable: false, minRevision: 1, reverse: true, limit: 2, snapshot: 3 };

@@ -4,14 +4,14 @@ import assert from 'node:assert/strict';
 import { toJsonBytes } from '../../../ts/base/bytes.js';
 import { decodeCursor, encodeCursor, countCursorShards } from '../../../ts/client/watches/cursor.js';
 import { parseCredentials } from '../../../ts/server/credentials.js';
-import type { BackendRequest } from '../../../ts/server/fronts/front.js';
+import type { BackendRequest } from '../../../ts/server/fronts/backend.js';
 import { parseIdempotencyKey } from '../../../ts/server/http/idempotent-writer.js';
-import { requiredHttpPermissions } from '../../../ts/server/http/needs.js';
+import { requiredHttpPermissions } from '../../../ts/server/http/permissions.js';
 import { checkOrigin } from '../../../ts/server/http/origin.js';
-import { percentDecode, Query, parseEtagRevision, splitOnce } from '../../../ts/server/http/text.js';
+import { percentDecode, Query, parseEtagRevision, splitOnce } from '../../../ts/server/http/parse.js';
 import { parseTransaction } from '../../../ts/server/http/transact.js';
 import { decoder, type Target, hasErrorCode } from '../decoder.js';
-import { A, ID, jsonOf, M, EMPTY, textOf, UID, Z } from './forms.js';
+import { A, ID, jsonOf, M, EMPTY, textOf, UID, Z } from './helpers.js';
 
 const SHARD_CURSOR = { cluster: ID, group: 2, position: 5, first: A, end: Z, nextUnsentKey: EMPTY };
 

@@ -2,11 +2,11 @@
 import assert from 'node:assert/strict';
 import type { Socket } from 'node:net';
 import { crc32 } from 'node:zlib';
-import { IpcChannel } from '../../../ts/embed/shared/pipe.js';
+import { IpcChannel } from '../../../ts/embed/shared/ipc-channel.js';
 import { type Batch, BatchWriter, decodeBatch } from '../../../ts/engine/batch.js';
-import { unpackPieces } from '../../../ts/engine/pieces.js';
+import { unpackPieces } from '../../../ts/engine/snapshot-framing.js';
 import { decodeGroupConf, encodeGroupConf, initialConf, ROLE } from '../../../ts/proto/group-conf.js';
-import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/group-words.js';
+import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/control-messages.js';
 import {
   decodeForward,
   decodeRaftFrame,
@@ -37,7 +37,7 @@ import { decodeSplit, encodeSplit } from '../../../ts/proto/split-record.js';
 import type { Message } from '../../../ts/raft/messages.js';
 import { FrameReader } from '../../../ts/transport/frame-reader.js';
 import { bufferOf, decoder, streamDecoder, type Target, hasErrorCode } from '../decoder.js';
-import { A, afterHeader, ID, jsonOf, M, EMPTY, UID } from './forms.js';
+import { A, afterHeader, ID, jsonOf, M, EMPTY, UID } from './helpers.js';
 
 const peerFrame = afterHeader(PEER_PREFIX_BYTES);
 const payload = afterHeader(0);

@@ -4,7 +4,7 @@ import { validatePattern, matchesGlob, literalPrefix } from '../../../ts/redis/g
 import { array, bulk, errorReply, parseInteger, RedisError } from '../../../ts/redis/replies.js';
 import { RequestReader } from '../../../ts/redis/request-reader.js';
 import { decoder, streamDecoder, type Target } from '../decoder.js';
-import { textOf } from './forms.js';
+import { textOf } from './helpers.js';
 
 /** A rejection must be a single-line error reply, so that quoted input cannot inject a second reply. */
 const isExpectedError = (error: unknown): boolean =>

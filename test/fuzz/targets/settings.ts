@@ -1,10 +1,10 @@
 // Fuzz targets for operator input: addresses and option values.
 import assert from 'node:assert/strict';
-import { bytes, integer, type OptionType, labels, peers } from '../../../ts/cli/config/kinds.js';
+import { bytes, integer, type OptionType, labels, peers } from '../../../ts/cli/config/option-types.js';
 import { isEndpoint, parseEndpoints } from '../../../ts/client/network/endpoints.js';
 import { parseHostPort } from '../../../ts/transport/address.js';
 import { type Decoder, decoder, type Target, hasErrorCode } from '../decoder.js';
-import { textOf } from './forms.js';
+import { textOf } from './helpers.js';
 
 /**
  * Returns a decoder for one kind of option. Its round trip checks that the output of --print-config can be parsed

@@ -10,7 +10,7 @@ import { appendFileSync, cpSync, mkdirSync, readdirSync, readFileSync, writeFile
 import { join } from 'node:path';
 import { parseArgs } from 'node:util';
 import { cachedBuild } from '../../../bench/lib/competitors.js';
-import { Workspace } from '../../../bench/lib/workplace.js';
+import { Workspace } from '../../../bench/lib/workspace.js';
 import { Store } from '../../../ts/index.js';
 import { COMMANDS } from '../../../ts/redis/dispatch.js';
 import { freePort } from '../../support/ports.js';
@@ -61,7 +61,7 @@ function prepare(source: string, directory: string): void {
     .flat()
     .map((name) => `{${name}}`);
   const lists = `set ::absent {${redisCommands.filter((name) => !supportedCommands.has(name)).join('|')}}\nset ::differences {${differences.join(' ')}}`;
-  appendFileSync(join(directory, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/choose.tcl')}`);
+  appendFileSync(join(directory, 'tests/support/test.tcl'), `\n${lists}\n${readText('test/redis/suite/filter.tcl')}`);
 }
 
 const { values } = parseArgs({

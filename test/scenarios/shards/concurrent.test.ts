@@ -1,7 +1,7 @@
 // Tests from MIT 6.824, lab 4B: clients keep running while nodes join, leave and crash, and shards move.
 import { seededTest, seeds } from '../../support/seeds.js';
-import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-store.js';
-import { AppendChecker } from './ledger.js';
+import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { AppendChecker } from './append-checker.js';
 
 const EXPECTED_RESULT = 'each append is applied once and in order, and each read returns the current value';
 const options = { timeoutMs: LONG_TIMEOUT_MS };

@@ -5,9 +5,9 @@ import { toBuildInfo } from '../../../ts/base/feature-level.js';
 import { BUILD } from '../../../ts/base/version.js';
 import { goldenFile } from '../../support/golden.js';
 import { goldenErrors, maskNumbers } from '../../support/messages.js';
-import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-store.js';
-import { SMALL_LOG } from './cut.js';
-import { AppendChecker } from './ledger.js';
+import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { SMALL_LOG } from './small-log.js';
+import { AppendChecker } from './append-checker.js';
 
 const goldenError = goldenErrors(goldenFile(import.meta.url));
 

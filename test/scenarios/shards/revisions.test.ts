@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { readFrame } from '../../support/simulated/frames.js';
-import { ShardedHarness } from '../../support/simulated/sharded-store.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { withGroup } from '../../support/simulated/shards.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
 

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Condition, Operation } from '../../../ts/client/key-value.js';
 import type { Store } from '../../simulation/workload.js';
-import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-store.js';
+import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
 
 type Call = (kv: Store) => Promise<unknown>;
 

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { LIMITS } from '../../../ts/base/limits.js';
-import { FIRST_SHARD } from '../../../ts/cluster/atlas.js';
+import { FIRST_SHARD } from '../../../ts/cluster/shard-map-cache.js';
 import { COMMAND, encodeSingleCommand } from '../../../ts/proto/command-batch.js';
-import { encodeLockRequests } from '../../../ts/proto/loans.js';
+import { encodeLockRequests } from '../../../ts/proto/txn.js';
 import type { Store } from '../../simulation/workload.js';
-import { ShardedHarness } from '../../support/simulated/sharded-store.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
 import { FrameClient } from '../../support/simulated/simulation.js';
-import { isParticipantResponse, openDisjointShards, COORDINATOR, delayMessages, waitForNoTransactions, PARTICIPANT, moveShard, shardOf, isTxnStep } from './apart.js';
+import { isParticipantResponse, openDisjointShards, COORDINATOR, delayMessages, waitForNoTransactions, PARTICIPANT, moveShard, shardOf, isTxnStep } from './disjoint-shards.js';
 
 const incrementAll = (kv: Store, keys: string, timeoutMs?: number) =>
   kv.transact(

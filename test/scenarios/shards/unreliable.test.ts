@@ -3,9 +3,9 @@
 import assert from 'node:assert/strict';
 import { checkHistory, explain } from '../../simulation/linearizability/index.js';
 import { seededTest, seeds } from '../../support/seeds.js';
-import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-store.js';
-import { AppendChecker } from './ledger.js';
-import { RandomKeyWorkload } from './random-keys.js';
+import { LONG_TIMEOUT_MS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { AppendChecker } from './append-checker.js';
+import { RandomKeyWorkload } from './random-key-workload.js';
 
 const EXPECTED_RESULT = 'each append is applied once and in order, and each read returns the current value';
 const options = { timeoutMs: LONG_TIMEOUT_MS };

@@ -1,7 +1,7 @@
 // Faults of a node's disk.
 import type { DiskFault } from '../../../ts/storage/index.js';
-import type { SimulatedNode } from '../replica.js';
-import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './stage.js';
+import type { SimulatedNode } from '../node.js';
+import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './context.js';
 
 /**
  * A fault hits one of this many upcoming disk operations. A WAL frame takes two operations, and a new segment dozens.

@@ -14,10 +14,10 @@ import { transferLeadership, isolateSuccessiveLeaders, strandLeader } from './le
 import type { FaultName } from './names.js';
 import { clientPartition, clientReset, clog, oneWayPartition, flipBits, partitionInTwo, isolate, resetPeerConnection } from './network.js';
 import { crashWhenBusy, crash, clockJump, lagPastCompaction, pause } from './process.js';
-import { restartForwarder } from './relive.js';
-import type { Fault } from './stage.js';
+import { restartForwarder } from './restart-forwarder.js';
+import type { Fault } from './context.js';
 import { failedFlush, failedStoreWrite } from './store.js';
-import { guessSession } from './strangers.js';
+import { guessSession } from './session-attack.js';
 
 export const FAULT_INJECTORS: Readonly<Record<FaultName, Fault>> = {
   crash,

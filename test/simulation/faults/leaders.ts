@@ -1,9 +1,9 @@
 // Faults that target leaders, because most protocol bugs appear during a change of leader.
 import { META_GROUP } from '../../../ts/proto/frame.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
-import type { SimulatedNode } from '../replica.js';
+import type { SimulatedNode } from '../node.js';
 import { partitionLinks, healLinks, peersOf, partitionClients, type Link } from './network.js';
-import { type Fault, type SimulationContext, drawFaultDuration } from './stage.js';
+import { type Fault, type SimulationContext, drawFaultDuration } from './context.js';
 
 /** How many election timeouts to wait for the next leader before a series of isolations ends. */
 const LEADER_WAIT_TIMEOUTS = 10;

@@ -1,5 +1,5 @@
 // Faults of the network between nodes, and between clients and nodes.
-import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './stage.js';
+import { type Fault, pickPreferringLeader, pickRunning, type SimulationContext, drawFaultDuration } from './context.js';
 
 /** A partition that lasts this long also breaks the connection, as a heartbeat timeout would. */
 const CONNECTION_TIMEOUT_MS = 2_000;

@@ -1,8 +1,8 @@
 // Faults of a node's process: crashes, pauses and clock jumps.
 import { EraftError } from '../../../ts/base/errors.js';
 import type { RaftNode } from '../../../ts/raft/index.js';
-import type { SimulatedNode } from '../replica.js';
-import { type Fault, pickPreferringLeader, pickRunning, drawFaultDuration } from './stage.js';
+import type { SimulatedNode } from '../node.js';
+import { type Fault, pickPreferringLeader, pickRunning, drawFaultDuration } from './context.js';
 
 /** Crashes one node, or sometimes several or all. Sometimes crashes them again just after they restart. */
 export const crash: Fault = (sim) => {

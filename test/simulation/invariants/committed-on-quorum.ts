@@ -1,7 +1,7 @@
 import type { Configuration } from '../../../ts/raft/index.js';
 import type { EntryHeader } from '../disk-image.js';
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 /** How many of the most recent configurations may define the quorum. */
 const RECENT_CONFS_MAX = 8;

@@ -1,5 +1,5 @@
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 interface Counters {
   term: number;

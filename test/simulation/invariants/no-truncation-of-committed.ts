@@ -1,6 +1,6 @@
 import type { WalSubmission } from '../disk-image.js';
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A committed entry is never overwritten or truncated on a disk that has it.

@@ -1,5 +1,5 @@
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * All nodes that know a cluster id know the same one, across restarts, snapshots and leader changes.

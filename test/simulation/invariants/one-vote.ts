@@ -1,7 +1,7 @@
 import type { Message } from '../../../ts/raft/messages.js';
 import type { WalSubmission } from '../disk-image.js';
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 /**
  * A replica votes for at most one candidate per term, including itself, across all restarts and disks. A vote, a vote

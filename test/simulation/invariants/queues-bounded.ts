@@ -1,5 +1,5 @@
-import type { TrackedReplica } from '../holding.js';
-import type { Invariant, GroupContext } from '../world.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
 
 const SLACK_BYTES = 8 * 1024 * 1024; // the last item admitted may exceed a byte limit
 

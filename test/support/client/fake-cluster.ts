@@ -1,6 +1,6 @@
 // A fake sharded store for client tests. Its groups can split, and it can serve an outdated shard map.
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
-import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/loans.js';
+import { decodeBatchKeys, decodeBatchKind } from '../../../ts/proto/txn.js';
 import { encodeShardMap, type ShardMap } from '../../../ts/proto/shard-map.js';
 import { type AppliedCommand, type RequestedKeys, GroupModel } from './model.js';
 

@@ -10,12 +10,12 @@ import {
   decodeBatchSummary,
   decodeCommands,
 } from '../../../ts/proto/command-batch.js';
-import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/control-frames.js';
+import { decodeCloseReadSnapshot, encodeError, encodeStatusReply } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, encodeFrame, readFrameHeader } from '../../../ts/proto/frame.js';
-import { decodeBatchKind } from '../../../ts/proto/loans.js';
+import { decodeBatchKind } from '../../../ts/proto/txn.js';
 import { decodeReadSummary, decodeReadKeys } from '../../../ts/proto/read-batch.js';
 import { decodeScanRequest } from '../../../ts/proto/scan-frames.js';
-import { type EntryFields, type CommandResultFields, buildReadResult, buildResultBatch, buildScanPage } from '../read-results.js';
+import { type EntryFields, type CommandResultFields, buildReadResult, buildResultBatch, buildScanPage } from '../result-encoders.js';
 
 interface StoredEntry {
   readonly key: Buffer;

@@ -9,7 +9,7 @@ import {
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../../ts/proto/command-batch.js';
-import { decodeError } from '../../../ts/proto/control-frames.js';
+import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
 import {
   decodeMembersReply,

@@ -1,9 +1,9 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
-import type { RaftDriver } from '../../../ts/host/group.js';
-import type { PendingRequest } from '../../../ts/kv/pending.js';
+import type { RaftDriver } from '../../../ts/host/raft-driver.js';
+import type { PendingRequest } from '../../../ts/kv/pending-request.js';
 import type { Requester } from '../../../ts/kv/requester.js';
-import { decodeError } from '../../../ts/proto/control-frames.js';
+import { decodeError } from '../../../ts/proto/connection-frames.js';
 import { FRAME, frameBody } from '../../../ts/proto/frame.js';
 import {
   type Configuration,

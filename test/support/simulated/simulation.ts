@@ -2,11 +2,11 @@
 
 import { createHash, type Hash } from 'node:crypto';
 import { seededRandom } from '../../../ts/base/random.js';
-import type { KvNodeOptions } from '../../../ts/kv/replica.js';
+import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { Cluster } from '../../simulation/cluster.js';
-import type { SimulatedNode } from '../../simulation/replica.js';
-import { InvariantChecker } from '../../simulation/watch.js';
+import type { SimulatedNode } from '../../simulation/node.js';
+import { InvariantChecker } from '../../simulation/invariant-checker.js';
 import { type DecodedResponse, decodeResponse } from './frames.js';
 
 export interface SimulationOptions {

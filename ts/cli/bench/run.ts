@@ -2,7 +2,7 @@
 import { setTimeout as delay } from 'node:timers/promises';
 import { Client, type ClientOptions } from '../../client/client.js';
 import type { Io } from '../io.js';
-import { prefillKeys, LoadGenerator } from './load.js';
+import { prefillKeys, LoadGenerator } from './load-generator.js';
 import type { BenchPlan } from './plan.js';
 import { Recorder } from './recorder.js';
 import { type BenchResult, formatDuration, buildResult, startInterval } from './report.js';

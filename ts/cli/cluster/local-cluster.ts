@@ -3,13 +3,13 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join, relative } from 'node:path';
 import { EraftError } from '../../base/errors.js';
 import { Client } from '../../client/client.js';
-import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/shared.js';
+import { DEFAULT_ENDPOINTS, resolveToken } from '../commands/client-options.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
-import { stopSignals } from '../hang-up.js';
+import { stopSignals } from '../signals.js';
 import { type Io, write } from '../io.js';
 import { openLogWriter } from '../log-writer.js';
 import { choosePorts } from './ports.js';
-import { type NodePlan, SupervisedNode } from './replica.js';
+import { type NodePlan, SupervisedNode } from './supervised-node.js';
 import { splitStore } from './split.js';
 
 const NODES_DEFAULT = 3;

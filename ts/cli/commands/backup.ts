@@ -4,13 +4,13 @@ import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import type { Client } from '../../client/client.js';
 import type { Compaction } from '../../proto/backup-frames.js';
-import type { InspectedSnapshot } from '../../storage/files.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
 import { discardBackupFile, commitBackupFile, type BackupTarget, resolveBackupTarget } from '../backup-target.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { backupTotals } from './inspect.js';
-import { type ClientFlags, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, withClient, withClientFlags } from './client-options.js';
 
 interface SnapshotFlags extends ClientFlags {
   readonly json?: boolean;
@@ -46,7 +46,7 @@ async function backup(destination: string, flags: BackupFlags, io: Io): Promise<
   }
   try {
     await withClient(flags, io, (client) => download(client, target, io));
-    const { inspectBackup } = await import('../../storage/files.js');
+    const { inspectBackup } = await import('../../storage/offline-tools.js');
     const { snapshots, missing } = await inspectBackup(target.partialPath);
     if (missing !== '')
       throw new EraftError('ERAFT_DATA_DAMAGED', `the backup received from the node is incomplete: ${missing}`);

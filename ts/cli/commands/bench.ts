@@ -4,7 +4,7 @@ import { type BenchPlan, DISTRIBUTIONS, type Distribution, WORKLOADS, type Workl
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, parseInteger, withClientFlags } from './shared.js';
+import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, parseInteger, withClientFlags } from './client-options.js';
 
 interface BenchFlags extends ClientFlags {
   readonly connections: string;

@@ -9,11 +9,11 @@ import { EraftError } from '../../base/errors.js';
 import { UINT32_MAX } from '../../base/limits.js';
 import { isNodeCommonName, nodeCommonName } from '../../tls/identity.js';
 import { isWildcard } from '../../transport/address.js';
-import type { CertAndKey, CertificateSubject } from '../authority.js';
+import type { CertAndKey, CertificateSubject } from '../certificate-authority.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { parseInteger } from './shared.js';
+import { parseInteger } from './client-options.js';
 
 interface CertFlags {
   readonly dir: string;
@@ -59,7 +59,7 @@ async function createCertificates(requests: readonly CertificateRequest[], creat
     const advice = createCa ? 'use eraft cert node to add a certificate, or choose another --dir' : 'to renew it, add --force';
     throw new UsageError(`${existingPath} exists`, 'it may be in use', advice);
   }
-  const { createAuthority, issueCertificate } = await import('../authority.js');
+  const { createAuthority, issueCertificate } = await import('../certificate-authority.js');
   const authority = createCa ? await createAuthority() : await loadAuthority(dir);
   const [ca, caKey] = certAndKeyPaths(dir, 'ca');
   if (createCa) await saveCertAndKey(dir, 'ca', authority);

@@ -3,15 +3,15 @@
 
 import { Argument, type Command } from 'commander';
 import type { Client } from '../../client/client.js';
-import { formatSplitLimits } from '../../doctor/splits.js';
+import { formatSplitLimits } from '../../doctor/shard-messages.js';
 import { isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { bytes, choice, integer, type OptionType } from '../config/kinds.js';
+import { bytes, choice, integer, type OptionType } from '../config/option-types.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { runClusterChange } from '../progress.js';
 import { formatConfiguration } from './shard.js';
-import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './shared.js';
+import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
 
 interface ClusterFlags {
   readonly nodes?: string;

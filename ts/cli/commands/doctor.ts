@@ -1,17 +1,17 @@
 // `eraft doctor`: fetches the status of every node that it can discover, and prints the diagnosis from ts/doctor.
 import type { Command } from 'commander';
 import { EraftError, type ErrorCode } from '../../base/errors.js';
-import { describeNetworkError } from '../../base/network-reason.js';
-import { formatCount } from '../../base/words.js';
+import { describeNetworkError } from '../../base/network-errors.js';
+import { formatCount } from '../../base/format.js';
 import type { Diagnosis } from '../../doctor/diagnose.js';
 import type { Probe } from '../../doctor/finding.js';
 import { parseClusterStatus } from '../../proto/status.js';
-import { describeTlsError } from '../../tls/reasons.js';
+import { describeTlsError } from '../../tls/error-messages.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { type Io, formatTable, write } from '../io.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClientFlags } from './shared.js';
+import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClientFlags } from './client-options.js';
 import { mergeStatuses } from './status.js';
 
 const DISCOVERED_NODES_MAX = 256;

@@ -9,7 +9,7 @@ import type {
   InspectedLog,
   InspectedSnapshot,
   InspectedStoreGroup,
-} from '../../storage/files.js';
+} from '../../storage/offline-tools.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { resolveRealPath, type Io, write } from '../io.js';
@@ -147,7 +147,7 @@ interface InspectFlags {
 }
 
 async function inspect(path: string, flags: InspectFlags, io: Io): Promise<ExitCode> {
-  const { inspectFiles } = await import('../../storage/files.js');
+  const { inspectFiles } = await import('../../storage/offline-tools.js');
   const inspected = await inspectFiles(resolveRealPath(path));
   await write(io.stdout, flags.json === true ? `${JSON.stringify(inspected, null, 2)}\n` : formatInspected(inspected));
   return EXIT.ok;

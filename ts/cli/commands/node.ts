@@ -7,7 +7,7 @@ import type { CommandAction } from '../exit.js';
 import { EXIT } from '../exit.js';
 import { type Io, formatTable, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
-import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './shared.js';
+import { type ClientFlags, parseOddCount, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
 
 interface NodeFlags extends ClientFlags {
   readonly json?: boolean;

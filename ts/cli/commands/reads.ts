@@ -17,7 +17,7 @@ import {
   withClient,
   withClientFlags,
   withRangeFlags,
-} from './shared.js';
+} from './client-options.js';
 
 interface ReadFlags extends ClientFlags, EncodingFlags {
   readonly consistency?: string;

@@ -4,10 +4,10 @@ import type { Command } from 'commander';
 import { EraftError } from '../../base/errors.js';
 import { type FeatureLevel, toBuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
 import { BUILD } from '../../base/version.js';
-import { computeBootstrapId } from '../../kv/founders.js';
+import { computeBootstrapId } from '../../kv/bootstrap-id.js';
 import { decodeGroupConf, encodeGroupConf, initialConf } from '../../proto/group-conf.js';
-import type { InspectedSnapshot } from '../../storage/files.js';
-import type { Peers } from '../config/kinds.js';
+import type { InspectedSnapshot } from '../../storage/offline-tools.js';
+import type { Peers } from '../config/option-types.js';
 import { loadSettings } from '../config/load.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
@@ -54,7 +54,7 @@ function resolveRestoreTarget(flags: RestoreFlags, { environment }: Io): Restore
 }
 
 async function verifyBackup(file: string): Promise<readonly InspectedSnapshot[]> {
-  const { inspectBackup } = await import('../../storage/files.js');
+  const { inspectBackup } = await import('../../storage/offline-tools.js');
   try {
     return (await inspectBackup(file)).snapshots;
   } catch (cause) {
@@ -102,7 +102,7 @@ async function restore(file: string, flags: RestoreFlags, io: Io): Promise<ExitC
     throw new UsageError('cannot restore from a pipe', 'the backup is read twice: to verify it and to restore it', 'save it to a file first');
   const path = resolveRealPath(file);
   const shards = await verifyBackup(path);
-  const { restoreDataDir } = await import('../../storage/files.js');
+  const { restoreDataDir } = await import('../../storage/offline-tools.js');
   const conf = encodeGroupConf(initialConf(target.nodeIds, chooseFeatureLevel(shards)));
   const dir = resolveRealPath(target.dataDir);
   await restoreDataDir(path, conf, { dir, nodeId: target.id, bootstrapId: target.bootstrapId }).catch((error: unknown) => {

@@ -2,7 +2,7 @@
 import { type Command, Option as Flag } from 'commander';
 import { loadSettings, formatSettings, settingsAsJson, misspelledVariableWarnings } from '../config/load.js';
 import { flagName, type OptionGroup, OPTIONS } from '../config/options.js';
-import { buildServeConfig } from '../config/replica.js';
+import { buildServeConfig } from '../config/serve-config.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import { type Io, write } from '../io.js';
@@ -33,7 +33,7 @@ async function serve(flags: ServeFlags, io: Io): Promise<ExitCode> {
     return EXIT.ok;
   }
   const config = buildServeConfig(settings);
-  const { runNode } = await import('../serve/replica-process.js');
+  const { runNode } = await import('../serve/node-process.js');
   return runNode(config, warnings, flags.untilInputEnds === true ? io.stdin : undefined);
 }
 

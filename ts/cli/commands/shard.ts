@@ -9,7 +9,7 @@ import { EXIT, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
 import { CLUSTER_CHANGE_TIMEOUT_MS, runClusterChange } from '../progress.js';
 import { formatShardTable } from '../shard-table.js';
-import { type ClientFlags, parseKey, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './shared.js';
+import { type ClientFlags, parseKey, DEFAULT_TIMEOUT_MS, parseInteger, withClientFlags } from './client-options.js';
 
 interface ShardFlags extends ClientFlags {
   readonly json?: boolean;

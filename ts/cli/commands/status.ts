@@ -2,14 +2,14 @@
 
 import type { Command } from 'commander';
 import type { ClusterStatus, NodeStatus } from '../../client/key-value.js';
-import { formatSplitLimits, blockedTransactionWarnings, unsplitShardWarnings } from '../../doctor/splits.js';
+import { formatSplitLimits, blockedTransactionWarnings, unsplitShardWarnings } from '../../doctor/shard-messages.js';
 import { parseClusterStatus } from '../../proto/status.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode } from '../exit.js';
 import type { HttpGetOptions } from '../http-get.js';
 import { formatBytes, type Io, formatTable, write } from '../io.js';
 import { hasLostQuorum, formatShardTable } from '../shard-table.js';
-import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, resolveEndpoints, resolveTimeout, resolveTls, resolveToken, withClient, withClientFlags } from './client-options.js';
 
 const HTTP_TIMEOUT_MS_MAX = 2_000;
 const SHARDS_SHOWN_MAX = 32;

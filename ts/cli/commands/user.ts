@@ -4,7 +4,7 @@ import type { IssuedToken, Rights, TokenInfo, TokenTimes, User, Users, Whoami } 
 import type { CommandAction } from '../exit.js';
 import { EXIT, UsageError } from '../exit.js';
 import { type Io, formatTable, write } from '../io.js';
-import { type ClientFlags, parseInteger, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, parseInteger, withClient, withClientFlags } from './client-options.js';
 
 const QUOTA_FLAGS = {
   requestsPerSecond: ['--requests-per-second', 'keys read or written per second'],

@@ -19,7 +19,7 @@ import {
   withClient,
   withClientFlags,
   withRangeFlags,
-} from './shared.js';
+} from './client-options.js';
 
 interface WatchFlags extends ClientFlags, EncodingFlags, RangeFlags {
   readonly initial?: boolean;

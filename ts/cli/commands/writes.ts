@@ -5,7 +5,7 @@ import type { Condition, TtlOptions } from '../../client/key-value.js';
 import type { CommandAction } from '../exit.js';
 import { EXIT, type ExitCode, UsageError } from '../exit.js';
 import { type Io, write } from '../io.js';
-import { type ClientFlags, parseKey, readValue, parseInteger, withClient, withClientFlags } from './shared.js';
+import { type ClientFlags, parseKey, readValue, parseInteger, withClient, withClientFlags } from './client-options.js';
 
 interface WriteFlags extends ClientFlags {
   readonly json?: boolean;

@@ -2,9 +2,9 @@
 // the source of each value.
 import { readFileSync } from 'node:fs';
 import { parse as parseToml, TomlError } from 'smol-toml';
-import { closestMatch } from '../../base/nearest.js';
+import { closestMatch } from '../../base/closest-match.js';
 import { UsageError } from '../exit.js';
-import { secret, type OptionValue } from './kinds.js';
+import { secret, type OptionValue } from './option-types.js';
 import { flagName, OPTIONS, type ServeOption, environmentVariableName } from './options.js';
 
 export interface Setting {

@@ -4,7 +4,7 @@
 import { DEFAULT_RAFT_TIMEOUTS, DEFAULT_NODE_LIMITS, type NodeLimits } from '../../host/options.js';
 import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../server/limits.js';
 import { STORAGE_DEFAULTS, type StorageTuning } from '../../storage/options.js';
-import { REPEATS_MAX } from '../log-limit.js';
+import { REPEATS_MAX } from '../log-rate-limiter.js';
 import {
   address,
   bytes,
@@ -19,7 +19,7 @@ import {
   secret,
   text,
   type OptionValue,
-} from './kinds.js';
+} from './option-types.js';
 
 export type OptionGroup = 'replica' | 'logging' | 'storage' | 'replication' | 'server';
 

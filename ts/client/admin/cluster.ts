@@ -17,8 +17,8 @@ import { decodeConfiguration, encodePlacementRequest, type PlacementRequest } fr
 import { pickSplitLimits, isSplitLimit, SPLIT_LIMITS_MIN, type SplitLimits, effectiveSplitLimits } from '../../proto/splitting.js';
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateInteger, validateOptionNames } from '../options.js';
-import { keyEmpty, keyTooLarge } from '../sizes.js';
-import { createAdminSender, type AdminDeps } from './copies.js';
+import { keyEmpty, keyTooLarge } from '../size-errors.js';
+import { createAdminSender, type AdminDeps } from './maintenance.js';
 import { type Configuration, configurationFromWire } from './placement.js';
 
 export type { NodeInfo } from '../../proto/members.js';

@@ -19,7 +19,7 @@ import {
 import type { CallOptions } from '../key-value.js';
 import { CALL_OPTION_NAMES, validateOptionNames } from '../options.js';
 import { awaitAdminChange } from './cluster.js';
-import { createAdminSender, type AdminDeps } from './copies.js';
+import { createAdminSender, type AdminDeps } from './maintenance.js';
 
 export type { Rights, TokenInfo, TokenTimes, User, UserLimits, Whoami } from '../../proto/users.js';
 

@@ -11,9 +11,9 @@
 // does not apply here, and it would cost an extra pass over the data.
 import { randomBytes } from 'node:crypto';
 import { connect, type Socket, type TcpSocketConnectOpts } from 'node:net';
-import { describeNetworkError } from '../../base/network-reason.js';
+import { describeNetworkError } from '../../base/network-errors.js';
 import { clearTimeout, nextTick, setTimeout } from '../../base/timers.js';
-import { describeTlsError } from '../../tls/reasons.js';
+import { describeTlsError } from '../../tls/error-messages.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { validateUpgradeResponse, HEADERS_END, RESPONSE_BYTES_MAX, rejectionBodyBytes, buildUpgradeRequest } from './handshake.js';
 import { MessageReader, type MessageSink, OPCODE, WebSocketProtocolError } from './message-reader.js';

@@ -1,6 +1,6 @@
 // The state of one point read, and the error handling that all reads share.
 import { EraftError } from '../../base/errors.js';
-import type { EntryReader } from '../../proto/entries.js';
+import type { EntryReader } from '../../proto/entry-reader.js';
 import { Call } from '../call.js';
 import { isNodeFailure } from '../channel.js';
 import type { Codec } from '../codec.js';

@@ -5,17 +5,17 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
-import type { EntryReader } from '../../proto/entries.js';
+import type { EntryReader } from '../../proto/entry-reader.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { CONSISTENCY, decodeReadKeys, decodeReadResult, READ_FLAG, type ReadKeyBuffer } from '../../proto/read-batch.js';
-import type { BufferPool } from '../../proto/scratch.js';
-import { malformed } from '../../proto/table.js';
+import type { BufferPool } from '../../proto/growable-buffers.js';
+import { malformed } from '../../proto/table-reader.js';
 import { Backoff } from '../backoff.js';
 import { type ResponseHandler, isNodeFailure } from '../channel.js';
-import type { PipelineDeps } from '../pipeline-parts.js';
-import type { Shard } from '../shards.js';
-import { keyEmpty, keyTooLarge, batchTooLarge } from '../sizes.js';
-import { GroupQuota, StallDetector, type InflightLimiter } from '../traffic.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import type { Shard } from '../shard-map.js';
+import { keyEmpty, keyTooLarge, batchTooLarge } from '../size-errors.js';
+import { GroupQuota, StallDetector, type InflightLimiter } from '../flow-control.js';
 import { isRetryableRead, type ReadCall, type ReadLocation } from './call.js';
 
 /** The parameters that apply to a whole batch. Reads that differ in any of them cannot share a batch. */

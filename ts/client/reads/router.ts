@@ -2,17 +2,17 @@
 import type { Bytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { ReadKeyBuffer } from '../../proto/read-batch.js';
-import { BufferPool } from '../../proto/scratch.js';
+import { BufferPool } from '../../proto/growable-buffers.js';
 import type { ChannelListener } from '../channel.js';
-import type { PipelineDeps } from '../pipeline-parts.js';
-import { PipelinePool } from '../pipelines.js';
-import type { Shard, ClientShardMap } from '../shards.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import { PipelinePool } from '../pipeline-pool.js';
+import type { Shard, ClientShardMap } from '../shard-map.js';
 import type { SingleRequests } from '../single-request.js';
-import { InflightLimiter } from '../traffic.js';
+import { InflightLimiter } from '../flow-control.js';
 import type { ReadCall } from './call.js';
 import { type UnbatchedRead, type ReadBacklog, type ReadParams, type ReadPipelineOwner, ReadPipeline } from './pipeline.js';
-import { ShardReadCall } from './wide-read.js';
-import { CrossShardReader } from './wide-reads.js';
+import { ShardReadCall } from './cross-shard-read.js';
+import { CrossShardReader } from './cross-shard-reader.js';
 
 export interface ReadLimits {
   /** The maximum number of unsent keys. Further reads are rejected with ERAFT_OVERLOADED. */

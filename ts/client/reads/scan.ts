@@ -6,19 +6,19 @@ import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import { type TraceSource, traced } from '../../base/tracing.js';
-import { encodeCloseReadSnapshot } from '../../proto/control-frames.js';
+import { encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
 import { FRAME } from '../../proto/frame.js';
 import { CONSISTENCY } from '../../proto/read-batch.js';
 import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
-import { malformed } from '../../proto/table.js';
+import { malformed } from '../../proto/table-reader.js';
 import { type Channel, ignoreResponse } from '../channel.js';
 import type { Codec } from '../codec.js';
 import type { Entry, ScanOptions } from '../key-value.js';
 import { validateInteger, validateOptionNames, parseFlag, READ_OPTION_NAMES, parseReadMode, parseSignal, parseTimeout } from '../options.js';
 import { BOUNDS, EMPTY_RANGE, clampToShard, type Range, rangeAfterKey, rangeAfterShard, parseRange } from '../range.js';
-import type { Shard, ClientShardMap } from '../shards.js';
+import type { Shard, ClientShardMap } from '../shard-map.js';
 import { type SingleRequests, snapshotLost } from '../single-request.js';
-import { CrossShardSnapshotHandle } from './cut.js';
+import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
 
 const PAGE_BYTES_DEFAULT = 256 * 1024;
 /** Describes the request in error messages. */

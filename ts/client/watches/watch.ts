@@ -8,10 +8,10 @@ import type { Codec } from '../codec.js';
 import type { Change, ChangeBatch, Watch, WatchOptions } from '../key-value.js';
 import { validateOptionNames, parseFlag, parseSignal, parseTimeout } from '../options.js';
 import { BOUNDS, type Range, parseRange } from '../range.js';
-import { keyEmpty } from '../sizes.js';
+import { keyEmpty } from '../size-errors.js';
 import { decodeCursor, encodeCursor, firstKeyOf, type ShardCursor } from './cursor.js';
-import { startCursors, assertChangesRetained, pollChanges } from './following.js';
-import { type WatchDeps, isHistoryLost, isTransientError, type RawChange } from './history.js';
+import { startCursors, assertChangesRetained, pollChanges } from './poller.js';
+import { type WatchDeps, isHistoryLost, isTransientError, type RawChange } from './change-log.js';
 
 const CHANGE_KINDS = (1 << CHANGE.put) | (1 << CHANGE.delete);
 const OPTION_NAMES = ['key', ...BOUNDS, 'initial', 'cursor', 'signal', 'timeoutMs'];

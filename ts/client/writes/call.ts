@@ -4,7 +4,7 @@ import { COMMAND_STATUS, type ResultReader } from '../../proto/result-batch.js';
 import { Call } from '../call.js';
 import type { Codec } from '../codec.js';
 import type { TransactionResult, Entry, WriteResult } from '../key-value.js';
-import type { RangeDeletion } from './deletion.js';
+import type { RangeDeletion } from './range-deletion.js';
 
 /** The queue or batch that currently holds a write. */
 export interface WriteLocation {

@@ -3,10 +3,10 @@ import { EraftError } from '../../base/errors.js';
 import { generateSessionSecret, encodeRegisterFrame } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import { BATCH_STATUS, ResultReader } from '../../proto/result-batch.js';
-import { malformed } from '../../proto/table.js';
+import { malformed } from '../../proto/table-reader.js';
 import type { ResponseHandler } from '../channel.js';
-import type { PipelineDeps } from '../pipeline-parts.js';
-import type { Shard } from '../shards.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import type { Shard } from '../shard-map.js';
 import { WriteSession } from './session.js';
 
 const TIMEOUT_MS_MIN = 1_000;

@@ -1,5 +1,5 @@
 // Routes each write to the Raft group that has its keys. Cross-shard writes and the kinds of pipelines are described in
-// lanes.ts.
+// cross-shard.ts.
 //
 // SAFETY: writes to one key are applied in call order and at most once, however often the key's shard splits.
 // Claim:   a write enters a pipeline only if every earlier write to its key is ahead of it in that pipeline or has
@@ -15,15 +15,15 @@ import { EraftError } from '../../base/errors.js';
 import { LIMITS } from '../../base/limits.js';
 import type { ChannelListener } from '../channel.js';
 import type { Command } from '../options.js';
-import type { PipelineDeps } from '../pipeline-parts.js';
-import { PipelinePool } from '../pipelines.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import { PipelinePool } from '../pipeline-pool.js';
 import { EMPTY_RANGE, overlaps, clampToShard } from '../range.js';
-import type { Shard, ClientShardMap } from '../shards.js';
-import { InflightLimiter } from '../traffic.js';
+import type { Shard, ClientShardMap } from '../shard-map.js';
+import { InflightLimiter } from '../flow-control.js';
 import type { WriteCall } from './call.js';
-import type { RangeDeletion } from './deletion.js';
-import { type Footprint, computeFootprint, CrossShardWrites } from './lanes.js';
-import { WriteBacklog, type UnbatchedWrite } from './parcel.js';
+import type { RangeDeletion } from './range-deletion.js';
+import { type Footprint, computeFootprint, CrossShardWrites } from './cross-shard.js';
+import { WriteBacklog, type UnbatchedWrite } from './batch-queue.js';
 import { type PipelineOwner, WritePipeline } from './pipeline.js';
 import { WaitingWrites } from './waiting.js';
 

@@ -4,9 +4,9 @@ import type { EraftError, Outcome } from '../../base/errors.js';
 import type { SessionCredentials } from '../../proto/command-batch.js';
 import { FRAME } from '../../proto/frame.js';
 import type { ResponseHandler } from '../channel.js';
-import type { Shard } from '../shards.js';
+import type { Shard } from '../shard-map.js';
 import type { WriteCall, WriteLocation } from './call.js';
-import { type UnbatchedWrite, unbatchWrites, type QueuedBatch } from './parcel.js';
+import { type UnbatchedWrite, unbatchWrites, type QueuedBatch } from './batch-queue.js';
 
 /** The batch's interface to its pipeline. */
 export interface BatchOwner {

@@ -1,6 +1,6 @@
 import type { StateMachine } from '../../storage/index.js';
 import type { NodeLimits } from '../options.js';
-import type { CoalescingTimer } from '../tide.js';
+import type { CoalescingTimer } from '../coalescing-timer.js';
 
 const PENDING_BATCHES_MAX = 2; // Apply batches submitted to the apply thread: one running and one queued.
 const EXECUTION_LAG_MAX = 4; // Proposals are delayed while the apply thread owes the results of more than this many entries.

@@ -2,11 +2,11 @@ import { EraftError } from '../../base/errors.js';
 import { type BuildInfo, checkBuildNotTooOld } from '../../base/feature-level.js';
 import { confStateOf, decodeGroupConf } from '../../proto/group-conf.js';
 import type { IncomingMessage } from '../../proto/peer-frames.js';
-import { malformed } from '../../proto/table.js';
+import { malformed } from '../../proto/table-reader.js';
 import type { Entry, Message } from '../../raft/messages.js';
 import { RECORD_INFO, RECORD_INFO_LENGTH, type LogStore, RECORD_HEADER_BYTES, RECORD_KINDS } from '../../storage/index.js';
 import { LOG_TIME_STEP_MS_MAX } from './log-clock.js';
-import { type BufferPool, Slab, type StagingArea } from './stage.js';
+import { type BufferPool, Slab, type StagingArea } from './staging.js';
 
 const EMPTY = new Float64Array(0);
 const KINDS: ReadonlySet<number> = new Set(Object.values(RECORD_KINDS));

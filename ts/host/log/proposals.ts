@@ -1,7 +1,7 @@
 import { LIMITS } from '../../base/limits.js';
 import { putU32 } from '../../proto/integers.js';
 import { RECORD_HEADER_BYTES } from '../../storage/index.js';
-import { type BufferPool, recordBytes, Slab } from './stage.js';
+import { type BufferPool, recordBytes, Slab } from './staging.js';
 
 const BATCH_PREFIX_BYTES = 8; // u32 length, u32 zero
 

@@ -1,10 +1,10 @@
 import { EraftError } from '../../base/errors.js';
 import type { Ready } from '../../raft/ready.js';
 import { type LogStore, RECORD_KINDS } from '../../storage/index.js';
-import type { ConfEntries } from '../members/conf-records.js';
+import type { ConfEntries } from '../members/conf-entries.js';
 import type { SplitTracker } from '../shards/splits.js';
-import type { LogTail } from './records.js';
-import { contiguous } from './stage.js';
+import type { LogTail } from './log-tail.js';
+import { contiguous } from './staging.js';
 
 const NO_HARD_STATE = new Float64Array(4);
 

@@ -11,15 +11,15 @@ import type { LogDamage, Storage } from '../../storage/index.js';
 import { tryParseHostPort } from '../../transport/address.js';
 import { validateHello } from '../../transport/handshake.js';
 import type { Network } from '../../transport/network.js';
-import type { Refusal, PeerError } from '../../transport/trouble.js';
-import { PeerTable } from '../peers/book.js';
-import { MembershipChangeLogger } from './conf-news.js';
+import type { Refusal, PeerError } from '../../transport/peer-error.js';
+import { PeerTable } from '../peers/peer-table.js';
+import { MembershipChangeLogger } from './change-logger.js';
 import { Membership, type MembershipState } from './membership.js';
-import { MembershipPersistence } from './notes.js';
-import { Incarnations } from './openings.js';
-import { MembershipWarnings } from './remarks.js';
+import { MembershipPersistence } from './persistence.js';
+import { Incarnations } from './incarnations.js';
+import { MembershipWarnings } from './warnings.js';
 import { LogRepair } from './repair.js';
-import { type KnownMembers, RecoveryQuorum } from './witnesses.js';
+import { type KnownMembers, RecoveryQuorum } from './recovery-quorum.js';
 
 /** Slightly longer than the longest interval at which members redial a disconnected node. */
 const BOOTSTRAP_WAIT_MS = 4_000;
@@ -232,7 +232,7 @@ export class Admission {
   //          `BOOTSTRAP_WAIT_MS` for such a hello before it bootstraps.
   // Assumes: a member can reach it in that time. Otherwise it looks like a new store, and only `mustExist` protects it
   //          (docs/operations.md).
-  // Tested:  test/kv/members-hazards.test.ts
+  // Tested:  test/kv/membership-races.test.ts
   /**
    * True for a new standalone store with a peer address, which other nodes could have joined before its disk was wiped.
    */
@@ -386,7 +386,7 @@ export class Admission {
   // Assumes: the reporting peer has completed the handshake, or else any process at its address could disable this
   //          node. Also assumes that both processes reach a common peer. Since that is not guaranteed, copies must
   //          never be run (docs/operations.md).
-  // Tested:  test/kv/copied-folder.test.ts
+  // Tested:  test/kv/duplicate-node.test.ts
   #updateDuplicateNodeState(): void {
     const { duplicateNodeWarning } = this.peerTable;
     if (duplicateNodeWarning === this.#duplicateNodeWarning) return;

@@ -1,7 +1,7 @@
 import type { Build } from '../../base/feature-level.js';
 import type { GroupConf } from '../../proto/group-conf.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import type { KnownMembers } from './witnesses.js';
+import type { KnownMembers } from './recovery-quorum.js';
 
 /**
  * A replica's view of its group's members. `Membership` implements it for the meta group, and `ShardMembers` for

@@ -9,8 +9,8 @@ import {
 } from '../../proto/group-conf.js';
 import type { PeerHello, Uid } from '../../proto/peer-hello.js';
 import type { ReplicaId } from '../../raft/messages.js';
-import { nextFeatureLevel } from './level-rise.js';
-import type { KnownMembers } from './witnesses.js';
+import { nextFeatureLevel } from './feature-level.js';
+import type { KnownMembers } from './recovery-quorum.js';
 
 /** A node's relationship to its cluster. */
 export type MembershipState =
@@ -67,7 +67,7 @@ export interface MembershipInit {
 //
 // Assumes: a peer confirms only uids that are durable (`durableUidOf`). A uid that contradicts the recorded one is
 //          refused in the handshake (ts/transport/handshake.ts), so no message of that node reaches a Raft core.
-// Tested:  test/host/membership.test.ts, test/kv/emptied-disk.test.ts
+// Tested:  test/host/membership.test.ts, test/kv/wiped-disk.test.ts
 export class Membership {
   readonly id: ReplicaId;
   readonly uid: Uid;

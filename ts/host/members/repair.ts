@@ -2,7 +2,7 @@ import type { PeerHello } from '../../proto/peer-hello.js';
 import type { Message } from '../../raft/messages.js';
 import type { RaftNode } from '../../raft/raft-node.js';
 import type { LogDamage } from '../../storage/index.js';
-import type { RecoveryQuorum } from './witnesses.js';
+import type { RecoveryQuorum } from './recovery-quorum.js';
 
 /**
  * - `intact`: no loss is known.
@@ -39,7 +39,7 @@ export type RepairPhase = 'whole' | 'asking' | 'filling' | 'noting';
 // Assumes: hellos are newer than this process's start, because connections do not outlive a process. Peers that are
 //          under repair themselves are not counted. The damage mark stays on disk until the new term and vote are
 //          durable. A standalone store has no peers to repair from, and refuses to open instead.
-// Tested:  test/host/repair.test.ts, test/raft/transcripts/follower-forgot.txt
+// Tested:  test/host/repair.test.ts, test/raft/transcripts/follower-lost-log.txt
 export class LogRepair {
   readonly #recoveryQuorum: RecoveryQuorum;
   #damage: LogDamage | undefined;

@@ -1,17 +1,17 @@
 import { EraftError } from '../../base/errors.js';
-import { decodeControlMessages, type ControlMessage } from '../../proto/group-words.js';
+import { decodeControlMessages, type ControlMessage } from '../../proto/control-messages.js';
 import { PEER_FRAME } from '../../proto/peer-frames.js';
 import type { PeerHello } from '../../proto/peer-hello.js';
 import { decodeSnapshotFrame } from '../../proto/snapshot-frames.js';
 import type { JoinRequest, NetworkHandler } from '../../transport/network.js';
-import type { Refusal, PeerError } from '../../transport/trouble.js';
-import type { Scheduler } from '../groups.js';
-import type { MultiRaft } from '../host.js';
-import type { Replica, NodeContext } from '../hosted.js';
+import type { Refusal, PeerError } from '../../transport/peer-error.js';
+import type { Scheduler } from '../scheduler.js';
+import type { MultiRaft } from '../multi-raft.js';
+import type { Replica, NodeContext } from '../replica.js';
 import type { Admission } from '../members/admission.js';
-import type { QuiesceMessage } from '../shards/rest.js';
-import type { MultiRaftService } from '../surroundings.js';
-import { Inbox } from './messages.js';
+import type { QuiesceMessage } from '../shards/quiescence.js';
+import type { MultiRaftService } from '../dependencies.js';
+import { Inbox } from './inbox.js';
 
 export interface PeerEventsOptions<Waiter> extends NodeContext<Waiter> {
   readonly admission: Admission;

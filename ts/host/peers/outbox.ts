@@ -9,7 +9,7 @@ import { nodeOf } from '../../proto/replica-ids.js';
 import type { Append, Message, ReplicaId } from '../../raft/messages.js';
 import type { LogStore } from '../../storage/index.js';
 import type { Network } from '../../transport/network.js';
-import type { RequestTags } from '../tags.js';
+import type { RequestTags } from '../request-tags.js';
 
 const ARENA_BYTES = 1024 * 1024;
 // Records read from disk for a lagging follower are copied into pooled buffers. Allocating new ones would trigger

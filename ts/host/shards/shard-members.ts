@@ -3,7 +3,7 @@ import { decodeGroupConf, type GroupConf } from '../../proto/group-conf.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { GroupMembers } from '../members/group-members.js';
-import type { KnownMembers } from '../members/witnesses.js';
+import type { KnownMembers } from '../members/recovery-quorum.js';
 
 const NO_BYTES = new Uint8Array(0);
 

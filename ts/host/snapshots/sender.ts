@@ -9,7 +9,7 @@ import type { RaftNode } from '../../raft/raft-node.js';
 import type { Network } from '../../transport/network.js';
 import type { NodeLimits } from '../options.js';
 import type { SnapshotFiles, SnapshotInfo } from './files.js';
-import { SnapshotLogRetention } from './patience.js';
+import { SnapshotLogRetention } from './log-retention.js';
 import type { SnapshotTraffic } from './traffic.js';
 
 /** The maximum number of unacknowledged chunks per follower. A chunk is no larger than an append. */

@@ -1,4 +1,4 @@
-import { ByteRateLimiter } from './byte-rate.js';
+import { ByteRateLimiter } from './rate-limiter.js';
 
 const BURST_MS = 100;
 

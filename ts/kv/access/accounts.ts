@@ -11,8 +11,8 @@ import { compareBytes, equalBytes, prefixEnd } from '../../base/bytes.js';
 import type { Clock } from '../../base/clock.js';
 import { EraftError } from '../../base/errors.js';
 import { prefixToBytes, hashToken, type Rights, type TokenInfo, type Whoami } from '../../proto/users.js';
-import { type AccessPolicy, ANONYMOUS_USER, type Identity, type KeyRange, type Permission, SingleKeyRange, UNRESTRICTED } from './access.js';
-import { Quota, FairShare } from './allowance.js';
+import { type AccessPolicy, ANONYMOUS_USER, type Identity, type KeyRange, type Permission, SingleKeyRange, UNRESTRICTED } from './access-control.js';
+import { Quota, FairShare } from './quota.js';
 import { toTokenInfo, ROOT, type StoredUser } from './user-table.js';
 
 /** A user's identity. The object is replaced when the user's rights change. */

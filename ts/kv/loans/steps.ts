@@ -3,9 +3,9 @@
 
 import { fromLatin1 } from '../../base/bytes.js';
 import { encodeSingleCommand, stampRequest } from '../../proto/command-batch.js';
-import { decodeError } from '../../proto/control-frames.js';
+import { decodeError } from '../../proto/connection-frames.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
-import { decodeTxnPayloadHeader } from '../../proto/loans.js';
+import { decodeTxnPayloadHeader } from '../../proto/txn.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import type { KvContext } from '../context.js';
 import type { Requester } from '../requester.js';

@@ -1,7 +1,7 @@
-import type { SendCapacity } from '../../base/room.js';
-import type { PendingRequest } from '../pending.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
+import type { PendingRequest } from '../pending-request.js';
 import type { ResponseSink } from '../requester.js';
-import type { ReadRound, PendingScan } from './round.js';
+import type { ReadRound, PendingScan } from './read-round.js';
 
 /** A read or scan that is paused because its connection lacks send capacity. For a scan, `tag` is zero. */
 export interface ParkedRead {

@@ -1,13 +1,13 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { RaftDriver } from '../../host/group.js';
+import type { RaftDriver } from '../../host/raft-driver.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
 import type { KvContext } from '../context.js';
-import type { CoversKeys } from '../keys-asked.js';
-import { revisionProbeFrame, LINEARIZABLE_PROBE } from '../looks.js';
-import type { RequestBudget, PendingRequest } from '../pending.js';
+import type { CoversKeys } from '../key-coverage.js';
+import { revisionProbeFrame, LINEARIZABLE_PROBE } from '../revision-probe.js';
+import type { RequestBudget, PendingRequest } from '../pending-request.js';
 
 /** A stale read or scan whose `minRevision` has not been applied on this replica yet. */
 interface RevisionWait {

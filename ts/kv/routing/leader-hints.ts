@@ -1,6 +1,6 @@
 import { isDeepStrictEqual } from 'node:util';
 import { EraftError } from '../../base/errors.js';
-import { encodeLeader } from '../../proto/control-frames.js';
+import { encodeLeader } from '../../proto/connection-frames.js';
 import { META_GROUP } from '../../proto/frame.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Requester } from '../requester.js';

@@ -1,9 +1,9 @@
-import type { RaftDriver } from '../../host/group.js';
-import type { MultiRaft } from '../../host/host.js';
+import type { RaftDriver } from '../../host/raft-driver.js';
+import type { MultiRaft } from '../../host/multi-raft.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
 import type { Network } from '../../transport/network.js';
-import type { PendingRequest } from '../pending.js';
+import type { PendingRequest } from '../pending-request.js';
 
 interface NodeView {
   readonly multiRaft: MultiRaft<PendingRequest>;

@@ -1,8 +1,8 @@
-// The receiving side of forwards.ts: requesters that represent the requests which a peer has forwarded to this node.
+// The receiving side of forwarder.ts: requesters that represent the requests which a peer has forwarded to this node.
 import { MiB } from '../../base/limits.js';
-import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/room.js';
+import { type SendCapacity, SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
 import { encodeForward, PEER_FRAME } from '../../proto/peer-frames.js';
-import { copySlice } from '../../proto/table.js';
+import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
 import type { ResponseSink, Requester } from '../requester.js';
 

@@ -1,5 +1,5 @@
-import type { LoadMeter, KeySpan } from './meter.js';
-import { MAX_DEVIATION, findSplitKey, type SplitDecision } from './middle.js';
+import type { LoadMeter, KeySpan } from './load-meter.js';
+import { MAX_DEVIATION, findSplitKey, type SplitDecision } from './split-key.js';
 
 /**
  * The number of periods for which the load must exceed the limit: one to detect it, one to choose a split key, and one

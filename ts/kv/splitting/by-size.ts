@@ -2,8 +2,8 @@ import { toLatin1 } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
 import { MiB, UINT32_MAX } from '../../base/limits.js';
 import type { KvContext } from '../context.js';
-import type { LoadMeter } from './meter.js';
-import { findSplitKey, type SplitDecision, type WeightedKey } from './middle.js';
+import type { LoadMeter } from './load-meter.js';
+import { findSplitKey, type SplitDecision, type WeightedKey } from './split-key.js';
 
 /**
  * The amount of data that may be in memtables, where RocksDB's size estimate does not see it. If the size limit is
@@ -30,7 +30,7 @@ interface SizeIndicators {
 // Claim:   a shard is never split because of data that was already deleted, overwritten or expired when it was
 //          measured.
 // Why:     the estimate only triggers a scan. The scan counts the live keys and values, and only that count decides.
-// Tested:  test/scenarios/shards/by-themselves.test.ts
+// Tested:  test/scenarios/shards/auto-split.test.ts
 /** Measures one shard's size, and decides whether and where to split it. */
 export class SizeSplitCheck {
   readonly #context: KvContext;

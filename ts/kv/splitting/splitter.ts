@@ -1,14 +1,14 @@
 // Automatic shard splitting. A shard's leader measures it, chooses a split key, and requests the split from the
 // placement controller, which may reject it (ts/cluster/split-rules.ts).
 //
-// - growth.ts: monitors one shard.
+// - shard-monitor.ts: monitors one shard.
 // - by-size.ts and by-load.ts: check whether a shard exceeds a limit.
-// - meter.ts: counts and samples operations.
-// - middle.ts: chooses the split key.
+// - load-meter.ts: counts and samples operations.
+// - split-key.ts: chooses the split key.
 import type { BlockedSplit } from '../../proto/splitting.js';
 import type { KvContext } from '../context.js';
 import type { Shard } from '../shard.js';
-import { ShardSplitMonitor } from './growth.js';
+import { ShardSplitMonitor } from './shard-monitor.js';
 
 /** How many times each shard is checked within `splitAfterMs`. */
 const CHECKS_PER_SPLIT_DELAY = 30;

@@ -1,10 +1,10 @@
 import { toJsonBytes } from '../../base/bytes.js';
 import { MiB } from '../../base/limits.js';
-import type { ShardMapCache } from '../../cluster/atlas.js';
-import type { MultiRaft } from '../../host/host.js';
+import type { ShardMapCache } from '../../cluster/shard-map-cache.js';
+import type { MultiRaft } from '../../host/multi-raft.js';
 import type { ShardStatus } from '../../proto/status.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { PendingRequest } from '../pending.js';
+import type { PendingRequest } from '../pending-request.js';
 
 /**
  * Limits the shard list, so that the status fits in one frame. In JSON a key byte takes up to six bytes, and a shard's

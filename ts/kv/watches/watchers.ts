@@ -1,8 +1,8 @@
 import { toLatin1 } from '../../base/bytes.js';
 import { CHANGE, ChangeReader, type ChangeRequest } from '../../proto/change-frames.js';
-import type { PendingRequest } from '../pending.js';
+import type { PendingRequest } from '../pending-request.js';
 import { UNBOUNDED_END, type Interval, RangeIndex } from './range-index.js';
-import { PrefixFilter } from './stems.js';
+import { PrefixFilter } from './prefix-filter.js';
 
 /** A request that waits for a change. */
 export interface Watcher extends Interval {

@@ -1,6 +1,6 @@
 // Reads the body of an HTTP request with limits on size and time, and accounts for its memory while it is incomplete.
 import { EraftError } from '../../base/errors.js';
-import type { RequestMemory } from '../held.js';
+import type { RequestMemory } from '../request-memory.js';
 import { bodyTooLargeError, bodyTimeoutError, clientDisconnectedError } from './errors.js';
 
 export interface BodyOptions {

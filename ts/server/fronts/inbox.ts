@@ -1,6 +1,6 @@
 // Queues frames that arrive while a connection is paused. Neither uWebSockets.js nor ws can stop at a frame boundary.
-import { copySlice } from '../../proto/table.js';
-import { type RequestMemory, ITEM_OVERHEAD_BYTES } from '../held.js';
+import { copySlice } from '../../proto/table-reader.js';
+import { type RequestMemory, ITEM_OVERHEAD_BYTES } from '../request-memory.js';
 
 /** Delivers frames in order. While paused, it queues up to `bytesMax` bytes of them. */
 export class FrameInbox {

@@ -2,7 +2,7 @@
 import { STATUS_CODES } from 'node:http';
 import { BodyReader } from './body.js';
 import { bodyTooLargeError } from './errors.js';
-import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './front.js';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 import type { UwsRequest, UwsResponse } from './uws-loader.js';
 
 export class UwsBackendRequest implements BackendRequest {

@@ -13,7 +13,7 @@ import { EraftError } from '../../base/errors.js';
 import { isPath } from '../../tls/options.js';
 import type { TlsContext } from '../../tls/tls.js';
 import { listenError } from './errors.js';
-import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './front.js';
+import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './backend.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
 import { statusLine, UwsBackendResponse, UwsBackendRequest } from './uws-http.js';
 import {

@@ -3,7 +3,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http';
 import type { Socket } from 'node:net';
 import { BodyReader } from './body.js';
 import { bodyTooLargeError } from './errors.js';
-import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './front.js';
+import type { BackendOptions, BackendRequest, BackendResponse, ResponseHeaders } from './backend.js';
 
 export class WsBackendRequest implements BackendRequest {
   readonly method: string;

@@ -3,10 +3,10 @@ import { createServer, IncomingMessage, type Server, type ServerResponse } from 
 import type { AddressInfo, Socket } from 'node:net';
 import type { Duplex } from 'node:stream';
 import { type WebSocket, WebSocketServer } from 'ws';
-import type { TlsAcceptor } from '../../tls/gate.js';
+import type { TlsAcceptor } from '../../tls/acceptor.js';
 import { authenticatedClientName } from '../../tls/identity.js';
 import { listenError } from './errors.js';
-import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './front.js';
+import type { ConnectionEvents, HttpBackend, BackendSocket, BackendHandlers, BackendOptions } from './backend.js';
 import { FrameInbox, INBOX_FULL } from './inbox.js';
 import { WsBackendRequest, WsBackendResponse, splitUrl } from './ws-http.js';
 

@@ -28,14 +28,14 @@ import {
   WRITE_FRAME_HEADERS_OFFSET,
   writeFrameDataOffset,
 } from '../../proto/command-batch.js';
-import { decodeError } from '../../proto/control-frames.js';
+import { decodeError } from '../../proto/connection-frames.js';
 import { META_GROUP, FRAME, frameBody, readFrameHeader } from '../../proto/frame.js';
 import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
 import { decodeShardMap, encodeShardsRequest, INITIAL_SHARD_MAP, shardIndexOf, type ShardMap } from '../../proto/shard-map.js';
-import { copySlice } from '../../proto/table.js';
-import type { ServedService } from '../served.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { ServedService } from '../node-interface.js';
 import { HttpProblem } from './problem.js';
-import { badRequest } from './text.js';
+import { badRequest } from './parse.js';
 import type { FailedCondition, HttpWriteResult, HttpWrite } from './writes.js';
 
 /** The number of most recent writes whose results a session retains. */

@@ -2,9 +2,9 @@
 // second form works for every key, because many clients remove dot segments from a path, even encoded ones.
 import { toLatin1 } from '../../base/bytes.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './exchange.js';
+import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './request-context.js';
 import { type HttpResponse, HttpProblem, jsonResponse } from './problem.js';
-import { badRequest, parseIntegerInRange, percentDecode, Query, parseEtagRevision } from './text.js';
+import { badRequest, parseIntegerInRange, percentDecode, Query, parseEtagRevision } from './parse.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export const KEY_PATH = '/v1/kv/';

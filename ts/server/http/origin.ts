@@ -2,7 +2,7 @@
 // credentials on loopback, and browsers present client certificates automatically. Without this check, any open page
 // could write: forms and scripts can reach 127.0.0.1, and WebSockets have no same-origin policy.
 import { isIP } from 'node:net';
-import type { BackendRequest } from '../fronts/front.js';
+import type { BackendRequest } from '../fronts/backend.js';
 
 type RequestHeaders = Pick<BackendRequest, 'header'>;
 

@@ -1,9 +1,9 @@
 // GET /v1/scan: streams a key range as NDJSON, one entry per line, fetching pages as fast as the client reads them.
 import type { ScanOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
-import { writeChunk, rejectIfBusyAndLeaderless, type RequestContext, sendHeadersOnly, parseTimeout } from './exchange.js';
+import { writeChunk, rejectIfBusyAndLeaderless, type RequestContext, sendHeadersOnly, parseTimeout } from './request-context.js';
 import { type HttpResponse, errorResponse } from './problem.js';
-import { Query } from './text.js';
+import { Query } from './parse.js';
 import { jsonEntry } from './writes.js';
 
 const PARAMETERS = [

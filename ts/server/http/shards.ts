@@ -6,9 +6,9 @@ import { configurationJson, moveWarning } from '../../client/admin/placement.js'
 import type { CallOptions } from '../../client/key-value.js';
 import { VOTERS_MAX } from '../../proto/group-conf.js';
 import { pickSplitLimits, SPLIT_LIMIT_MAX, SPLIT_LIMITS_MIN, type SplitLimits } from '../../proto/splitting.js';
-import { type RequestContext, parseTimeout } from './exchange.js';
+import { type RequestContext, parseTimeout } from './request-context.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { badRequest, parseIntegerInRange, Query } from './text.js';
+import { badRequest, parseIntegerInRange, Query } from './parse.js';
 
 export async function listShards({ request, deps, signal }: RequestContext): Promise<HttpResponse> {
   const query = new Query(request.query, ['at', 'timeout']);

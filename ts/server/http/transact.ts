@@ -3,9 +3,9 @@
 import type { Bytes } from '../../base/bytes.js';
 import { LIMITS } from '../../base/limits.js';
 import type { Condition, Operation } from '../../client/key-value.js';
-import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './exchange.js';
+import { rejectIfBusyAndLeaderless, type RequestContext, parseTimeout, selectWriter } from './request-context.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { badRequest, parseJsonBytes, Query } from './text.js';
+import { badRequest, parseJsonBytes, Query } from './parse.js';
 import { conditionFailed, type HttpWrite } from './writes.js';
 
 export async function transact(context: RequestContext): Promise<HttpResponse> {

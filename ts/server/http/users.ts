@@ -1,12 +1,12 @@
 // /v1/users and /v1/whoami: manages users and their tokens, and identifies the caller.
 
 import type { Users } from '../../client/admin/users.js';
-import { KeyValueClient } from '../../client/linked-key-value.js';
-import { LocalTransport } from '../../client/local-link.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
+import { LocalTransport } from '../../client/local-transport.js';
 import { validateRights, type Rights, TOKEN_MS_MAX } from '../../proto/users.js';
-import { type RequestContext, parseTimeout } from './exchange.js';
+import { type RequestContext, parseTimeout } from './request-context.js';
 import { type HttpResponse, jsonResponse } from './problem.js';
-import { badRequest, Query } from './text.js';
+import { badRequest, Query } from './parse.js';
 
 const NO_STORE_HEADERS = { 'Cache-Control': 'no-store' };
 const PARAMETERS_BY_OP = new Map([

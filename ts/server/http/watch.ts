@@ -8,10 +8,10 @@ import type { WatchOptions } from '../../client/key-value.js';
 import { BOUNDS } from '../../client/range.js';
 import { changeToJson } from '../../client/watches/change-json.js';
 import { countCursorShards } from '../../client/watches/cursor.js';
-import type { BackendRequest } from '../fronts/front.js';
-import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './exchange.js';
+import type { BackendRequest } from '../fronts/backend.js';
+import { writeChunk, type RequestContext, sendHeadersOnly, parseTimeout } from './request-context.js';
 import { type HttpResponse, errorResponse } from './problem.js';
-import { badRequest, Query } from './text.js';
+import { badRequest, Query } from './parse.js';
 
 const RANGE_PARAMETERS = ['key', ...BOUNDS] as const;
 const HEADERS = { 'Content-Type': 'text/event-stream', 'Cache-Control': 'no-cache', 'X-Accel-Buffering': 'no' };

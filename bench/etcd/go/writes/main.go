@@ -1,7 +1,7 @@
 // Command writes puts keys into etcd at a steady rate through etcd's Go client, while members fail.
 //
 // For each line on standard input, it prints the statistics since the previous line as JSON. It exits when its input
-// closes. bench/failover/eraft-writes.ts does the same for eraft.
+// closes. bench/failover/eraft-writer.ts does the same for eraft.
 package main
 
 import (

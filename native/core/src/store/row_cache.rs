@@ -102,7 +102,7 @@ impl RowCache {
     ///          Equal tokens thus come from the same open store and keyspace, where every write is
     ///          stamped, and the last stamped write precedes both snapshots.
     /// Assumes: a state that replaces another one gets a new keyspace.
-    /// Tested:  test/scenarios/shards/many.test.ts
+    /// Tested:  test/scenarios/shards/get-many.test.ts
     pub(super) fn absence_token(&self, stored_key: &[u8], sequence: u64) -> u64 {
         let last_write = self.write_stamps[stamp_index(hash(stored_key))].load(Ordering::Acquire);
         if last_write > sequence {

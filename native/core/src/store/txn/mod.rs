@@ -17,8 +17,8 @@
 //!          after that. A cross-shard batch therefore takes effect at its record, like any other
 //!          batch.
 //! Assumes: a lock is never imported after its decide step, even if decide arrived first. A lock is
-//!          forgotten only after all its keys are resolved (ts/kv/loans/attempt.ts,
-//!          ts/kv/loans/settle.ts).
+//!          forgotten only after all its keys are resolved (ts/kv/loans/lock-attempt.ts,
+//!          ts/kv/loans/resolve.ts).
 //! Tested:  tests/store/txn.rs; test/scenarios/shards/transactions.test.ts
 
 mod coordinator;

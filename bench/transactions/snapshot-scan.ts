@@ -1,0 +1,69 @@
+// Measures how long writes pause while a scan takes a cross-shard snapshot.
+import { setTimeout as delay } from 'node:timers/promises';
+import type { BenchContext, CommonOptions } from '../lib/command.js';
+import { BenchError } from '../lib/errors.js';
+import { formatNumber } from '../lib/report.js';
+import { measureInterleaved } from '../lib/rounds.js';
+import { goal, type GoalResult } from '../shards/goals.js';
+import { steadyPlan } from '../shards/plans.js';
+import { splitEvenly, type ShardedCluster } from '../shards/cluster.js';
+import { SteadyLoad } from '../soak/steady-load.js';
+
+export interface SnapshotScanOptions extends CommonOptions {
+  readonly shards: number;
+  readonly rate: number;
+}
+
+const WARM_UP_MS = 3_000;
+/** The wait after each scan, so that the puts that it delayed can complete. */
+const DRAIN_MS = 250;
+const SCANS_PER_SECOND = 3;
+
+/** Reports the latency of the slowest put as the pause. Interleaved scans without a snapshot provide the baseline. */
+export async function measureSnapshotPause(store: ShardedCluster, options: SnapshotScanOptions, { logProgress }: BenchContext): Promise<GoalResult> {
+  const { shards, rate, rounds, seconds } = options;
+  const plan = steadyPlan(rate);
+  await splitEvenly(store, shards, plan.keys, logProgress);
+  let longestMs = 0;
+  let firstError: unknown;
+  const load = new SteadyLoad(plan, [store.client], {
+    recordSuccess: (_, ns) => {
+      longestMs = Math.max(longestMs, ns / 1e6);
+    },
+    recordError: (error) => {
+      firstError ??= error;
+    },
+  });
+  const scan = async (snapshot: boolean): Promise<{ longestMs: number; scanMs: number }> => {
+    longestMs = 0;
+    const started = performance.now();
+    for await (const _ of store.client.scan({ snapshot, pageBytes: 1_024 })) break;
+    const scanMs = performance.now() - started;
+    await delay(DRAIN_MS);
+    return { longestMs, scanMs };
+  };
+  try {
+    await delay(WARM_UP_MS);
+    await scan(true);
+    const systems = [
+      { name: 'plain', measure: () => scan(false) },
+      { name: 'cuts', measure: () => scan(true) },
+    ];
+    const { plain, cuts } = await measureInterleaved(systems, rounds * seconds * SCANS_PER_SECOND);
+    if (firstError !== undefined) throw new BenchError(`a put failed: ${firstError}`);
+    if (plain === undefined || cuts === undefined) throw new BenchError('no measurements were taken');
+    const worst = (results: typeof cuts): number => Math.max(...results.rounds.map((round) => round.longestMs));
+    const details = [
+      `worst of ${cuts.rounds.length} snapshots, median ${formatNumber(cuts.median.longestMs)} ms`,
+      `without a snapshot: worst ${formatNumber(worst(plain))} ms, median ${formatNumber(plain.median.longestMs)} ms`,
+      `first page after ${formatNumber(cuts.median.scanMs)} ms`,
+    ].join('; ');
+    return {
+      ...goal('cut', `${shards} shards, ${rate} puts/s: slowest put`, ' ms', 100, 20),
+      value: worst(cuts),
+      details,
+    };
+  } finally {
+    await load.stop();
+  }
+}

@@ -1,0 +1,149 @@
+// Tests which node receives a client's frames when shards have different leaders. Runs in virtual time, without
+// sockets.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../ts/base/errors.js';
+import { NetworkTransport } from '../../ts/client/network/network-transport.js';
+import type { Dial } from '../../ts/client/network/node-socket.js';
+import type { WebSocketEvents } from '../../ts/client/network/web-socket.js';
+import { encodeError, encodeLeader, encodeWelcome, type Leader } from '../../ts/proto/connection-frames.js';
+import { FRAME, frameBody, encodeFrame } from '../../ts/proto/frame.js';
+import { ReadKeyBuffer } from '../../ts/proto/read-batch.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
+import { welcomeFrom } from './fake-node.js';
+
+const noop = (): void => undefined;
+const NO_BYTES = new Uint8Array(0);
+const SHARD = 7;
+
+const leaderAt = (id: number): Leader => ({ id, address: `node:${id}` });
+
+/**
+ * Creates a transport that is connected to node 1. `send` sends one request and returns the frames that went out, as
+ * `node:request`. `lost` collects the ids of requests that the transport reported as lost.
+ */
+async function connected() {
+  const clock = new VirtualClock();
+  const sockets = new Map<number, WebSocketEvents>();
+  const sent: string[] = [];
+  const lost: number[] = [];
+  const frames: number[] = [];
+  const dial: Dial = ({ address }, events) => {
+    const id = Number(address.at(-1));
+    clock.after(0, () => {
+      sockets.set(id, events);
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeFrom(id)), true);
+    });
+    const send = (frame: Uint8Array): void => {
+      if (frame[0] !== FRAME.hello) sent.push(`${id}:${frame[8]}`);
+    };
+    return {
+      send,
+      ping: () => void clock.after(1, () => events.onActivity()),
+      close: () => sockets.delete(id),
+      terminate: () => sockets.delete(id),
+    };
+  };
+  const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
+  const options = { endpoints: ['node:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 1_000 };
+  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: noop });
+  const onFrame = (bytes: Uint8Array): void => void frames.push(bytes[0] ?? 0);
+  transport.open({ onUp: noop, onDown: noop, onEnded: noop, onFrame, onRequestsLost: (requests) => void lost.push(...requests) });
+  await clock.advance(1);
+  const send = (request: number, kind: number = FRAME.write, group = SHARD): string[] => {
+    transport.send(encodeFrame(kind, group, request, 0, frameBody(new ReadKeyBuffer().frame(0, 0, 0))));
+    return sent.splice(0);
+  };
+  const respond = (node: number, bytes: Uint8Array): void => sockets.get(node)?.onMessage(bytes, true);
+  return { clock, transport, sockets, lost, frames, send, respond };
+}
+
+const writeResponse = (request: number): Uint8Array => encodeFrame(FRAME.writeReply, SHARD, request, 0, NO_BYTES);
+
+test('writes and reads go to the shard leader once it is connected, and other frames use the main connection', async () => {
+  const { clock, transport, send } = await connected();
+  assert.deepEqual(send(1), ['1:1']);
+  transport.setShardLeader(SHARD, leaderAt(2));
+  assert.deepEqual(send(2), ['1:2']);
+  await clock.advance(200);
+  assert.deepEqual(send(3), ['2:3']);
+  assert.deepEqual(send(4, FRAME.read), ['2:4']);
+  assert.deepEqual(send(5, FRAME.scan), ['1:5']);
+  assert.deepEqual(send(6, FRAME.write, 8), ['1:6']);
+  transport.setShardLeader(SHARD, leaderAt(1));
+  assert.deepEqual(send(7), ['1:7']);
+  transport.close();
+});
+
+test('when a leader connection breaks, its pending requests are lost and the main connection is used until it is back', async () => {
+  const { clock, transport, sockets, lost, send, respond } = await connected();
+  transport.setShardLeader(SHARD, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  for (const request of [2, 3, 4]) send(request);
+  respond(2, writeResponse(3));
+  sockets.get(2)?.onClosed('reset');
+  assert.deepEqual(lost, [2, 4]);
+  assert.deepEqual(send(5), ['1:5']);
+  await clock.advance(1_000);
+  assert.deepEqual(send(6), ['2:6']);
+  transport.close();
+});
+
+test('after a leader connection returns an error, the main connection is used for a while', async () => {
+  const { clock, transport, frames, send, respond } = await connected();
+  transport.setShardLeader(SHARD, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  send(2);
+  respond(2, encodeError(new EraftError('ERAFT_UNAVAILABLE', 'no quorum'), SHARD, 2));
+  assert.deepEqual(frames, [FRAME.error]);
+  assert.deepEqual(send(3), ['1:3']);
+  await clock.advance(1_000);
+  assert.deepEqual(send(4), ['2:4']);
+  transport.close();
+});
+
+test('a leader connection ignores leader announcements, but closes if its node was removed', async () => {
+  const { clock, transport, lost, frames, send, respond } = await connected();
+  transport.setShardLeader(SHARD, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  send(2);
+  respond(2, encodeLeader(leaderAt(3), '', 1));
+  assert.deepEqual([frames, lost], [[], []]);
+  respond(2, encodeLeader({ ...leaderAt(3), removed: true }, '', 1));
+  assert.deepEqual(lost, [2]);
+  assert.deepEqual(send(3), ['1:3']);
+  transport.close();
+});
+
+test('an idle leader connection is closed, and reopened on demand', async () => {
+  const { clock, transport, sockets, send, respond } = await connected();
+  transport.setShardLeader(SHARD, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  send(2);
+  respond(2, writeResponse(2));
+  await clock.advance(70_000);
+  assert.deepEqual([...sockets.keys()], [1]);
+  send(3);
+  await clock.advance(200);
+  assert.deepEqual(send(4), ['2:4']);
+  transport.close();
+});
+
+test('after ERAFT_NOT_LEADER, a node gets no requests for the shard until it is reported as leader again', async () => {
+  const { clock, transport, send, respond } = await connected();
+  transport.setShardLeader(SHARD, leaderAt(2));
+  send(1);
+  await clock.advance(200);
+  send(2);
+  respond(2, encodeError(new EraftError('ERAFT_NOT_LEADER', 'there is no leader'), SHARD, 2));
+  await clock.advance(10_000);
+  assert.deepEqual(send(3), ['1:3']);
+  transport.setShardLeader(SHARD, leaderAt(2));
+  assert.deepEqual(send(4), ['2:4']);
+  transport.close();
+});

@@ -1,0 +1,27 @@
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftError } from '../../ts/base/errors.js';
+import { KeyValueClient } from '../../ts/client/key-value-client.js';
+import { LocalTransport } from '../../ts/client/local-transport.js';
+import { encodeError } from '../../ts/proto/connection-frames.js';
+import { readFrameHeader } from '../../ts/proto/frame.js';
+
+for (const code of ['ERAFT_FAILED', 'ERAFT_CLOSED'] as const) {
+  test(`after an in-process node returns ${code}, later calls fail without another request`, async () => {
+    let requestCount = 0;
+    const transport = new LocalTransport({
+      handle: (frame, from) => {
+        requestCount++;
+        const { group, request } = readFrameHeader(frame);
+        const error = new EraftError(code, 'the node has stopped', { outcome: 'not-applied' });
+        from.reply(encodeError(error, group, request));
+      },
+    });
+    const kv = new KeyValueClient({ transport });
+    const key = Buffer.from('key');
+    await assert.rejects(kv.get(key, { timeoutMs: 60_000 }), { code });
+    await assert.rejects(kv.put(key, key, { timeoutMs: 60_000 }), { code });
+    assert.equal(requestCount, 1);
+    await kv.close();
+  });
+}

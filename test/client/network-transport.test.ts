@@ -1,0 +1,141 @@
+// Tests which node a client connects to. Runs in virtual time, without sockets.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { seededRandom } from '../../ts/base/random.js';
+import { NetworkTransport } from '../../ts/client/network/network-transport.js';
+import type { Dial } from '../../ts/client/network/node-socket.js';
+import { encodeWelcome } from '../../ts/proto/connection-frames.js';
+import { VirtualClock } from '../support/client/virtual-clock.js';
+import { welcomeFrom } from './fake-node.js';
+
+const noop = (): void => undefined;
+const NO_EVENTS = { onUp: noop, onDown: noop, onRequestsLost: noop, onFrame: noop, onEnded: noop };
+
+test('after a leader change, clients reconnect gradually and use the old node until then', async () => {
+  const clock = new VirtualClock();
+  const random = seededRandom(1);
+  const dialled: { address: string; at: number }[] = [];
+  const sent: string[] = [];
+  const dial: Dial = ({ address }, events) => {
+    dialled.push({ address, at: clock.now() });
+    clock.after(0, () => {
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+    });
+    return { send: () => sent.push(address), ping: noop, close: noop, terminate: noop };
+  };
+  const transports = Array.from({ length: 100 }, () => {
+    const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+    const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
+    const transport = new NetworkTransport({ ...options, clock, random, dial }, { ...listener, onPermanentFailure: noop });
+    transport.open(NO_EVENTS);
+    return transport;
+  });
+  await clock.advance(1);
+  for (const transport of transports) transport.followLeader({ id: 1, address: 'replica:1' });
+  await clock.advance(1_000);
+
+  dialled.length = 0;
+  const startMs = clock.now();
+  for (const transport of transports) transport.followLeader({ id: 2, address: 'replica:2' });
+  sent.length = 0;
+  for (const transport of transports) transport.send(new Uint8Array(1));
+  assert.deepEqual(new Set(sent), new Set(['replica:1']));
+
+  await clock.advance(1_000);
+  assert.equal(dialled.length, transports.length);
+  const perTick = new Map<number, number>();
+  for (const { address, at } of dialled) {
+    assert.equal(address, 'replica:2');
+    const tick = Math.floor((at - startMs) / 10);
+    perTick.set(tick, (perTick.get(tick) ?? 0) + 1);
+  }
+  assert.ok(Math.max(...perTick.values()) <= 20, `too many connection attempts in one 10 ms interval: ${[...perTick.values()].join(', ')}`);
+  for (const transport of transports) transport.close();
+});
+
+test('a member list from a node without a leader does not remove known endpoints', async () => {
+  const clock = new VirtualClock();
+  const dialled: string[] = [];
+  const dial: Dial = ({ address }, events) => {
+    dialled.push(address);
+    clock.after(0, () => events.onClosed('connection refused'));
+    return { send: noop, ping: noop, close: noop, terminate: noop };
+  };
+  const listener = { onConnected: noop, onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop };
+  const options = { endpoints: ['old:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onPermanentFailure: noop });
+  transport.updateEndpoints('new:4,new:5,new:6', true);
+  transport.updateEndpoints('new:4', false); // A list from a node that has restarted and is partitioned from its peers.
+  transport.open(NO_EVENTS);
+  await clock.advance(10_000);
+  assert.deepEqual(new Set(dialled), new Set(['old:1', 'new:4', 'new:5', 'new:6']));
+  transport.close();
+});
+
+test('a pinned connection stays on its node, and moves to the leader after it is unpinned', async () => {
+  const clock = new VirtualClock();
+  const closed: string[] = [];
+  const dial: Dial = ({ address }, events) => {
+    clock.after(10, () => {
+      events.onOpen();
+      events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+    });
+    return { send: noop, ping: noop, close: () => void closed.push(address), terminate: noop };
+  };
+  const connected: string[] = [];
+  const listener = { onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop, onPermanentFailure: noop };
+  const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const onConnected = (_: unknown, address: string): void => void connected.push(address);
+  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
+  transport.open(NO_EVENTS);
+  await clock.advance(10);
+  // The client is already dialling the leader when a scan pins the connection for its read snapshot.
+  transport.followLeader({ id: 2, address: 'replica:2' });
+  const unpin = transport.pinConnection();
+  await clock.advance(2_000);
+  assert.deepEqual([connected, closed], [['replica:1'], ['replica:2']]);
+  unpin();
+  await clock.advance(2_000);
+  assert.deepEqual(
+    [connected, closed],
+    [
+      ['replica:1', 'replica:2'],
+      ['replica:2', 'replica:1'],
+    ],
+  );
+  transport.pinConnection();
+  // A removed node can serve no requests, so the client leaves it despite the pin.
+  transport.followLeader({ id: 3, address: 'replica:3', removed: true });
+  await clock.advance(2_000);
+  assert.deepEqual(connected, ['replica:1', 'replica:2', 'replica:3']);
+  transport.close();
+});
+
+test('the client leaves a removed node even if the first attempt to reach the only other member fails', async () => {
+  const clock = new VirtualClock();
+  const unreachable = new Set(['replica:2']);
+  const dial: Dial = ({ address }, events) => {
+    clock.after(10, () => {
+      if (unreachable.delete(address)) events.onClosed('refused');
+      else {
+        events.onOpen();
+        events.onMessage(encodeWelcome(welcomeFrom(Number(address.at(-1)))), true);
+      }
+    });
+    return { send: noop, ping: noop, close: noop, terminate: noop };
+  };
+  const connected: string[] = [];
+  const listener = { onDisconnected: noop, onConnectFailed: noop, onLeader: noop, onEnded: noop, onPermanentFailure: noop };
+  const options = { endpoints: ['replica:1'], cluster: '', name: '', connectTimeoutMs: 1_000, silenceMs: 60_000 };
+  const onConnected = (_: unknown, address: string): void => void connected.push(address);
+  const transport = new NetworkTransport({ ...options, clock, random: () => 0.5, dial }, { ...listener, onConnected });
+  transport.open(NO_EVENTS);
+  await clock.advance(10);
+  transport.updateEndpoints('replica:2', true);
+  transport.followLeader({ id: 2, address: 'replica:2', removed: true });
+  await clock.advance(2_500);
+  assert.deepEqual(connected, ['replica:1', 'replica:2']);
+  transport.close();
+});

@@ -1,0 +1,20 @@
+// Helpers for tests that check the outcome of a failed call.
+import assert from 'node:assert/strict';
+import { EraftError } from '../../ts/base/errors.js';
+import { type Fixture, createFixture, type Tracked } from './fake-transport.js';
+
+/** Creates a client that already has a session, so that the next frame is the first batch of the test. */
+export async function fixtureWithSession(): Promise<Fixture> {
+  const fixture = createFixture();
+  void fixture.kv.put('first', '');
+  await fixture.clock.runUntilIdle();
+  fixture.transport.sent.length = 0;
+  fixture.model.applied.length = 0;
+  return fixture;
+}
+
+/** Returns `[code, outcome, retryable]` of a rejected call. */
+export function errorSummary(call: Tracked<unknown>): unknown[] {
+  assert.ok(EraftError.is(call.error), `${call.state} ${String(call.error)}`);
+  return [call.error.code, call.error.outcome, call.error.retryable];
+}

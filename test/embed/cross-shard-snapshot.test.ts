@@ -1,0 +1,55 @@
+// Tests point-in-time reads of several shards on a real store.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { EraftLevel } from '../../ts/adapters/level.js';
+import { Store } from '../../ts/index.js';
+import { withTempDir } from '../support/directories.js';
+import { assertPointInTime, incrementInOrder, getManyValues, scanValues, SHARD_KEYS } from '../support/simulated/cross-shard-snapshots.js';
+import { storeTest } from '../support/stores.js';
+
+storeTest('an IPC client and the Level adapter read several shards from one snapshot during concurrent writes', async (open, dir) => {
+  const owner = await open({ dir, shared: true });
+  const ipcClient = await open({ dir, shared: true });
+  const kv = ipcClient.as('utf8', 'utf8');
+  for (const key of ['2', '3']) await owner.cluster.split(key);
+  await incrementInOrder(kv);
+  const level = new EraftLevel(ipcClient, { prefix: '' });
+  let isWriting = true;
+  const writer = (async () => {
+    while (isWriting) await incrementInOrder(owner.as('utf8', 'utf8'));
+  })();
+  try {
+    for (let i = 0; i < 20; i++)
+      for (const values of await Promise.all([getManyValues(kv), scanValues(kv), level.getMany(SHARD_KEYS)])) assertPointInTime(values);
+  } finally {
+    isWriting = false;
+    await writer;
+    await level.close();
+  }
+});
+
+for (const splits of ['', 'b']) {
+  test(`an aborted snapshot scan releases its read snapshot without further iteration; splits: "${splits}"`, () =>
+    withTempDir(async (dir) => {
+      await using store = await Store.open({ dir, storage: { viewsMax: 2 } });
+      for (const key of splits) await store.cluster.split(key);
+      await Promise.all(['a1', 'a2', 'c'].map((key) => store.put(key, 'value')));
+      for (let i = 0; i < 6; i++) {
+        const abort = new AbortController();
+        await store.scan({ snapshot: true, pageBytes: 1, signal: abort.signal })[Symbol.asyncIterator]().next();
+        abort.abort();
+      }
+    }));
+}
+
+test('if the entries of failed conditions exceed one response, the transaction is reported as not applied', () =>
+  withTempDir(async (dir) => {
+    await using store = await Store.open({ dir });
+    const keys = [...'abcde'];
+    for (const key of keys) await store.put(key, new Uint8Array(1024 * 1024));
+    const when = keys.map((key) => ({ key, exists: false }));
+    await assert.rejects(store.transact([{ delete: 'a' }], { when }), {
+      code: 'ERAFT_FRAME_TOO_LARGE',
+      outcome: 'not-applied',
+    });
+  }));

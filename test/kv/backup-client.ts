@@ -1,0 +1,67 @@
+// Helpers that request backups from a simulated cluster, as a client would.
+import assert from 'node:assert/strict';
+import { decodeBackupReply, encodeBackupRequest } from '../../ts/proto/backup-frames.js';
+import { decodeError } from '../../ts/proto/connection-frames.js';
+import { FRAME, frameBody } from '../../ts/proto/frame.js';
+import type { Simulation } from '../support/simulated/simulation.js';
+
+/**
+ * Sends `frame` to a node and returns the response. Backup files are read asynchronously, so the real event loop must
+ * run between steps of virtual time.
+ */
+export async function sendRequest(sim: Simulation, nodeId: number, frame: Uint8Array, connection = { alive: true }): Promise<Buffer> {
+  let response: Buffer | undefined;
+  const reply = (bytes: Uint8Array): void => {
+    response = Buffer.from(bytes);
+  };
+  sim.kvNode(nodeId).service.handle(frame, Object.assign(connection, { reply }));
+  for (let waitedMs = 0; response === undefined; waitedMs++) {
+    assert.ok(waitedMs < 20_000, sim.describe());
+    sim.run(1);
+    await new Promise((resolve) => setImmediate(resolve));
+  }
+  return response;
+}
+
+interface BackupPartRequest {
+  readonly backup: number;
+  readonly chunkIndex: number;
+  readonly node?: number;
+}
+
+/** Requests one part of a backup. Returns its bytes, or the error code. */
+export async function part(
+  sim: Simulation,
+  nodeId: number,
+  request: BackupPartRequest,
+  connection?: { alive: boolean },
+): Promise<Buffer | string> {
+  const response = await sendRequest(sim, nodeId, encodeBackupRequest({ node: 0, ...request }), connection);
+  if (response[0] === FRAME.error) return decodeError(frameBody(response)).code;
+  return Buffer.from(decodeBackupReply(frameBody(response)).data);
+}
+
+/**
+ * Downloads a whole backup. Returns its bytes, or the error code.
+ *
+ * @param afterEachPart - Called after each part, with the parts received so far.
+ */
+export async function backup(
+  sim: Simulation,
+  nodeId: number,
+  id: number,
+  afterEachPart: (parts: readonly Buffer[]) => Promise<void> = async () => {},
+): Promise<Buffer | string> {
+  const parts: Buffer[] = [];
+  for (let partIndex = 0; ; partIndex++) {
+    const bytes = await part(sim, nodeId, { backup: id, chunkIndex: partIndex });
+    if (bytes === 'ERAFT_READ_TIMEOUT') {
+      partIndex -= 1; // Retry the same part.
+      continue;
+    }
+    if (typeof bytes === 'string') return bytes;
+    if (bytes.length === 0) return Buffer.concat(parts);
+    parts.push(bytes);
+    await afterEachPart(parts);
+  }
+}

@@ -1,0 +1,99 @@
+// Requests fail promptly on a node that cannot serve them: a node that cannot send to the leader, or a leader that
+// stepped down because of its disk.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { encodeChangeRequest } from '../../ts/proto/change-frames.js';
+import { COMMAND, encodeSingleCommand } from '../../ts/proto/command-batch.js';
+import { encodeHello, FEATURE } from '../../ts/proto/connection-frames.js';
+import { FRAME, writeFrameHeader } from '../../ts/proto/frame.js';
+import { errorCodeOrKind, putFrame } from '../support/simulated/frames.js';
+import { FrameClient, fillDisk, Simulation } from '../support/simulated/simulation.js';
+
+/** Long enough that no request in these tests times out. */
+const deadlineMs = 600_000;
+const UNBOUNDED = new Uint8Array(0);
+
+function responseCode(client: FrameClient, request: number): string {
+  const response = client.responses.get(request);
+  return response === undefined ? 'none' : errorCodeOrKind(response);
+}
+
+function watchFrame(): Buffer {
+  const keys = { first: Buffer.from('x'), end: Buffer.from('y'), nextUnsentKey: UNBOUNDED, kinds: 0xff, keysOnly: false };
+  const request = { ...keys, cluster: '', group: 1, position: 0, pageBytes: 1_024, longPoll: true };
+  const frame = Buffer.from(encodeChangeRequest(request));
+  writeFrameHeader(frame, 0, FRAME.watch, 1, 1, deadlineMs);
+  return frame;
+}
+
+/**
+ * Breaks the connection from `from` to `to`, while `from` still receives from `to`. This can happen over TCP, where
+ * each direction has its own connection.
+ */
+function disconnectOneWay(sim: Simulation, from: number, to: number): void {
+  sim.hub.partitionOneWay(from, to);
+  const network = sim.node(from).endpoint ?? assert.fail('the node is down');
+  const connected = network.connected.bind(network);
+  network.connected = (id) => id !== to && connected(id);
+  // The simulated network delivers nothing without a connection, so deliver the other direction here.
+  const { onSend } = sim.hub;
+  sim.hub.onSend = (sender, receiver, frame) => {
+    onSend?.(sender, receiver, frame);
+    if (sender !== to || receiver !== from) return;
+    sim.time.at(sim.time.now() + 1, () => network.receiver.poll(() => network.receive(to, frame)));
+  };
+}
+
+test('a watch fails with ERAFT_NOT_LEADER on a follower that receives from the leader but cannot send to it', async () => {
+  await using sim = await Simulation.start({ seed: 1 });
+  const client = new FrameClient(sim);
+  const leader = sim.waitForLeader();
+  const follower = (leader % 3) + 1;
+  client.call(leader, Buffer.from(encodeSingleCommand(1, COMMAND.retainChanges, Buffer.from('x'))));
+  sim.run(1_000);
+  const watch = client.send(follower, watchFrame());
+  sim.run(5_000);
+  assert.equal(responseCode(client, watch), 'none');
+  disconnectOneWay(sim, follower, leader);
+  sim.run(3_000);
+  assert.equal(sim.node(follower).raft?.leader, leader, 'the follower must still know its leader');
+  assert.equal(responseCode(client, watch), 'ERAFT_NOT_LEADER');
+});
+
+test('a former leader forwards requests to the transferee only while it is connected to it', async () => {
+  await using sim = await Simulation.start({ seed: 2 });
+  const oldLeader = sim.waitForLeader();
+  sim.run(1_000);
+  // A client that can connect to the leader directly, as a forwarding node can.
+  const client = new FrameClient(sim);
+  const hello = { versionMin: 1, versionMax: 1, features: FEATURE.direct, cluster: '', client: '' };
+  sim.kvNode(oldLeader).service.handle(encodeHello(hello), client);
+  sim.node(oldLeader).raft?.transferLeadership();
+  sim.node(oldLeader).multiRaft?.requestTurn();
+  sim.run(100);
+  const put = (): Buffer => putFrame([{ key: 'k', value: 'v' }], { deadlineMs });
+  assert.notEqual(sim.leader(), oldLeader);
+  assert.equal(errorCodeOrKind(client.call(oldLeader, put())), 'written');
+  disconnectOneWay(sim, oldLeader, sim.leader());
+  assert.equal(responseCode(client, client.send(oldLeader, put())), 'ERAFT_NOT_LEADER');
+});
+
+test('a committed but unapplied write fails with an unknown outcome when the leader steps down for a full disk', async () => {
+  await using sim = await Simulation.start({ seed: 3 });
+  const client = new FrameClient(sim);
+  const oldLeader = sim.waitForLeader();
+  sim.run(1_000);
+  const stateMachine = sim.node(oldLeader).storage?.stateMachine ?? assert.fail('the node is down');
+  const { takeResults, execute, executedIndex } = stateMachine;
+  stateMachine.takeResults = () => 0; // Simulates an apply thread that is blocked on the disk.
+  stateMachine.executedIndex = () => 0;
+  stateMachine.execute = (group, to) => execute.call(stateMachine, group, to) && false;
+  const write = client.send(oldLeader, putFrame([{ key: 'k', value: 'v' }], { deadlineMs }));
+  sim.run(100);
+  assert.equal(responseCode(client, write), 'none');
+  fillDisk(sim, oldLeader);
+  sim.run(1_000);
+  assert.notEqual(sim.leader(), oldLeader);
+  assert.equal(responseCode(client, write), 'ERAFT_OUTCOME_UNKNOWN');
+  Object.assign(stateMachine, { takeResults, execute, executedIndex });
+});

@@ -1,0 +1,38 @@
+// Bookkeeping for requests that are forwarded to another node.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { KvContext } from '../../ts/kv/context.js';
+import { PendingRequest } from '../../ts/kv/pending-request.js';
+import { Forwarder } from '../../ts/kv/routing/forwarder.js';
+import { Counters } from '../../ts/kv/status/metrics.js';
+import { FRAME } from '../../ts/proto/frame.js';
+import { errorCodeOrKind, decodeResponse, readFrame } from '../support/simulated/frames.js';
+
+test('a forwarded request whose response is lost frees its slot when it expires', () => {
+  const context = {
+    network: { connected: () => true, send: () => true },
+    multiRaft: { requestNetworkFlush: () => undefined },
+    clock: { now: () => 0 },
+    random: () => 0,
+    limits: { forwardFramesMax: 2 },
+    counters: new Counters(),
+    reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
+  } as unknown as KvContext;
+  const forwards = new Forwarder(context);
+  const codes: string[] = [];
+  const reply = (frame: Uint8Array): void => void codes.push(errorCodeOrKind(decodeResponse(frame)));
+  const forward = (): PendingRequest => {
+    const pending = new PendingRequest({ alive: true, reply }, FRAME.read, 1, 1, 1_000);
+    assert.equal(forwards.forward(readFrame(['a']), pending, 2), true);
+    return pending;
+  };
+  const unanswered = [forward(), forward()];
+  forwards.tick();
+  forward();
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED']);
+  for (const pending of unanswered) pending.expire();
+  forwards.tick();
+  forward();
+  assert.deepEqual(codes, ['ERAFT_OVERLOADED', 'ERAFT_READ_TIMEOUT', 'ERAFT_READ_TIMEOUT']);
+  assert.equal(forwards.pendingCount, 1);
+});

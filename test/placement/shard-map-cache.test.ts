@@ -1,0 +1,74 @@
+// ShardMapCache: merging shard descriptors that arrive in any order.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { ShardMapCache } from '../../ts/cluster/shard-map-cache.js';
+import type { ShardDescriptor } from '../../ts/proto/control-messages.js';
+import { fc } from '../support/fast-check.js';
+
+const baseDescriptor = { group: 2, index: 9, start: '', end: '', system: false, learners: [], bytes: 0, confIndex: 1 };
+const descriptor = { ...baseDescriptor, nodes: [1, 2, 3], leader: 2, term: 3, hasSteppedDown: false };
+
+test("a shard's leader is reported only while its node is reachable", () => {
+  const cache = new ShardMapCache(1);
+  cache.merge(descriptor);
+  assert.equal(cache.find(2)?.leader, 0);
+  cache.onNodeReachable(2);
+  assert.equal(cache.find(2)?.leader, 2);
+  cache.onNodeUnreachable(2);
+  cache.merge({ ...descriptor, index: 10, bytes: 5 });
+  assert.equal(cache.find(2)?.leader, 0);
+  cache.onNodeReachable(3);
+  cache.merge({ ...descriptor, term: 4, leader: 3 });
+  assert.equal(cache.find(2)?.leader, 3);
+});
+
+test('after a leader reports that it stepped down, later descriptors of the same term do not restore it', () => {
+  const cache = new ShardMapCache(1);
+  cache.onNodeReachable(2);
+  cache.merge(descriptor);
+  assert.ok(cache.merge({ ...descriptor, hasSteppedDown: true }));
+  cache.merge(descriptor);
+  cache.merge({ ...descriptor, index: 10 });
+  assert.equal(cache.find(2)?.leader, 0);
+  cache.merge({ ...descriptor, term: 4 });
+  assert.equal(cache.find(2)?.leader, 2);
+});
+
+test('caches that received different descriptors in any order converge through anti-entropy', () => {
+  const count = fc.nat(3);
+  const groupState = fc.record({ group: fc.integer({ min: 1, max: 600 }), term: count, conf: count, splits: count });
+  /**
+   * Descriptors that are consistent with each other: the term, the configuration version and the number of splits
+   * determine the other fields.
+   */
+  const anyDescriptor = groupState.chain(({ group, term, conf: confIndex, splits }) =>
+    fc.record({ over: fc.boolean(), index: count }).map(
+      ({ over, index }): ShardDescriptor => ({
+        ...{ group, start: `${group}`, end: splits === 0 ? '' : `${group}${9 - splits}`, system: false },
+        ...{ nodes: [confIndex, confIndex + 1], learners: [], confIndex, index, bytes: index },
+        ...{ term, leader: term, hasSteppedDown: term > 0 && over },
+      }),
+    ),
+  );
+  const receivedByNode = fc.array(fc.array(anyDescriptor, { maxLength: 30 }), { minLength: 2, maxLength: 4 });
+  fc.assert(
+    fc.property(receivedByNode, (perNode) => {
+      const caches = perNode.map((received) => {
+        const cache = new ShardMapCache(1);
+        for (const shard of received) cache.merge(shard);
+        return cache;
+      });
+      for (const from of caches)
+        for (const to of caches) for (const shard of from.descriptorsDifferingFrom(to.digest.buckets)) to.merge(shard);
+      for (const from of caches)
+        for (const to of caches) for (const shard of from.descriptorsDifferingFrom(to.digest.buckets)) to.merge(shard);
+      const [first, ...others] = caches;
+      const comparable = (cache: ShardMapCache | undefined) => cache?.shards.map(({ index, bytes, ...rest }) => rest);
+      for (const other of others) {
+        assert.equal(other.digest.total, first?.digest.total);
+        assert.deepEqual([...other.descriptorsDifferingFrom(first?.digest.buckets ?? [])], []);
+        assert.deepEqual(comparable(other), comparable(first));
+      }
+    }),
+  );
+});

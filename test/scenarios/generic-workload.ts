@@ -1,0 +1,131 @@
+// The `GenericTest` workload of the MIT 6.824 labs: clients append to and read their own keys under configurable
+// faults.
+import assert from 'node:assert/strict';
+import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { RaftHarness } from '../support/simulated/raft-harness.js';
+import { Clerk, type Operation } from './clerk.js';
+
+export interface WorkloadOptions {
+  readonly seed: number;
+  readonly clients: number;
+  readonly replicas: number;
+  readonly unreliable?: boolean;
+  /** If true, all nodes crash at the end of each round. */
+  readonly crash?: boolean;
+  /** If true, the nodes are repeatedly partitioned into two random sets. */
+  readonly partitions?: boolean;
+  readonly options?: Partial<KvNodeOptions>;
+  /** Additional assertions to run at the end. */
+  readonly verify?: (lab: RaftHarness) => void;
+}
+
+const ROUNDS = 3;
+const ROUND_MS = 3_000;
+const THINK_TIME_MS = 20;
+
+/** A client that is the only writer of its key, so it knows the value that each read must return. */
+class OwnKeyClient {
+  readonly #clerk: Clerk;
+  readonly #lab: RaftHarness;
+  readonly #key: string;
+  readonly #clientId: number;
+  #appends = 0;
+  /** The value of the key after all acknowledged appends. */
+  expected = '';
+  operations = 0;
+  /** True while an operation is in flight or scheduled. */
+  busy = false;
+  stopped = true;
+
+  constructor(lab: RaftHarness, clientId: number) {
+    this.#lab = lab;
+    this.#clientId = clientId;
+    this.#key = `${clientId}`;
+    this.#clerk = new Clerk(lab);
+  }
+
+  start(): void {
+    this.stopped = false;
+    this.#nextOperation();
+  }
+
+  #nextOperation(): void {
+    this.busy = !this.stopped;
+    if (this.stopped) return;
+    const appendValue = this.#lab.randomBool(0.5) ? `x ${this.#clientId} ${this.#appends} y` : null;
+    const { expected } = this;
+    const operation: Operation =
+      appendValue === null ? { op: 'get', key: this.#key } : { op: 'append', key: this.#key, value: appendValue };
+    this.#clerk.submit(operation, (value) => {
+      if (appendValue === null) assert.equal(value, expected, `key ${this.#key}`);
+      else {
+        this.#appends++;
+        this.expected += appendValue;
+      }
+      this.operations++;
+      this.#lab.sim.time.at(this.#lab.now + this.#lab.randomInt(THINK_TIME_MS), () => this.#nextOperation());
+    });
+  }
+
+  verify(): void {
+    assert.equal(this.#clerk.call({ op: 'get', key: this.#key }), this.expected);
+  }
+}
+
+/**
+ * Runs three rounds of operations under faults. Asserts that each append is applied once and in order, and that each
+ * read returns the current value.
+ */
+export async function runOwnKeyWorkload(config: WorkloadOptions): Promise<void> {
+  await using lab = await RaftHarness.open({ seed: config.seed, replicas: config.replicas, options: config.options ?? {} });
+  lab.unreliable = config.unreliable ?? false;
+  const clients = Array.from({ length: config.clients }, (_, i) => new OwnKeyClient(lab, i));
+  for (let round = 0; round < ROUNDS; round++) await runRound(lab, clients, config);
+  lab.unreliable = false;
+  for (const client of clients) client.verify();
+  const operations = clients.reduce((sum, client) => sum + client.operations, 0);
+  // A partition lasts about as long as an election, so there is no leader most of the time.
+  const minOperations = (config.partitions === true ? 15 : 50) * ROUNDS;
+  assert.ok(operations >= minOperations, `only ${operations} operations completed`);
+  lab.verify();
+  config.verify?.(lab);
+}
+
+/** A client that runs in rounds. The caller sets `stopped` to end a round, and waits for `busy` to become false. */
+export interface WorkloadClient {
+  stopped: boolean;
+  readonly busy: boolean;
+  start(): void;
+}
+
+/** Runs one round of operations under faults. Afterwards all nodes are running and connected. */
+export async function runRound(
+  lab: RaftHarness,
+  clients: readonly WorkloadClient[],
+  config: Pick<WorkloadOptions, 'crash' | 'partitions'>,
+): Promise<void> {
+  for (const client of clients) client.start();
+  if (config.partitions === true) lab.run(1_000);
+  for (const end = lab.now + ROUND_MS; lab.now < end; lab.run(config.partitions === true ? 1_000 + lab.randomInt(200) : 1_000)) {
+    if (config.partitions === true) partitionRandomly(lab);
+  }
+  for (const client of clients) client.stopped = true;
+  if (config.partitions === true) {
+    lab.connect(...lab.ids);
+    lab.run(1_000);
+  }
+  if (config.crash === true) {
+    for (const id of lab.ids) await lab.crash(id);
+    lab.run(1_000);
+    await lab.restart(...lab.ids);
+  }
+  lab.runUntil(() => clients.every((client) => !client.busy), 'every client to finish its operation');
+}
+
+function partitionRandomly(lab: RaftHarness): void {
+  const isOnFirstSide = lab.ids.map(() => lab.randomBool(0.5));
+  lab.partition(
+    lab.ids.filter((_, i) => isOnFirstSide[i]),
+    lab.ids.filter((_, i) => !isOnFirstSide[i]),
+  );
+}

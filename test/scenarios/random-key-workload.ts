@@ -1,0 +1,83 @@
+// A workload in which all clients share the same keys, checked with the linearizability checker.
+import assert from 'node:assert/strict';
+import { checkHistory, explain, HistoryRecorder, type Input } from '../simulation/linearizability/index.js';
+import { RaftHarness } from '../support/simulated/raft-harness.js';
+import { Clerk, type Operation } from './clerk.js';
+import { type WorkloadOptions, type WorkloadClient, runRound } from './generic-workload.js';
+
+const THINK_TIME_MS = 50;
+
+/** A client that sends appends, gets and occasional puts to random keys. */
+class RandomKeyClient implements WorkloadClient {
+  stopped = true;
+  busy = false;
+  #writeCount = 0;
+  readonly #lab: RaftHarness;
+  readonly #clientId: number;
+  readonly #keyCount: number;
+  readonly #history: HistoryRecorder;
+  readonly #clerk: Clerk;
+
+  constructor(lab: RaftHarness, clientId: number, keyCount: number, history: HistoryRecorder) {
+    this.#lab = lab;
+    this.#clientId = clientId;
+    this.#keyCount = keyCount;
+    this.#history = history;
+    this.#clerk = new Clerk(lab);
+  }
+
+  start(): void {
+    this.stopped = false;
+    this.#nextOperation();
+  }
+
+  #nextOperation(): void {
+    this.busy = !this.stopped;
+    if (this.stopped) return;
+    const operation = this.#randomOperation();
+    const op = this.#history.call(this.#clientId, inputOf(operation), this.#lab.now);
+    this.#clerk.submit(operation, (value) => {
+      this.#history.returned(op, operation.op === 'get' ? { entries: [{ value }] } : {}, this.#lab.now);
+      this.#lab.sim.time.at(this.#lab.now + this.#lab.randomInt(THINK_TIME_MS), () => this.#nextOperation());
+    });
+  }
+
+  #randomOperation(): Operation {
+    const key = `${this.#lab.randomInt(this.#keyCount)}`;
+    const value = `x ${this.#clientId} ${this.#writeCount} y`;
+    if (this.#lab.randomBool(0.5)) return { op: 'append', key, value: this.#countWrite(value) };
+    return this.#lab.randomBool(0.1) ? { op: 'put', key, value: this.#countWrite(value) } : { op: 'get', key };
+  }
+
+  #countWrite(value: string): string {
+    this.#writeCount++;
+    return value;
+  }
+}
+
+function inputOf(operation: Operation): Input {
+  return operation.op === 'get' ? { op: 'get', keys: [operation.key] } : operation;
+}
+
+/** Runs the labs' `GenericTest` with random keys, and asserts that the recorded history is linearizable. */
+export async function runRandomKeyWorkload(config: WorkloadOptions): Promise<void> {
+  await using lab = await RaftHarness.open({ seed: config.seed, replicas: config.replicas, options: config.options ?? {} });
+  lab.unreliable = config.unreliable ?? false;
+  const history = new HistoryRecorder();
+  const setupClerk = new Clerk(lab);
+  for (let key = 0; key < config.clients; key++) {
+    const operation = { op: 'put', key: `${key}`, value: '' } as const;
+    const op = history.call(config.clients, operation, lab.now);
+    setupClerk.call(operation);
+    history.returned(op, {}, lab.now);
+  }
+  const clients = Array.from({ length: config.clients }, (_, i) => new RandomKeyClient(lab, i, config.clients, history));
+  for (let round = 0; round < 3; round++) await runRound(lab, clients, config);
+  const operations = history.operations();
+  assert.ok(operations.length > 200, `only ${operations.length} operations completed`);
+  const verdict = checkHistory(operations);
+  assert.ok(verdict.ok, explain(verdict));
+  lab.unreliable = false;
+  lab.verify();
+  config.verify?.(lab);
+}

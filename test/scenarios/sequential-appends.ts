@@ -1,0 +1,25 @@
+// The workload of Speed3A and Speed3B in MIT 6.824: the sequential requests of one client must not wait for a tick.
+import assert from 'node:assert/strict';
+import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { RaftHarness } from '../support/simulated/raft-harness.js';
+import { Clerk } from './clerk.js';
+
+const APPENDS = 1_000;
+/** Allows for round trips on the simulated network, and for disk writes. */
+const APPEND_MS_MAX = 5;
+
+/** Runs the appends and asserts their average latency. Returns whether the leader's log was compacted. */
+export async function appendSequentially(seed: number, options: Partial<KvNodeOptions> = {}): Promise<{ compacted: boolean }> {
+  await using lab = await RaftHarness.open({ seed, replicas: 3, options });
+  const clerk = new Clerk(lab);
+  clerk.call({ op: 'get', key: 'x' });
+  const start = lab.now;
+  let expected = '';
+  for (let i = 0; i < APPENDS; i++) {
+    clerk.call({ op: 'append', key: 'x', value: `x 0 ${i} y` });
+    expected += `x 0 ${i} y`;
+  }
+  assert.ok(lab.now - start < APPENDS * APPEND_MS_MAX, `${lab.now - start} ms`);
+  assert.equal(clerk.call({ op: 'get', key: 'x' }), expected);
+  return { compacted: lab.raft(lab.waitForLeader()).firstIndex > 1 };
+}

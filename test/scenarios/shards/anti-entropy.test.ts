@@ -1,0 +1,137 @@
+// Anti-entropy: nodes recover descriptor broadcasts that they missed because a send queue was full or the node was
+// under repair.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KeyValueClient } from '../../../ts/client/key-value-client.js';
+import { LocalTransport } from '../../../ts/client/local-transport.js';
+import { decodeControlMessages, type ControlMessage } from '../../../ts/proto/control-messages.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { goldenFile } from '../../support/golden.js';
+import { maskNumbers } from '../../support/messages.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const assertGolden = goldenFile(import.meta.url);
+
+const SPLITS = '369';
+
+/**
+ * Simulates full send queues to `node`: all frames from other nodes are dropped until the returned function is called.
+ */
+function fillQueues({ sim: { hub } }: ShardedHarness, node: number): () => void {
+  const transmit = hub.transmit.bind(hub);
+  hub.transmit = (from, to, frame) => (to !== node || from.id === node) && transmit(from, to, frame);
+  return () => {
+    hub.transmit = transmit;
+  };
+}
+
+function leaderOf({ sim }: ShardedHarness, group: number, candidates = sim.ids): number {
+  return candidates.find((id) => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader') ?? 0;
+}
+
+/** Returns a shard that has no replica on the meta leader, where the placement controller runs. */
+async function remoteShard(store: ShardedHarness): Promise<{ id: number; digit: string; metaLeader: number }> {
+  const { shards } = await store.fetchShards();
+  const metaLeader = store.sim.leader();
+  const shard = shards.find(({ nodes }) => !nodes.includes(metaLeader));
+  assert.ok(shard !== undefined);
+  return { id: shard.id, digit: Buffer.from(shard.start).toString() || '0', metaLeader };
+}
+
+test('when the meta leader misses the broadcast of a split, the new shard is still reachable and later splits work', async () => {
+  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
+  const { sim, cluster } = store;
+  const { id, digit, metaLeader } = await remoteShard(store);
+  await store.runFor(2_000);
+  const groupIds = (): number[] =>
+    sim.ids.flatMap((node) => sim.node(node).multiRaft?.groups.map((group) => group.id) ?? []);
+  const lastIndex = (): number =>
+    Math.max(...sim.ids.map((node) => sim.node(node).multiRaft?.find(id)?.raft.lastIndex ?? 0));
+  const [maxGroupId, lastIndexBefore] = [Math.max(...groupIds()), lastIndex()];
+  const split = cluster.split(`${digit}5`);
+  await store.runUntil(() => lastIndex() > lastIndexBefore, 'the shard leader to append the split entry');
+  const drainQueues = fillQueues(store, metaLeader);
+  await store.runUntil(() => Math.max(...groupIds()) > maxGroupId, 'the child shard');
+  await store.runFor(400);
+  drainQueues();
+  await store.runUntilDone(split);
+  await store.runUntilDone(store.textKv.put(`${digit}7`, 'x'));
+  await store.runUntilDone(cluster.split('4x'));
+});
+
+test('when the meta leader misses the leader change of a quiesced shard, the shard can still be split', async () => {
+  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: SPLITS });
+  const { id, digit, metaLeader } = await remoteShard(store);
+  await store.runFor(5_000); // The shard quiesces.
+  const oldLeader = leaderOf(store, id);
+  const drainQueues = fillQueues(store, metaLeader);
+  await store.crash(oldLeader);
+  const others = store.sim.ids.filter((node) => node !== oldLeader);
+  await store.runUntil(() => leaderOf(store, id, others) !== 0, 'a new leader');
+  await store.runFor(300);
+  drainQueues();
+  await store.runUntilDone(store.cluster.split(`${digit}5`));
+});
+
+test('a node learns of the shards that were created while it waited for its recovery quorum', async () => {
+  await using store = await ShardedHarness.open({ seed: 2, nodes: 5, splits: SPLITS });
+  const { sim, cluster } = store;
+  const [rolledBack = 0, crashedNode = 0] = sim.ids.filter((id) => id !== sim.leader());
+  const node = sim.node(rolledBack);
+  await store.crash(rolledBack);
+  node.copyDirectory();
+  await store.start(rolledBack);
+  for (const digit of '0369') await store.runUntilDone(store.textKv.put(digit, 'x'));
+  await store.crash(rolledBack, crashedNode);
+  node.rollBack(); // After this rollback, the node must hear from all its peers before it participates.
+  const problem = (): string => sim.node(rolledBack).multiRaft?.problem ?? '';
+  await store.start(rolledBack);
+  await store.runUntil(() => problem() !== '', 'the node to detect the rollback');
+  const { shards } = await store.fetchShards();
+  const hasQuorum = ({ nodes }: { nodes: readonly number[] }): boolean => !nodes.includes(rolledBack) || !nodes.includes(crashedNode);
+  const starts = shards.filter(hasQuorum).map(({ start }) => Buffer.from(start).toString() || '0');
+  assert.notEqual(starts.length, 0);
+  for (const digit of starts) await store.runUntilDone(cluster.split(`${digit}5`));
+  assertGolden('older copy waits for a peer', maskNumbers(problem()));
+  await store.runFor(5_000);
+  await store.start(crashedNode);
+  await store.runUntil(() => problem() === '', 'the node to finish recovery');
+  // An in-process client, as used by `Store` and the HTTP API on that node.
+  const clock = new ProcessClock(sim.time);
+  const kv = new KeyValueClient({
+    ...{ transport: new LocalTransport(sim.kvNode(rolledBack).service), clock, keepAliveClock: clock, random: sim.random },
+    ...{ timeoutMs: 60_000, queueCommandsMax: 1_000, queueBytesMax: 1_000_000 },
+  });
+  for (const digit of '0369') for (const key of [`${digit}1`, `${digit}7`]) await store.runUntilDone(kv.put(key, 'x'));
+});
+
+test('after half of all control messages are lost, the shard maps converge and nodes then exchange only digests', async () => {
+  await using store = await ShardedHarness.open({ seed: 3, nodes: 5, splits: SPLITS });
+  const { sim, cluster } = store;
+  const { hub, random } = sim;
+  const isControlFrame = (frame: Uint8Array): boolean => frame[12] === PEER_FRAME.controlMessages;
+  hub.faultModel = (_from, _to, frame) => ({ delays: isControlFrame(frame) && random() < 0.5 ? [] : [0.3], inOrder: true });
+  for (const key of ['1', '2', '4', '5', '7', '8']) await store.runUntilDone(cluster.split(key));
+  for (const id of sim.ids) {
+    await store.crash(id);
+    await store.runFor(3_000);
+    await store.start(id);
+  }
+  const { shards } = await store.waitForStablePlacement();
+  hub.faultModel = null;
+  await store.runFor(5_000);
+  for (const { id } of shards) {
+    const leader = leaderOf(store, id);
+    const knownLeaders = sim.ids.map((node) => sim.node(node).multiRaft?.shardMap.find(id)?.leader);
+    assert.deepEqual(knownLeaders, [leader, leader, leader, leader, leader], `leader of shard ${id}`);
+  }
+  const messages: ControlMessage[] = [];
+  hub.onSend = (_from, _to, frame) => {
+    if (isControlFrame(frame)) messages.push(...decodeControlMessages(frame.subarray(PEER_PREFIX_BYTES)));
+  };
+  await store.runFor(20_000);
+  const sums = messages.map((message) => (message.type === 'known' && message.sums.length === 1 ? message.sums[0] : message));
+  assert.equal(typeof sums[0], 'number');
+  assert.deepEqual([...new Set(sums)], [sums[0]]);
+});

@@ -1,0 +1,76 @@
+import assert from 'node:assert/strict';
+import { createHash } from 'node:crypto';
+import type { Store } from '../../simulation/workload.js';
+import { DIGIT_KEYS, LONG_TIMEOUT_MS, type ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const OPTIONS = { timeoutMs: LONG_TIMEOUT_MS };
+const THINK_TIME_MS = 100;
+
+/** Appends to a set of keys, and checks that each key contains every append exactly once and in order. */
+export class AppendChecker {
+  readonly #store: ShardedHarness;
+  readonly #client: Store;
+  readonly #expected: Map<string, string>;
+  #appends = 0;
+  #writers: Promise<void> | null = null;
+  #isStopped = false;
+
+  /** @param client - The client that sends the reads and appends. */
+  constructor(store: ShardedHarness, keys = DIGIT_KEYS, client = store.textKv) {
+    this.#store = store;
+    this.#client = client;
+    this.#expected = new Map(keys.map((key) => [key, '']));
+  }
+
+  get appends(): number {
+    return this.#appends;
+  }
+
+  /** Appends once to each key. */
+  async append(bytes = 20): Promise<void> {
+    await this.#store.runUntilDone(Promise.all([...this.#expected.keys()].map((key) => this.#append(key, bytes))));
+  }
+
+  /** Asserts that each key has its expected value. */
+  async check(keys: readonly string[] = [...this.#expected.keys()]): Promise<void> {
+    await this.#store.runUntilDone(Promise.all(keys.map((key) => this.#check(key))));
+  }
+
+  async checkAndAppend(): Promise<void> {
+    await this.check();
+    await this.append();
+  }
+
+  /** Starts one background writer per key, which appends sequentially and occasionally checks the value. */
+  start(): void {
+    this.#isStopped = false;
+    this.#writers = Promise.all([...this.#expected.keys()].map((key) => this.#writeLoop(key))).then(() => undefined);
+  }
+
+  /** Stops the background writers and checks every key. */
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await this.#store.runUntilDone(this.#writers ?? Promise.resolve(), 'responses to all appends');
+    await this.check();
+  }
+
+  async #writeLoop(key: string): Promise<void> {
+    while (!this.#isStopped) {
+      await this.#append(key, 10);
+      if (this.#store.randomInt(4) === 0) await this.#check(key);
+      await this.#store.sleep(this.#store.randomInt(THINK_TIME_MS));
+    }
+  }
+
+  async #append(key: string, bytes: number): Promise<void> {
+    const prefix = `x ${key} ${this.#appends++} `;
+    const padding = createHash('shake256', { outputLength: bytes }).update(prefix).digest('base64').slice(0, bytes);
+    const value = `${prefix}${padding} y`;
+    await this.#client.append(key, value, OPTIONS);
+    this.#expected.set(key, this.#expected.get(key) + value);
+  }
+
+  async #check(key: string): Promise<void> {
+    assert.equal((await this.#client.get(key, OPTIONS)) ?? '', this.#expected.get(key), `key ${key}`);
+  }
+}

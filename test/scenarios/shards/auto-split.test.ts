@@ -1,0 +1,235 @@
+// Automatic splits by size and by load, and the cases in which a split would not help and is not made.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import type { ShardInfo } from '../../../ts/client.js';
+import { unsplitShardWarnings } from '../../../ts/doctor/shard-messages.js';
+import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
+import { goldenFile } from '../../support/golden.js';
+import { maskNumbers, numbersIn } from '../../support/messages.js';
+import { seededBytes } from '../../support/seeds.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+const assertGolden = goldenFile(import.meta.url);
+
+const SPLIT_AFTER_MS = 1_200;
+const VALUE = seededBytes(8 * KiB);
+const BY_SIZE = { by: 'size', limit: MiB };
+
+function open(seed: number, nodes: number, extraOptions: Partial<KvNodeOptions> = {}): Promise<ShardedHarness> {
+  const options = { limits: { splitAfterMs: SPLIT_AFTER_MS }, storage: { flushLogBytes: 256 * KiB }, ...extraOptions };
+  return ShardedHarness.open({ seed, nodes, splits: '', options });
+}
+
+const paddedKey = (i: number): string => String(i).padStart(6, '0');
+const sortedLines = (text: string): string => text.split('\n').sort().join('\n');
+const startOf = ({ start }: ShardInfo): string => Buffer.from(start).toString();
+
+async function fill(store: ShardedHarness, prefix: string, mib: number, ttlMs?: number): Promise<void> {
+  for (let i = 0; i < (mib * MiB) / VALUE.length; i++)
+    await store.runUntilDone(store.client.put(`${prefix}${paddedKey(i)}/secret`, VALUE, ttlMs ? { ttlMs } : {}));
+}
+
+/** Waits until no more splits happen, and returns the shards. */
+async function stableShards(store: ShardedHarness): Promise<readonly ShardInfo[]> {
+  for (;;) {
+    const before = await store.fetchShards();
+    await store.runFor(1.5 * SPLIT_AFTER_MS);
+    const { number, shards } = await store.fetchShards();
+    if (number === before.number) return shards;
+  }
+}
+
+async function splitWarnings(store: ShardedHarness): Promise<string> {
+  return unsplitShardWarnings(await store.runUntilDone(store.client.status())).join('\n');
+}
+
+/** Runs `call` 1,000 times per second for `ms` milliseconds. */
+async function load(store: ShardedHarness, ms: number, call: (i: number) => Promise<unknown>): Promise<void> {
+  const calls: Promise<unknown>[] = [];
+  while (calls.length < ms) {
+    for (let i = 0; i < 20; i++) calls.push(call(calls.length));
+    await store.runFor(20);
+  }
+  await store.runUntilDone(Promise.all(calls));
+}
+
+test('a store over the size limit splits between key prefixes, keeps five replicas, and persists the split reason', async () => {
+  await using store = await open(4701, 5);
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  await fill(store, 'apples/', 0.6);
+  assert.equal((await stableShards(store))[0]?.origin, null);
+  await fill(store, 'pears/', 0.6);
+  const layout = (await stableShards(store)).map((shard) => [startOf(shard), shard.nodes.length]);
+  assert.deepEqual(layout, [
+    ['', 5],
+    ['p', 5],
+  ]);
+  await store.runUntilDone(store.cluster.split('x'));
+  await store.runUntilDone(store.cluster.move(3, [1, 2, await store.addNode()]));
+  await store.crash(1, 2, 3, 4, 5, 6);
+  await store.start(1, 2, 3, 4, 5, 6);
+  await stableShards(store);
+  const { shards = [], splitLimits } = await store.runUntilDone(store.sim.kvNode(6).service.clusterStatus());
+  const origins = [
+    { from: 1, ...BY_SIZE },
+    { from: 2, ...BY_SIZE },
+    { from: 3, by: 'hand', limit: 0 },
+  ];
+  assert.deepEqual(
+    shards.map(({ origin }) => origin),
+    origins,
+  );
+  assert.deepEqual(splitLimits, { size: MiB, load: 50_000 });
+});
+
+test('a store far over the size limit splits into even shards despite crashes, and split keys reveal no full key', async () => {
+  await using store = await open(4702, 3);
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: null }));
+  await fill(store, '', 4);
+  assert.equal((await stableShards(store)).length, 1);
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  for (const id of [1, 2, 3, 1, 2, 3]) {
+    await store.runFor(store.randomInt(400));
+    await store.crash(id);
+    await store.start(id);
+  }
+  await store.runFor(6_000); // Long enough for a request that was lost in a crash to time out.
+  const startIndexes = (await stableShards(store)).map((shard) => Number(startOf(shard).padEnd(6, '0')));
+  const sizesMiB = startIndexes.map((first, i) => (((startIndexes[i + 1] ?? 512) - first) * VALUE.length) / MiB);
+  assert.ok(
+    sizesMiB.every((mib) => mib > 0.35 && mib <= 1),
+    `${sizesMiB}`,
+  );
+});
+
+test('overwritten, deleted and expired data that is still on disk does not cause a split', async () => {
+  await using store = await open(4703, 1);
+  await fill(store, 'deleted/', 1);
+  await fill(store, 'expired/', 1, 5_000);
+  for (let i = 0; i < 2; i++) await fill(store, 'replaced/', 0.8);
+  await store.runUntilDone(store.client.deleteRange({ prefix: 'deleted/' }));
+  await store.runFor(5_000);
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(store)).length, 1);
+  assert.equal(await splitWarnings(store), '');
+});
+
+test('a shard with a placement override splits only after its release, and a shard with one large value never splits', async () => {
+  await using store = await open(4704, 1, { storage: { segmentBytes: 4 * MiB } });
+  await store.runUntilDone(store.cluster.split('m'));
+  await store.runUntilDone(store.cluster.move(2, [1]));
+  await fill(store, 'a', 1.2);
+  await store.runUntilDone(store.client.put('z', new Uint8Array(MiB)));
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(store)).length, 2);
+  assertGolden('placed by hand', sortedLines(await splitWarnings(store)));
+  await store.runUntilDone(store.cluster.release(2));
+  assert.equal((await stableShards(store)).length, 3);
+  assertGolden('one large value', await splitWarnings(store));
+});
+
+test('a split command for an outdated key range is ignored', async () => {
+  await using store = await open(4705, 1);
+  await store.runUntilDone(store.cluster.split('m'));
+  const command = { type: 'split', group: 2, id: 99, key: 'l' } as const;
+  store.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: '' });
+  assert.equal((await stableShards(store)).length, 2);
+  store.sim.node(1).multiRaft?.sendPlacementCommand({ ...command, end: 'm' });
+  assert.equal((await stableShards(store)).length, 3);
+});
+
+test('the store of a replicated state machine never splits', async () => {
+  await using store = await open(4706, 1, { kind: 'engine' });
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  await fill(store, '', 1.5);
+  assert.equal((await stableShards(store)).length, 1);
+});
+
+test('a hot shard splits at the median of its load, once a node is available to take half of it', async () => {
+  await using store = await open(4707, 3);
+  await store.runUntilDone(store.cluster.setSplitLimits({ load: 750 }));
+  await fill(store, 'cold/', 0.5);
+  const call = (i: number) =>
+    i % 2 === 0 ? store.client.put(`hot/a${store.randomInt(100)}`, 'v') : store.client.get(`hot/b${store.randomInt(100)}`);
+  await load(store, 2 * SPLIT_AFTER_MS, call);
+  assertGolden('too few nodes', await splitWarnings(store));
+  await store.addNode();
+  await load(store, 3 * SPLIT_AFTER_MS, call);
+  const shards = await stableShards(store);
+  assert.deepEqual(shards.map(startOf), ['', 'hot/b']);
+  assert.deepEqual(shards[1]?.origin, { from: 2, by: 'load', limit: 750 });
+  assert.notEqual(shards[0]?.leader, shards[1]?.leader);
+});
+
+test('load that a split would not spread causes no split, and the status gives the reason while the load lasts', async () => {
+  await using store = await open(4708, 3);
+  await store.addNode();
+  await store.runUntilDone(store.cluster.setSplitLimits({ load: 500 }));
+  const { client } = store;
+  const randomKey = (): string => paddedKey(store.randomInt(1_000));
+  const loads: [string | undefined, number, (i: number) => Promise<unknown>][] = [
+    ['load on one key', 2, (i) => client.increment(i % 10 === 0 ? randomKey() : paddedKey(500))],
+    ['sequential load', 2, (i) => client.put(paddedKey(i), 'v')],
+    ['load of transactions', 2, () => client.transact([{ delete: randomKey() }, { delete: randomKey() }])],
+    [undefined, 2, () => client.get(randomKey(), { consistency: 'stale' })],
+    [undefined, 0.5, () => client.put(randomKey(), 'a short burst')],
+  ];
+  for (const [label, durationFactor, call] of loads) {
+    await load(store, durationFactor * SPLIT_AFTER_MS, call);
+    if (label === undefined) assert.equal(await splitWarnings(store), '');
+    else assertGolden(label, await splitWarnings(store));
+    assert.equal((await stableShards(store)).length, 1, label);
+    assert.equal(await splitWarnings(store), '');
+  }
+});
+
+test('load, even on missing keys, causes at most four splits per node', async () => {
+  await using store = await open(4709, 2);
+  await store.runUntilDone(store.cluster.split('m'));
+  await store.runUntilDone(store.cluster.setReplicas(1));
+  await store.runUntilDone(store.cluster.setSplitLimits({ load: 100 }));
+  const read = () => store.client.get(paddedKey(store.randomInt(1_000)));
+  await load(store, 10 * SPLIT_AFTER_MS, () => Promise.all([read(), read(), read()]));
+  const warnings = await splitWarnings(store);
+  for (const warning of warnings.split('\n')) assert.ok(numbersIn(warning).slice(1).includes(8), warning);
+  // The number of shards that are over the limit varies, so duplicate lines are removed.
+  assertGolden('too many splits by load', [...new Set(maskNumbers(warnings).split('\n'))].join('\n'));
+  assert.equal((await stableShards(store)).length, 2 + 8);
+});
+
+test('a store with one voter and one learner does not split automatically', async () => {
+  await using store = await open(4710, 1);
+  await store.addNode();
+  await fill(store, '', 1.2);
+  await store.runUntilDone(store.cluster.setSplitLimits({ size: MiB }));
+  assert.equal((await stableShards(store)).length, 1);
+  assertGolden('one voter and a learner', await splitWarnings(store));
+});
+
+test('when the first split happens while a node is being replaced, the new shards also move off that node', async () => {
+  await using store = await open(2, 1, { limits: { snapshotBytesPerSecondMax: 256 * KiB } });
+  for (let i = 0; i < 500; i++) await store.runUntilDone(store.client.put(paddedKey(i), seededBytes(8 * KiB, i)));
+  await store.runUntilDone(store.client.compact());
+  await store.runFor(1_000);
+  const replacement = await store.addNode();
+  const replaced = store.cluster.replace(1, replacement);
+  await store.runFor(300);
+  await store.runUntilDone(store.cluster.split(paddedKey(250)));
+  await store.runUntilDone(replaced);
+  await store.crash(1);
+  const client = await store.connect({ timeoutMs: 10_000 });
+  assert.ok((await store.runUntilDone(client.getMany([paddedKey(0), paddedKey(499)]))).every(Boolean));
+});
+
+test('load from cross-shard transactions splits the coordinator shard', async () => {
+  await using store = await open(4711, 3);
+  await store.addNode();
+  await store.runUntilDone(store.cluster.split('m'));
+  await store.runUntilDone(store.cluster.setSplitLimits({ load: 750 }));
+  await load(store, 3 * SPLIT_AFTER_MS, () =>
+    store.client.transact([{ delete: 'a' }, { delete: `n${paddedKey(store.randomInt(1_000))}` }]),
+  );
+  assert.ok((await stableShards(store)).length > 2);
+});

@@ -1,0 +1,64 @@
+// Two shards on disjoint sets of nodes, so that each step of a cross-shard transaction is a network message that a test
+// can delay.
+import { WRITE_FRAME_HEADERS_OFFSET } from '../../../ts/proto/command-batch.js';
+import { FRAME } from '../../../ts/proto/frame.js';
+import { PEER_PREFIX_BYTES } from '../../../ts/proto/peer-frames.js';
+import { isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+
+export const PARTICIPANT = { key: '1', nodes: [1, 2, 3] };
+export const COORDINATOR = { key: '7', nodes: [4, 5, 6] };
+
+const FORWARDED_FRAME_OFFSET = PEER_PREFIX_BYTES + 32;
+
+export async function openDisjointShards(seed: number): Promise<ShardedHarness> {
+  const store = await ShardedHarness.open({ seed, nodes: 6, splits: '5' });
+  for (const { key, nodes } of [PARTICIPANT, COORDINATOR]) await moveShard(store, key, nodes);
+  for (const key of '137') await store.runUntilDone(store.textKv.put(key, '0'));
+  await store.runUntilDone(store.textKv.transact([{ delete: '0' }, { delete: '9' }])); // Opens the client's session.
+  await waitForNoTransactions(store);
+  return store;
+}
+
+type FrameMatcher = (from: number, frame: Uint8Array) => boolean;
+
+export const isTxnStep =
+  (kind: number): FrameMatcher =>
+  (_, frame) =>
+    frame[0] === FRAME.write && frame[WRITE_FRAME_HEADERS_OFFSET] === kind;
+
+export const isParticipantResponse: FrameMatcher = (from, frame) => frame[0] === FRAME.writeReply && PARTICIPANT.nodes.includes(from);
+
+/**
+ * Delays the next `times` forwarded frames that match any of `matchers`. One copy of each arrives per element of
+ * `delays`, after that many milliseconds. Returns a function that counts the matching frames sent so far.
+ */
+export function delayMessages({ sim }: ShardedHarness, matchers: readonly FrameMatcher[], delays: number[], times = 1): () => number {
+  let count = 0;
+  sim.hub.faultModel = (from, _to, frame) => {
+    const isMatch = !isRaftFrame(frame) && matchers.some((matches) => matches(from, frame.subarray(FORWARDED_FRAME_OFFSET)));
+    return isMatch && count++ < times ? { delays, inOrder: false } : { delays: [0.3], inOrder: true };
+  };
+  return () => count;
+}
+
+export async function shardOf(store: ShardedHarness, key: string): Promise<{ id: number; leader: number }> {
+  const shard = (await store.fetchShards()).shards.findLast(({ start }) => Buffer.from(start).toString() <= key);
+  return { id: shard?.id ?? 0, leader: shard?.leader ?? 0 };
+}
+
+export async function moveShard(store: ShardedHarness, key: string, nodes: number[]): Promise<void> {
+  await store.runUntilDone(store.cluster.move((await shardOf(store, key)).id, nodes));
+  await store.waitForStablePlacement();
+}
+
+/** Waits until no running node has any transaction locks or records. */
+export async function waitForNoTransactions(store: ShardedHarness): Promise<void> {
+  const { shards } = await store.fetchShards();
+  await store.runFor(200);
+  const transactionLocks = () =>
+    store.sim.nodes.flatMap((node) =>
+      node.running ? shards.flatMap(({ id: group }) => node.storage?.stateMachine.transactionLocks(group) ?? []) : [],
+    );
+  await store.runUntil(() => transactionLocks().length === 0, 'all transactions to be resolved', 10_000);
+}

@@ -1,0 +1,82 @@
+// Disk usage of sharded nodes, including challenge 1 of MIT 6.824, lab 4B: a node frees the space of a replica that
+// moves away.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { KiB, MiB } from '../../../ts/base/limits.js';
+import { goldenFile } from '../../support/golden.js';
+import { goldenErrors, maskNumbers } from '../../support/messages.js';
+import { DIGIT_KEYS, ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { AppendChecker } from './append-checker.js';
+
+const goldenError = goldenErrors(goldenFile(import.meta.url));
+
+const ALL_KEYS = DIGIT_KEYS.flatMap((key) => DIGIT_KEYS.map((suffix) => key + suffix));
+const VALUE_BYTES = 20 * KiB;
+const REPLICAS = 3;
+const OPTIONS = {
+  limits: { maxLogBytes: 256 * KiB, trailingLogBytes: 4 * KiB },
+  storage: { segmentBytes: MiB, frameBytesMax: 256 * KiB, flushLogBytes: 256 * KiB },
+};
+
+test('Challenge1Delete: after repeated moves, the cluster stores about three copies of each key', async () => {
+  await using store = await ShardedHarness.open({ seed: 4601, nodes: 6, options: OPTIONS });
+  const checker = new AppendChecker(store, ALL_KEYS);
+  await checker.append(VALUE_BYTES);
+  const { shards } = await store.fetchShards();
+  for (const nodes of [
+    [1, 2, 3],
+    [4, 5, 6],
+    [1, 2, 3],
+  ]) {
+    for (const { id } of shards) await store.runUntilDone(store.cluster.move(id, nodes));
+    await store.runFor(1_500); // Removed replicas are deleted in the background.
+    const { nodes: replicas } = await store.runUntilDone(store.client.status());
+    const bytes = replicas.reduce((sum, { storeBytes = 0 }) => sum + storeBytes, 0);
+    const expectedBytes = REPLICAS * ALL_KEYS.length * VALUE_BYTES;
+    assert.ok(bytes > 0.9 * expectedBytes && bytes < 1.5 * expectedBytes, `${bytes} bytes stored, expected about ${expectedBytes}`);
+  }
+  await checker.check();
+});
+
+for (const crashedNodes of [[], [3]]) {
+  test(`maxLogBytes bounds the total log of a node whose shards are each small and quiesced (crashed nodes: [${crashedNodes}])`, async () => {
+    const maxLogBytes = MiB;
+    const limits = { maxLogBytes, trailingLogBytes: 64 * KiB };
+    const storage = { segmentBytes: 256 * KiB, frameBytesMax: 64 * KiB, flushLogBytes: 16 * MiB };
+    await using store = await ShardedHarness.open({
+      seed: 4602,
+      nodes: 3,
+      splits: '123456789',
+      options: { limits, storage },
+    });
+    await store.crash(...crashedNodes);
+    for (const key of DIGIT_KEYS) {
+      for (let i = 0; i < 20; i++) await store.runUntilDone(store.client.put(key, new Uint8Array(VALUE_BYTES).fill(i)));
+      await store.runFor(2_500);
+      const { logBytes } = store.sim.kvNode(1).metrics();
+      assert.ok(logBytes <= 2 * maxLogBytes, `${logBytes} bytes of log after shard ${key}`);
+    }
+    await store.start(...crashedNodes);
+    await store.crash(1);
+    for (const key of DIGIT_KEYS) assert.equal((await store.runUntilDone(store.client.get(key)))?.[0], 19);
+    assert.equal(
+      store.sim.kvNode(3).metrics().snapshotsInstalled > 1,
+      crashedNodes.length > 0,
+      'metrics must count the snapshots of all shards',
+    );
+  });
+}
+
+test('a split is rejected when the WAL has no capacity for another shard', async () => {
+  const storage = { segmentBytes: 64 * KiB, frameBytesMax: 16 * KiB };
+  await using store = await ShardedHarness.open({
+    seed: 4603,
+    nodes: 3,
+    splits: 'abcdefghijklmno',
+    options: { storage },
+  });
+  await assert.rejects(
+    store.runUntilDone(store.cluster.split('p')),
+    goldenError('too many shards on a node', 'ERAFT_BAD_REQUEST', { mentions: [16], mask: maskNumbers }),
+  );
+});

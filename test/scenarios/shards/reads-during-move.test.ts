@@ -1,0 +1,141 @@
+// Reads on a node that is losing or receiving a replica. An existing key must never be reported as missing.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import type { SendCapacity } from '../../../ts/base/send-capacity.js';
+import { stampRequest } from '../../../ts/proto/command-batch.js';
+import { FRAME, frameBody } from '../../../ts/proto/frame.js';
+import { decodeScanPage, encodeScanRequest, SNAPSHOT } from '../../../ts/proto/scan-frames.js';
+import { type DecodedResponse, readFrame } from '../../support/simulated/frames.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { withGroup } from '../../support/simulated/shards.js';
+import { FrameClient } from '../../support/simulated/simulation.js';
+
+/** A client whose send capacity a test can set to 'none', which blocks its reads. */
+class SlowReader extends FrameClient {
+  room: SendCapacity = 'any';
+  entryCount = -1;
+
+  override reply(frame: Uint8Array): void {
+    super.reply(frame);
+    if (frame[0] === FRAME.scanPage) this.entryCount = decodeScanPage(frameBody(frame)).entries.count;
+  }
+}
+
+interface Fixture {
+  readonly store: ShardedHarness;
+  /** The id of the first shard. */
+  readonly group: number;
+  readonly nodes: readonly number[];
+  readonly nonMember: number;
+  leader(): number;
+}
+
+async function createFixture(seed: number): Promise<Fixture> {
+  const store = await ShardedHarness.open({ seed, nodes: 4, splits: '369' });
+  const { sim } = store;
+  for (let i = 0; i < 10; i++) await store.runUntilDone(store.textKv.put(`0${i}`, 'always there'));
+  const [shard] = (await store.fetchShards()).shards;
+  assert.ok(shard !== undefined);
+  const { id: group, nodes } = shard;
+  const isLeader = (id: number): boolean => sim.node(id).multiRaft?.find(group)?.raft.role === 'leader';
+  const nonMember = sim.ids.find((id) => !nodes.includes(id)) ?? 0;
+  return { store, group, nodes, nonMember, leader: () => sim.ids.find(isLeader) ?? 0 };
+}
+
+/** Sends a read that backpressure blocks, moves the replica off the node, and returns the response to that read. */
+async function readWhileReplicaMoves(
+  { store, group, nodes, nonMember }: Fixture,
+  reader: SlowReader,
+  nodeId: number,
+  frame: () => Buffer,
+): Promise<DecodedResponse | undefined> {
+  reader.call(nodeId, frame());
+  reader.room = 'none';
+  reader.entryCount = -1;
+  const request = reader.send(nodeId, frame());
+  await store.runFor(100);
+  assert.equal(reader.responses.has(request), false);
+  await store.runUntilDone(store.cluster.move(group, [...nodes.filter((id) => id !== nodeId), nonMember]));
+  await store.runUntil(() => store.sim.node(nodeId).multiRaft?.find(group) === undefined, 'the replica to be removed');
+  // The error is sent even without send capacity.
+  await store.runUntil(() => reader.responses.has(request), 'a response', 1_000);
+  return reader.responses.get(request);
+}
+
+function assertNotLeader(response: DecodedResponse | undefined): void {
+  assert.equal(response?.kind === 'error' && response.error.code, 'ERAFT_NOT_LEADER');
+}
+
+test('a blocked stale read fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
+  const fixture = await createFixture(3);
+  await using store = fixture.store;
+  const { revision } = await store.runUntilDone(store.textKv.put('00', 'always there'));
+  const follower = fixture.nodes.find((id) => id !== fixture.leader()) ?? 0;
+  const read = (): Buffer =>
+    withGroup(fixture.group, readFrame(['00'], { stale: true, minRevision: revision, deadlineMs: 120_000 }));
+  assertNotLeader(await readWhileReplicaMoves(fixture, new SlowReader(store.sim), follower, read));
+});
+
+test('a blocked stale scan fails with ERAFT_NOT_LEADER when its replica is removed', async () => {
+  const fixture = await createFixture(3);
+  await using store = fixture.store;
+  const follower = fixture.nodes.find((id) => id !== fixture.leader()) ?? 0;
+  const range = { first: Buffer.from('0'), end: Buffer.from('1'), reverse: false, keysOnly: false };
+  const limits = { limit: 100, pageBytes: 100_000, snapshot: SNAPSHOT.none, linearizable: false, minRevision: 0 };
+  const scan = (): Buffer => {
+    const frame = Buffer.from(encodeScanRequest({ ...range, ...limits }));
+    stampRequest(frame, FRAME.scan, 1, 120_000);
+    return withGroup(fixture.group, frame);
+  };
+  const reader = new SlowReader(store.sim);
+  assertNotLeader(await readWhileReplicaMoves(fixture, reader, follower, scan));
+  assert.equal(reader.entryCount, -1);
+});
+
+test('a blocked linearizable read fails with ERAFT_NOT_LEADER when its leader is replaced and removed during a pause', async () => {
+  for (const seed of [3, 4, 5]) {
+    const fixture = await createFixture(seed);
+    await using store = fixture.store;
+    const { sim } = store;
+    const oldLeader = fixture.leader();
+    const reader = new SlowReader(sim);
+    const read = (): Buffer => withGroup(fixture.group, readFrame(['00'], { deadlineMs: 120_000 }));
+    assert.equal(reader.call(oldLeader, read()).kind, 'values');
+    reader.room = 'none';
+    const request = reader.send(oldLeader, read());
+    await store.runFor(100);
+    // Suspend the machine, which breaks its connections. When it resumes, its replica is still in the leader state.
+    const others = sim.ids.filter((id) => id !== oldLeader);
+    sim.node(oldLeader).clock?.pause();
+    for (const other of others) sim.hub.disconnect(oldLeader, other);
+    sim.hub.partition([oldLeader], others);
+    await store.runUntil(
+      () => others.some((id) => sim.node(id).multiRaft?.find(fixture.group)?.raft.role === 'leader'),
+      'a new leader',
+    );
+    await store.runUntilDone(store.cluster.move(fixture.group, others));
+    sim.hub.heal();
+    sim.node(oldLeader).resume();
+    await store.runUntil(() => sim.node(oldLeader).multiRaft?.find(fixture.group) === undefined, 'the replica to be removed');
+    reader.room = 'any';
+    await store.runUntil(() => reader.responses.has(request), 'a response');
+    assertNotLeader(reader.responses.get(request));
+  }
+});
+
+test('while a replica is moving to a node, a cached read there reports a cache miss and never a missing key', async () => {
+  const fixture = await createFixture(3);
+  await using store = fixture.store;
+  const outcomes = new Set<string>();
+  let isMoveDone = false;
+  const move = store.cluster.move(fixture.group, [fixture.nonMember, ...fixture.nodes.slice(1)]).finally(() => {
+    isMoveDone = true;
+  });
+  await store.runUntil(() => {
+    const value = store.sim.kvNode(fixture.nonMember).service.getCached(Buffer.from('00'));
+    outcomes.add(value === null ? 'not in memory' : value === undefined ? 'absent' : 'there');
+    return isMoveDone;
+  }, 'the move to finish');
+  await move;
+  assert.ok(outcomes.has('not in memory') && !outcomes.has('absent'), [...outcomes].join());
+});

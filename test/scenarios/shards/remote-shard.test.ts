@@ -1,0 +1,99 @@
+// Requests that arrive at a node that has no replica of their shard.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { membersFrame, putFrame } from '../../support/simulated/frames.js';
+import { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { replicaOn, withGroup } from '../../support/simulated/shards.js';
+import { FrameClient } from '../../support/simulated/simulation.js';
+
+interface ShardPlacement {
+  readonly id: number;
+  readonly nodes: readonly number[];
+  readonly nonMembers: readonly number[];
+}
+
+/** Returns, for each shard, the nodes that have a replica and the nodes that do not. */
+async function shardPlacements(store: ShardedHarness): Promise<[ShardPlacement, ...ShardPlacement[]]> {
+  const { shards } = await store.fetchShards();
+  const [first, ...others] = shards.map(({ id, nodes }) => {
+    return { id, nodes, nonMembers: store.sim.ids.filter((node) => !nodes.includes(node)) };
+  });
+  assert.ok(first !== undefined);
+  // A replica that missed its removal is deleted only after it campaigns.
+  const hasNoStaleReplicas = ({ id, nonMembers }: ShardPlacement): boolean => nonMembers.every((node) => !replicaOn(store.sim, node, id));
+  await store.runUntil(() => [first, ...others].every(hasNoStaleReplicas), 'removed replicas to be deleted');
+  return [first, ...others];
+}
+
+test('when its queue to a peer is full, a node retries forwarding once per tick and keeps serving other shards', async () => {
+  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
+  const { sim, textKv } = store;
+  const [{ id, nonMembers }] = await shardPlacements(store);
+  const [nonMember = 0] = nonMembers;
+  // Large forwarded frames from this node take 2 s to arrive.
+  const { hub } = sim;
+  hub.faultModel = (from, _to, frame) => {
+    const isSlow = from === nonMember && !isRaftFrame(frame) && frame.length > 100_000;
+    return { delays: [isSlow ? 2_000 : 0.5], inOrder: !isSlow };
+  };
+  // An infinite retry loop would hang the test, so count the rejected sends at each instant of virtual time.
+  const transmit = hub.transmit.bind(hub);
+  let currentInstant = { at: 0, rejectedSends: 0 };
+  let maxRejectedSends = 0;
+  hub.transmit = (...args: Parameters<typeof transmit>): boolean => {
+    const isAccepted = transmit(...args);
+    if (currentInstant.at !== sim.time.now()) currentInstant = { at: sim.time.now(), rejectedSends: 0 };
+    if (!isAccepted) maxRejectedSends = Math.max(maxRejectedSends, ++currentInstant.rejectedSends);
+    if (currentInstant.rejectedSends > 1_000) throw new Error('infinite retry loop within one tick');
+    return isAccepted;
+  };
+  const client = new FrameClient(sim);
+  const value = new Uint8Array(900_000);
+  const writes = Array.from({ length: 80 }, () =>
+    client.send(nonMember, withGroup(id, putFrame([{ key: '0', value }], { deadlineMs: 60_000 }))),
+  );
+  await store.runFor(1_000);
+  assert.ok(maxRejectedSends > 0 && maxRejectedSends < 100, `${maxRejectedSends} rejected forwarding attempts at one instant`);
+  await store.runUntilDone(textKv.put('5', 'another shard'));
+  await store.runUntil(() => writes.every((write) => client.responses.has(write)), 'all responses', 60_000);
+  assert.deepEqual(new Set(writes.map((write) => client.responses.get(write)?.kind)), new Set(['written']));
+});
+
+test('when a node fails, its waiting requests fail with ERAFT_FAILED as not applied', async () => {
+  await using store = await ShardedHarness.open({ seed: 1, nodes: 4, splits: '369' });
+  const { sim } = store;
+  const [{ id, nodes, nonMembers }] = await shardPlacements(store);
+  const [nonMember = 0] = nonMembers;
+  await store.crash(...nodes);
+  await store.runFor(100);
+  const client = new FrameClient(sim);
+  // One request for a shard, and one for the meta group.
+  const frames = [withGroup(id, putFrame([{ key: '0', value: 'x' }])), membersFrame({ type: 'list' })];
+  const waiting = frames.map((frame) => client.send(nonMember, frame));
+  await store.runFor(200);
+  sim.node(nonMember).multiRaft?.fail(new Error('the disk is broken'));
+  for (const request of waiting) {
+    const response = client.responses.get(request);
+    assert.ok(response?.kind === 'error');
+    assert.deepEqual([response.error.code, response.error.outcome], ['ERAFT_FAILED', 'not-applied']);
+  }
+});
+
+test('a non-member that receives a misrouted request names the leader of that shard, not the meta leader', async () => {
+  await using store = await ShardedHarness.open({ seed: 1, nodes: 5, splits: '369' });
+  const { sim } = store;
+  await store.runFor(2_000); // Let the leaders spread over the nodes.
+  const leaderOf = (group: number): number => sim.node(1).multiRaft?.shardMap.find(group)?.leader ?? 0;
+  const placement = (await shardPlacements(store)).find(({ id }) => leaderOf(id) !== sim.leader());
+  assert.ok(placement !== undefined);
+  const { id, nonMembers } = placement;
+  const [first = 0, second = 0] = nonMembers;
+  const { shardMap } = sim.node(first).multiRaft ?? {};
+  const descriptor = shardMap?.find(id);
+  assert.ok(descriptor !== undefined);
+  shardMap?.merge({ ...descriptor, term: descriptor.term + 1, leader: second });
+  const response = new FrameClient(sim).call(first, withGroup(id, putFrame([{ key: '0', value: 'x' }])));
+  assert.ok(response.kind === 'error');
+  assert.deepEqual([response.error.code, response.error.leader?.id], ['ERAFT_NOT_LEADER', descriptor.leader]);
+});

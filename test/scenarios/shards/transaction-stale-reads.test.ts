@@ -1,0 +1,60 @@
+// A participant receives write sets in chunks, and those of different transactions in any order. Stale reads must still
+// return a state that existed at some point in time.
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { COMMAND } from '../../../ts/proto/command-batch.js';
+import type { ShardedHarness } from '../../support/simulated/sharded-harness.js';
+import { openDisjointShards, delayMessages, isTxnStep } from './disjoint-shards.js';
+
+const STALE = { consistency: 'stale' } as const;
+/** Two values of this size do not fit in one chunk of a write set. */
+const LARGE_VALUE_BYTES = 600_000;
+
+function delayLaterResolveSteps(store: ShardedHarness): void {
+  let resolveCount = 0;
+  const isLater = (from: number, frame: Uint8Array): boolean => isTxnStep(COMMAND.resolve)(from, frame) && resolveCount++ > 0;
+  delayMessages(store, [isLater], [300], Number.POSITIVE_INFINITY);
+}
+
+/**
+ * Returns the first letters of the values of keys 1 and 3, which are in the same shard: once from a stale getMany, and
+ * once from a stale snapshot scan.
+ */
+function readFirstLetters(store: ShardedHarness): Promise<string[]> {
+  const scan = async (): Promise<string> => {
+    let letters = '';
+    for await (const { value } of store.textKv.scan({ lt: '5', snapshot: true, ...STALE })) letters += value[0];
+    return letters;
+  };
+  const viaGetMany = store.textKv.getMany(['1', '3'], STALE).then((entries) => entries.map((entry) => entry?.value[0]).join(''));
+  return store.runUntilDone(Promise.all([viaGetMany, scan()]));
+}
+
+test('a stale getMany or snapshot scan does not show a partially resolved transaction', async () => {
+  await using store = await openDisjointShards(5401);
+  delayLaterResolveSteps(store);
+  await store.runUntilDone(store.textKv.transact([...'137'].map((put) => ({ put, value: 'n'.repeat(LARGE_VALUE_BYTES) }))));
+  await store.runFor(150);
+  assert.deepEqual(await readFirstLetters(store), ['nn', 'nn']);
+});
+
+test('a stale getMany or snapshot scan does not show a transaction without an earlier one that it depends on', async () => {
+  await using store = await openDisjointShards(5402);
+  delayMessages(store, [isTxnStep(COMMAND.resolve)], [300]);
+  await store.runUntilDone(store.textKv.transact([...'17'].map((put) => ({ put, value: 'a' }))));
+  assert.ok(
+    (await store.runUntilDone(store.textKv.transact([{ put: '3', value: 'b' }], { when: [{ key: '7', value: 'a' }] }))).ok,
+  );
+  await store.runFor(150);
+  assert.deepEqual(await readFirstLetters(store), ['ab', 'ab']);
+});
+
+test('a stale get does not return an intermediate value of a transaction', async () => {
+  await using store = await openDisjointShards(5403);
+  await store.runUntilDone(store.textKv.put('1', 'x'.repeat(LARGE_VALUE_BYTES)));
+  delayLaterResolveSteps(store);
+  const appends = [...'ab'].map((value) => ({ append: '1', value }));
+  await store.runUntilDone(store.textKv.transact([...appends, { put: '7', value: '' }]));
+  await store.runFor(150);
+  assert.equal((await store.runUntilDone(store.textKv.get('1', STALE)))?.slice(-3), 'xab');
+});

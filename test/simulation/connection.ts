@@ -1,0 +1,109 @@
+// A simulated TCP connection between a client and a node. It delivers in order, and can break silently.
+import type { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import type { SimulatedNode } from './node.js';
+
+export interface ConnectionOptions {
+  readonly time: VirtualTime;
+  /** Draws a one-way latency. */
+  readonly latencyMs: () => number;
+  /** Returns whether the client is currently partitioned from the node. */
+  readonly isPartitioned: (client: number, nodeId: number) => boolean;
+  readonly client: number;
+  /** The clock of the client's process. */
+  readonly clientClock: ProcessClock;
+  readonly node: SimulatedNode;
+}
+
+export abstract class SimulatedConnection {
+  readonly client: number;
+  readonly node: SimulatedNode;
+  /** Whether the client's side is closed. */
+  protected closed = false;
+  protected readonly clientClock: ProcessClock;
+  /** The clock of the process that accepted the connection. It also identifies that process. */
+  protected serverClock: ProcessClock | null = null;
+  readonly #options: ConnectionOptions;
+  #hasLostData = false;
+  #lastServerArrival = 0;
+  #lastClientArrival = 0;
+
+  constructor(options: ConnectionOptions) {
+    this.#options = options;
+    this.client = options.client;
+    this.clientClock = options.clientClock;
+    this.node = options.node;
+  }
+
+  /** Notifies the client that the connection is broken. Has no effect after the first call. */
+  abstract break(reason: string): void;
+
+  /** Breaks the connection if a partition dropped any of its data. */
+  breakIfDataLost(): void {
+    if (this.#hasLostData) this.break('connection timed out');
+  }
+
+  /**
+   * Breaks the connection if the process that accepted it is not that of `currentNode`, which now runs on the machine.
+   */
+  breakIfRestarted(currentNode: SimulatedNode): void {
+    if (this.serverClock !== null && this.serverClock !== currentNode.clock) this.toClient(() => this.break('reset by peer'));
+  }
+
+  /** Connects to the node, and runs `accept` in its current process. Breaks the connection if the node is down. */
+  protected dial(accept: () => void): void {
+    this.#transmitToServer(() => {
+      const { kvNode, clock: nodeClock } = this.node;
+      if (kvNode === null || nodeClock === null) {
+        this.toClient(() => this.break('connection refused'));
+        return;
+      }
+      this.serverClock = nodeClock;
+      nodeClock.poll(accept);
+    });
+  }
+
+  /**
+   * Runs `run` in the process that accepted the connection. If another process has replaced it, the connection breaks.
+   */
+  protected toServer(run: () => void): void {
+    this.#transmitToServer(() => {
+      const { clock: nodeClock, kvNode } = this.node;
+      if (nodeClock === this.serverClock && kvNode !== null) nodeClock?.poll(run);
+      else if (kvNode !== null) this.toClient(() => this.break('reset by peer'));
+    });
+  }
+
+  /** Runs `run` in the client's process, unless the connection is closed by then. */
+  protected toClient(run: () => void): void {
+    const { time, latencyMs } = this.#options;
+    this.#lastClientArrival = Math.max(this.#lastClientArrival, time.now() + latencyMs());
+    time.at(this.#lastClientArrival, () =>
+      this.#deliver(() =>
+        this.clientClock.poll(() => {
+          if (!this.closed) run();
+        }),
+      ),
+    );
+  }
+
+  /**
+   * Runs `run` in the server's process, even across a partition, because a real server detects dead clients with pings.
+   */
+  protected notifyServer(run: () => void): void {
+    const { time, latencyMs } = this.#options;
+    time.at(time.now() + latencyMs(), () => {
+      if (this.serverClock !== null && this.serverClock === this.node.clock) this.serverClock.poll(run);
+    });
+  }
+
+  #transmitToServer(run: () => void): void {
+    const { time, latencyMs } = this.#options;
+    this.#lastServerArrival = Math.max(this.#lastServerArrival, time.now() + latencyMs());
+    time.at(this.#lastServerArrival, () => this.#deliver(run));
+  }
+
+  #deliver(run: () => void): void {
+    if (this.#hasLostData || this.#options.isPartitioned(this.client, this.node.id)) this.#hasLostData = true;
+    else if (!this.closed) run();
+  }
+}

@@ -1,0 +1,229 @@
+// An additional workload of watches, keys with a TTL, and locks. It checks three invariants:
+//
+// - WatchStory: a watcher receives a contiguous part of each key's changes in the log, and eventually the last one.
+// - ExpiredUnseen: a read never returns a key that had expired by the log time of an earlier, completed write.
+// - OneHolder: a lock is not granted while its previous holder still relies on it, and fencing tokens increase.
+import { EraftError } from '../../ts/base/errors.js';
+import type { Lock } from '../../ts/client/key-value.js';
+import { COMMAND } from '../../ts/proto/command-batch.js';
+import { Prng } from '../../ts/simulation/prng.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { ProcessClock } from '../../ts/simulation/virtual-clock.js';
+import type { AppliedCommand } from './outcome-resolver.js';
+import type { RunOptions } from './options.js';
+import type { TimeStepper } from './time-stepper.js';
+import { Violation } from './invariant-checker.js';
+import type { Store } from './workload.js';
+
+/**
+ * These keys lie between the main workload's keys, so that splits separate them, but outside the ranges that it
+ * deletes.
+ */
+const KEYS = ['a', 'l~a', 'n~a', 'r~a'];
+/** Appending this to a key gives a neighboring key in the same shard. */
+const NEIGHBOR_SUFFIX = '!';
+const LOCK_KEY = 'n~lock';
+const TTL_MS_MAX = 600;
+/** The combined clock drift of two processes that a lock tolerates. */
+const DRIFT_MAX = 0.05;
+
+export interface CoordinationWorkloadDeps {
+  readonly options: RunOptions;
+  /** Returns the applied commands of all groups, with each parent before its children. */
+  readonly appliedCommands: () => readonly AppliedCommand[];
+  readonly trace: Trace;
+  readonly onUnexpectedError: (error: unknown) => void;
+}
+
+/** Maps each key to its changes, concatenated as `(revision: value)`. */
+type ChangesByKey = Map<string, string>;
+
+export class CoordinationWorkload {
+  /**
+   * The number of injected clock jumps. A jump on the leader can expire a lock early, and then only the token protects.
+   */
+  clockJumps = 0;
+  readonly #deps: CoordinationWorkloadDeps;
+  readonly #prng: Prng;
+  readonly #abort = new AbortController();
+  #isWriting = true;
+  readonly #allWatches: ChangesByKey[] = [];
+  /** The changes that each client's current watch has received. */
+  readonly #activeWatches = new Map<Store, ChangesByKey>();
+  /**
+   * For each read, the revision that it found, and the revision of a write to the neighboring key that completed before
+   * it.
+   */
+  readonly #reads: { readonly key: string; readonly foundRevision: number; readonly neighborRevision: number }[] = [];
+  /** The latest lock holder, and the value of `clockJumps` when it requested the lock. */
+  #holder: { readonly lock: Lock; readonly clockJumps: number } | undefined;
+
+  constructor(deps: CoordinationWorkloadDeps) {
+    this.#deps = deps;
+    this.#prng = new Prng(deps.options.seed, 'services at work');
+  }
+
+  start(store: Store, clock: ProcessClock): void {
+    if (!this.#deps.options.services || !this.#isWriting) return;
+    const think = (ms: number): Promise<void> =>
+      new Promise((resolve) => clock.after(this.#prng.exponential(ms), resolve));
+    const repeat = async (ms: number, shouldContinue: () => boolean, work: () => Promise<void>): Promise<void> => {
+      for (await think(ms); shouldContinue(); await think(ms)) await work().catch(ignoreExpectedError);
+    };
+    Promise.all([
+      repeat(
+        300,
+        () => this.#isWriting,
+        () => this.#writeOrRead(store),
+      ),
+      repeat(
+        500,
+        () => this.#isWriting,
+        () => this.#lock(store, () => think(200)),
+      ),
+      repeat(
+        100,
+        () => !this.#abort.signal.aborted,
+        () => this.#watch(store, () => think(100)),
+      ),
+    ]).catch(this.#deps.onUnexpectedError);
+  }
+
+  /**
+   * Stops writing, and waits until all TTLs have expired and all watchers have caught up. Rejects with a Violation if a
+   * check fails.
+   *
+   * @param noShardLost - If false, checks the log once and does not wait.
+   */
+  async finish(stepper: TimeStepper, noShardLost: boolean): Promise<void> {
+    if (!this.#deps.options.services || !this.#isWriting) return;
+    this.#isWriting = false;
+    for (let round = 0; !this.#checkAgainstLog() && noShardLost; round++) {
+      if (round === 60) throw new Violation('Liveness', 'a key did not expire, or a watcher did not receive a change');
+      await stepper.runFor(1_000);
+    }
+    this.stop();
+    stepper.onPromiseSettled();
+  }
+
+  stop(): void {
+    this.#isWriting = false;
+    this.#abort.abort();
+  }
+
+  async #writeOrRead(store: Store): Promise<void> {
+    const prng = this.#prng;
+    const key = prng.pick(KEYS);
+    const ttlMs = 1 + prng.below(TTL_MS_MAX);
+    if (this.#deps.options.placeEveryMs > 0 && prng.chance(0.25))
+      await store.transact(
+        prng
+          .shuffled(KEYS)
+          .slice(0, 2)
+          .map((put) => ({ put, value: `${prng.below(1e6)}` })),
+      );
+    else if (prng.chance(0.2)) await store.touch(key, prng.chance(0.8) ? ttlMs : null);
+    else if (prng.chance(0.6)) await store.put(key, `${prng.below(1e6)}`, prng.chance(0.8) ? { ttlMs: prng.pick([1, ttlMs]) } : {});
+    const { revision: neighborRevision } = await store.put(key + NEIGHBOR_SUFFIX, '');
+    const entry = await store.getEntry(key);
+    if (entry !== undefined) this.#reads.push({ key, foundRevision: entry.revision, neighborRevision });
+  }
+
+  async #lock(store: Store, work: () => Promise<void>): Promise<void> {
+    const ttlMs = this.#prng.pick([300, 1_000, 3_000]);
+    const { clockJumps } = this;
+    const lock = await store.lock(LOCK_KEY, { ttlMs, timeoutMs: 5_000, signal: this.#abort.signal });
+    const previousLock = this.#holder?.lock;
+    const clocksAgree = this.#deps.options.drift <= DRIFT_MAX && this.#holder?.clockJumps === this.clockJumps;
+    this.#holder = { lock, clockJumps };
+    this.#deps.trace.recordEvent(`the lock is acquired with token ${lock.token}`);
+    if (previousLock !== undefined && previousLock.token >= lock.token)
+      throw new Violation('OneHolder', `token ${lock.token} was granted after token ${previousLock.token}`);
+    if (previousLock?.lost.aborted === false && clocksAgree)
+      throw new Violation('OneHolder', `token ${lock.token} was granted while the holder of token ${previousLock.token} still relied on the lock`);
+    await work();
+    await lock.release();
+  }
+
+  /** Watches all keys. At random, it reads slowly, resumes from its cursor, or ends. */
+  async #watch(store: Store, pause: () => Promise<void>): Promise<void> {
+    const changesByKey: ChangesByKey = new Map();
+    this.#allWatches.push(changesByKey);
+    this.#activeWatches.set(store, changesByKey);
+    let cursor: string | undefined;
+    do {
+      for await (const batch of store.watch({ initial: true, cursor, signal: this.#abort.signal }).batches()) {
+        for (const change of batch.changes) {
+          if (change.type === 'reset') throw new Violation('WatchStory', 'a watcher received a reset instead of its changes');
+          if ('key' in change) recordChange(changesByKey, change.key, change.revision, 'value' in change ? change.value : 'gone');
+        }
+        ({ cursor } = batch);
+        if (this.#prng.chance(0.05)) break;
+        if (this.#prng.chance(0.5)) await pause();
+      }
+    } while (this.#prng.chance(0.8));
+  }
+
+  /**
+   * Checks reads and watches against the log, and throws a Violation on a mismatch. Returns true once no key has a
+   * pending TTL and all watchers are up to date.
+   */
+  #checkAgainstLog(): boolean {
+    const { changesByKey, putTimes, expiryTimes, liveKeys } = replayLog(this.#deps.appliedCommands());
+    for (const { key, foundRevision, neighborRevision } of this.#reads) {
+      const [time = 0, expiresAt = 0] = [putTimes.get(`${key}${NEIGHBOR_SUFFIX} ${neighborRevision}`), expiryTimes.get(`${key} ${foundRevision}`)];
+      if (expiresAt <= time)
+        throw new Violation(
+          'ExpiredUnseen',
+          `${key} (revision ${foundRevision}) expired at ${expiresAt}, but was read after log time ${time}`,
+        );
+    }
+    for (const [key, received] of this.#allWatches.flatMap((watch) => [...watch])) {
+      const logged = changesByKey.get(key) ?? '';
+      if (!logged.includes(received))
+        throw new Violation('WatchStory', `for ${key}, a watcher received\n${received}\nbut the log has\n${logged}`);
+    }
+    const isUpToDate = (received: ChangesByKey, key: string): boolean =>
+      received.has(key) ? (changesByKey.get(key) ?? '').endsWith(received.get(key) ?? '') : !liveKeys.has(key);
+    const allUpToDate = [...this.#activeWatches.values()].every((received) => KEYS.every((key) => isUpToDate(received, key)));
+    return allUpToDate && [...liveKeys.values()].every(({ expiresAt }) => expiresAt === Number.POSITIVE_INFINITY);
+  }
+}
+
+function ignoreExpectedError(error: unknown): void {
+  if (!EraftError.is(error) || error.code === 'ERAFT_BAD_REQUEST') throw error;
+}
+
+function recordChange(changesByKey: ChangesByKey, key: string, revision: number, change: string): void {
+  if (KEYS.includes(key)) changesByKey.set(key, `${changesByKey.get(key) ?? ''}(${revision}: ${change})`);
+}
+
+/**
+ * Computes the expected changes and the live keys from the log. `putTimes` and `expiryTimes` are keyed by key and
+ * revision, and hold the log time of each put and the latest expiry time that it ever had.
+ */
+function replayLog(log: readonly AppliedCommand[]) {
+  const changesByKey: ChangesByKey = new Map();
+  const [putTimes, expiryTimes] = [new Map<string, number>(), new Map<string, number>()];
+  const liveKeys = new Map<string, { readonly revision: number; readonly expiresAt: number }>();
+  // A cross-shard transaction may write a key in any group's log, but the key's revisions still increase.
+  for (const { kind, key: bytes, value, number, revision, time } of log.toSorted((a, b) => a.revision - b.revision)) {
+    const key = Buffer.from(bytes).toString();
+    const existing = liveKeys.get(key);
+    const setExpiry = (putRevision: number): void => {
+      const expiresAt = number === 0 ? Number.POSITIVE_INFINITY : time + number;
+      liveKeys.set(key, { revision: putRevision, expiresAt });
+      expiryTimes.set(`${key} ${putRevision}`, Math.max(expiresAt, expiryTimes.get(`${key} ${putRevision}`) ?? 0));
+    };
+    if (kind === COMMAND.put) {
+      putTimes.set(`${key} ${revision}`, time);
+      setExpiry(revision);
+      recordChange(changesByKey, key, revision, Buffer.from(value).toString());
+    } else if (kind === COMMAND.touch && existing !== undefined && existing.expiresAt > time) setExpiry(existing.revision);
+    else if (kind === COMMAND.expire && existing !== undefined && existing.expiresAt <= time) {
+      liveKeys.delete(key);
+      recordChange(changesByKey, key, revision, 'gone');
+    }
+  }
+  return { changesByKey, putTimes, expiryTimes, liveKeys };
+}

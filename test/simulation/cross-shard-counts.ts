@@ -1,0 +1,40 @@
+// Counts the cross-shard operations of a run, to show that the simulator exercises them.
+import { COMMAND } from '../../ts/proto/command-batch.js';
+import type { AppliedCommand } from './outcome-resolver.js';
+import { isBackup } from './http-requests.js';
+import { isCrossShard } from './txn-lock-model.js';
+import type { Input } from './linearizability/history.js';
+import { keysOf } from './linearizability/tasks.js';
+
+export const CROSS_SHARD_KINDS = [
+  'transactions',
+  'transactions over HTTP',
+  'getMany',
+  'snapshot scans',
+  'backups',
+  'wide commands',
+  'loans',
+  'loans not used',
+] as const;
+export type CrossShardKind = (typeof CROSS_SHARD_KINDS)[number];
+export type CrossShardCounts = Partial<Record<CrossShardKind, number>>;
+
+export function addCount(counts: CrossShardCounts, kind: CrossShardKind, amount = 1): void {
+  counts[kind] = (counts[kind] ?? 0) + amount;
+}
+
+/** Counts a successful call if its keys are in more than one shard. */
+export function countCall(counts: CrossShardCounts, input: Input, isHttp: boolean, groupOf: (key: string) => number): void {
+  const keys = input.op === 'scan' ? [input.first ?? '', input.end ?? ''] : keysOf(input);
+  if (keys.length < 2 || new Set(keys.map(groupOf)).size < 2) return;
+  if (input.op === 'transact') addCount(counts, isHttp ? 'transactions over HTTP' : 'transactions');
+  else if (input.op === 'get') addCount(counts, isHttp && isBackup(input) ? 'backups' : 'getMany');
+  else if (input.op === 'scan' && input.snapshot === true) addCount(counts, 'snapshot scans');
+}
+
+export function countLog(counts: CrossShardCounts, log: readonly AppliedCommand[]): void {
+  const countKind = (wantedKind: number): number => log.filter(({ kind }) => kind === wantedKind).length;
+  addCount(counts, 'wide commands', log.filter(isCrossShard).length);
+  addCount(counts, 'loans', countKind(COMMAND.prepare));
+  addCount(counts, 'loans not used', countKind(COMMAND.prepare) - countKind(COMMAND.import));
+}

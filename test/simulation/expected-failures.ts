@@ -1,0 +1,62 @@
+// Distinguishes node failures that an injected disk fault explains from those that indicate a bug.
+import { EraftError } from '../../ts/base/errors.js';
+import type { DiskFault } from '../../ts/storage/index.js';
+import type { SimulatedNode } from './node.js';
+
+/** `store` means that store writes or flushes fail. The other faults affect operations on WAL and snapshot files. */
+export type InjectedFault = DiskFault | 'store';
+
+/** The errors with which a node may fail to start while it has an injected disk fault. */
+const EXPECTED_OPEN_ERRORS: ReadonlySet<string> = new Set(['ERAFT_IO', 'ERAFT_FAILED', 'ERAFT_DISK_FULL']);
+
+/** `snapshot` stands for installing a snapshot or removing a replica, which use both the store and files. */
+export type FailedOperation = 'store-write' | 'store-flush' | 'snapshot' | 'other';
+
+/**
+ * Classifies a failure of the storage. The native engine reports all of them as ERAFT_FAILED, so only the text tells
+ * them apart. expected-failures.test.ts fails if a pattern no longer matches.
+ */
+export function failedOperation({ message }: Error): FailedOperation {
+  if (/cannot write the store of /.test(message)) return 'store-write';
+  if (/cannot flush the store/.test(message)) return 'store-flush';
+  return /cannot (install the snapshot at|remove the replica of) /.test(message) ? 'snapshot' : 'other';
+}
+
+export class ExpectedFailures {
+  readonly #faults = new Map<SimulatedNode, Set<InjectedFault>>();
+
+  add(node: SimulatedNode, fault: InjectedFault): void {
+    const faults = this.#faults.get(node) ?? new Set();
+    this.#faults.set(node, faults.add(fault));
+  }
+
+  /** Returns whether the node's disk simulates a power loss, after which it works again only after a crash. */
+  needsCrash(node: SimulatedNode): boolean {
+    return this.#faults.get(node)?.has('power-loss') === true;
+  }
+
+  /** Forgets the node's injected faults, because a crash clears them. */
+  onCrashed(node: SimulatedNode): void {
+    this.#faults.delete(node);
+  }
+
+  /** Returns a description of the node's failure if no injected fault explains it, and '' otherwise. */
+  checkFailure(node: SimulatedNode): string {
+    const { failure } = node;
+    const faults = this.#faults.get(node);
+    if (failure === null) return '';
+    if (faults === undefined && !node.isCapacityLimited) return failure.message;
+    if (failure.code !== 'ERAFT_FAILED') return `${failure.code}: ${failure.message}`;
+    const hasStoreFault = faults?.has('store') === true;
+    const hasFileFault = node.isCapacityLimited || (faults?.size ?? 0) > Number(hasStoreFault);
+    const operation = failedOperation(failure);
+    const isExpected = { 'store-write': hasStoreFault, 'store-flush': hasStoreFault, snapshot: hasStoreFault || hasFileFault, other: hasFileFault }[operation];
+    return isExpected ? '' : `${failure.message} (not explained by the injected faults: ${[...(faults ?? [])].join(', ')})`;
+  }
+
+  /** Returns whether an injected fault explains why the node failed to start with `error`. */
+  isExpectedOpenError(node: SimulatedNode, error: unknown): boolean {
+    if (!this.#faults.has(node) && !node.isCapacityLimited) return false;
+    return EraftError.is(error) && EXPECTED_OPEN_ERRORS.has(error.code);
+  }
+}

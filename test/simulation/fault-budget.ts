@@ -1,0 +1,175 @@
+// Limits the destructive faults, so that the cluster can always recover. A failure to recover is therefore a bug.
+//
+// A node's disk is either intact or lost. A loss is permanent (the disk was wiped), or lasts until log repair completes
+// (bit rot, or a rollback to an older copy). An acknowledged write is on a quorum of disks, so it survives as long as
+// only a minority is lost. All other faults (crashes of all nodes, partitions, slow or failing disks) are transient:
+// processes restart and find the data that their disks had reported durable.
+//
+// A shard has replicas on only some of the nodes. If a wiped disk destroys its quorum, the shard and its keys are lost
+// permanently. This is the only accepted reason for a key to stay unavailable.
+import { META_GROUP } from '../../ts/proto/frame.js';
+import { nodeOf } from '../../ts/proto/replica-ids.js';
+import type { Configuration } from '../../ts/raft/index.js';
+import type { Cluster } from './cluster.js';
+import type { SimulatedNode } from './node.js';
+import type { GroupChecker } from './group-checker.js';
+
+/** A shard that has permanently lost its quorum. */
+interface LostShard {
+  /** The nodes that had its voters. */
+  readonly nodes: readonly number[];
+  /**
+   * The groups that existed at the time of the loss. A child that appears later is on the same nodes, so it is lost
+   * too.
+   */
+  readonly existingGroups: readonly number[];
+}
+
+export class FaultBudget {
+  readonly #cluster: Cluster;
+  readonly #isChanging: () => boolean;
+  readonly #groups: () => readonly GroupChecker[];
+  readonly #lostNodes = new Set<SimulatedNode>();
+  readonly #lostShards = new Map<number, LostShard>();
+
+  /**
+   * @param isChanging - Returns whether a membership change may be in progress.
+   * @param groups - Returns all groups of the cluster.
+   */
+  constructor(cluster: Cluster, isChanging: () => boolean, groups: () => readonly GroupChecker[]) {
+    this.#cluster = cluster;
+    this.#isChanging = isChanging;
+    this.#groups = groups;
+  }
+
+  /** The meta group's configuration, or null if it may be changing or its members disagree about it. */
+  get stableConf(): Configuration | null {
+    if (this.#isChanging()) return null;
+    const withConf = this.#cluster.nodes.filter(({ conf }) => conf !== null);
+    const leader = withConf.find(({ id }) => id === this.#cluster.leader());
+    const conf = (leader ?? withConf[0])?.conf ?? null;
+    if (conf === null || conf.isJoint) return null;
+    return withConf.every((node) => !conf.includes(node.id) || isSameConf(node.conf, conf)) ? conf : null;
+  }
+
+  /** Returns the nodes that are members of `conf`. */
+  membersOf(conf: Configuration): SimulatedNode[] {
+    return this.#cluster.nodes.filter(({ id }) => conf.includes(id));
+  }
+
+  /** Returns whether every group would survive the loss of this node's disk. */
+  canLoseDisk(node: SimulatedNode): boolean {
+    return this.#canMetaGroupLose(node) && this.#liveShards.every((shard) => this.#survivesWithout(shard, node.id) === true);
+  }
+
+  /** Returns whether this node's disk may be wiped if losing shards is acceptable. At least one shard must survive. */
+  canWipeDisk(node: SimulatedNode): boolean {
+    if (!this.#canMetaGroupLose(node)) return false;
+    const survivals = this.#liveShards.map((shard) => this.#survivesWithout(shard, node.id));
+    return !survivals.includes(null) && (survivals.length === 0 || survivals.includes(true));
+  }
+
+  #canMetaGroupLose(node: SimulatedNode): boolean {
+    const conf = this.stableConf;
+    if (conf === null || !conf.includes(node.id) || this.isLost(node)) return false;
+    const members = this.membersOf(conf);
+    const intactNodes = members.filter((member) => !this.isLost(member));
+    const lost = conf.allVoters.length + conf.learners.length - intactNodes.length;
+    // Until all nodes are initialized, a node's identity check may depend on any one of its peers.
+    return lost < maxLostDisks(conf.allVoters.length) && members.every((member) => member.hasBeenMember);
+  }
+
+  /** The groups that store client keys and are not lost. */
+  get #liveShards(): readonly GroupChecker[] {
+    return this.#groups().filter(({ group }) => group !== META_GROUP && !this.isShardLost(group));
+  }
+
+  /** Returns whether the shard keeps a quorum without this node, or null if its configuration is not stable. */
+  #survivesWithout(shard: GroupChecker, nodeId: number): boolean | null {
+    const conf = this.#stableConfOf(shard);
+    return conf && conf.voteResult((id) => nodeOf(id) !== nodeId && !this.isDiskGone(nodeOf(id))) === 'won';
+  }
+
+  /**
+   * Returns the shard's configuration. Returns null if it is changing, if the replicas disagree about it, or if a voter
+   * whose disk still exists is down or has applied nothing.
+   */
+  #stableConfOf({ group, replicas }: GroupChecker): Configuration | null {
+    const running = replicas.filter(({ node: { multiRaft } }) => multiRaft?.groups.some(({ id }) => id === group));
+    const rafts = running.flatMap(({ raft }) => raft ?? []);
+    const conf = rafts.find(({ role }) => role === 'leader')?.conf;
+    if (conf === undefined || conf.isJoint || conf.learners.length > 0) return null;
+    const hasAppliedEntries = (id: number): boolean =>
+      running.some((replica) => replica.id === id && (replica.driver?.applier.applied ?? 0) > 0);
+    const allAccountedFor = conf.allVoters.every((id) => hasAppliedEntries(id) || this.isDiskGone(nodeOf(id)));
+    return allAccountedFor && rafts.every((raft) => isSameConf(raft.conf, conf)) ? conf : null;
+  }
+
+  /** Records that the node's disk is about to be wiped. Returns the ids of the shards that are lost as a result. */
+  markWiped(node: SimulatedNode): readonly number[] {
+    const lostShards = this.#liveShards.filter((shard) => this.#survivesWithout(shard, node.id) === false);
+    const existingGroups = this.#groups().map(({ group }) => group);
+    const nodesByShard = lostShards.map((shard) => this.#stableConfOf(shard)?.allVoters.map(nodeOf) ?? []);
+    for (const [i, { group }] of lostShards.entries()) this.#lostShards.set(group, { nodes: nodesByShard[i] ?? [], existingGroups });
+    this.markLost(node);
+    return lostShards.map(({ group }) => group);
+  }
+
+  /** Returns whether the shard is permanently lost. */
+  isShardLost(group: number): boolean {
+    if (this.#lostShards.has(group)) return true;
+    const parent = this.#groups().find((checker) => checker.group === group)?.origin?.parent ?? 0;
+    return parent !== 0 && this.isShardLost(parent) && this.#lostShards.get(parent)?.existingGroups.includes(group) !== true;
+  }
+
+  /** Returns whether a lost shard has a voter on this node, which prevents the node's removal. */
+  isInLostShard(nodeId: number): boolean {
+    return [...this.#lostShards.values()].some(({ nodes }) => nodes.includes(nodeId));
+  }
+
+  /** Returns whether a live shard has a replica on this node, or might have one because its leader is unknown. */
+  mayHostLiveShard(nodeId: number): boolean {
+    return this.#liveShards.some(({ replicas }) => {
+      const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
+      const [leader] = leaders.sort((a, b) => b.term - a.term);
+      return (
+        leader === undefined || [...leader.conf.allVoters, ...leader.conf.learners].some((id) => nodeOf(id) === nodeId)
+      );
+    });
+  }
+
+  /** Returns whether the node's disk was wiped, or the node was decommissioned. */
+  isDiskGone(nodeId: number): boolean {
+    return !this.#cluster.nodes.some(({ id, wiped }) => id === nodeId && !wiped);
+  }
+
+  markLost(node: SimulatedNode): void {
+    this.#lostNodes.add(node);
+  }
+
+  /** Records that the node again has all entries that it had acknowledged. */
+  markRepaired(node: SimulatedNode): void {
+    this.#lostNodes.delete(node);
+  }
+
+  isLost(node: SimulatedNode): boolean {
+    return this.#lostNodes.has(node);
+  }
+
+  get intactNodes(): SimulatedNode[] {
+    return this.#cluster.nodes.filter((node) => !this.isLost(node));
+  }
+}
+
+/**
+ * Returns how many disks may be lost at once. They must be a minority, and within what the directory id check tolerates
+ * (ts/host/members/membership.ts): two for an odd number of voters, otherwise one.
+ */
+function maxLostDisks(voters: number): number {
+  return Math.min(Math.ceil(voters / 2) - 1, voters % 2 === 1 ? 2 : 1);
+}
+
+function isSameConf(one: Configuration | null, other: Configuration): boolean {
+  const serialize = (conf: Configuration | null): string => `${conf?.voters} ${conf?.outgoing} ${conf?.learners}`;
+  return serialize(one) === serialize(other);
+}

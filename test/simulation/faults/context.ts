@@ -1,0 +1,61 @@
+import type { Prng } from '../../../ts/simulation/prng.js';
+import type { NetworkFaults } from '../../../ts/simulation/network-faults.js';
+import type { FaultBudget } from '../fault-budget.js';
+import type { ClientNetwork } from '../client-network.js';
+import type { Cluster } from '../cluster.js';
+import type { InjectedFault } from '../expected-failures.js';
+import type { RunOptions } from '../options.js';
+import type { SimulatedNode } from '../node.js';
+
+/** Something that happened in a run, for tests that check what a run covers. */
+export interface RunEvent {
+  /** A stable name: one of the simulator's, or the `event` field of a log line. */
+  readonly event: string;
+  readonly [field: string]: unknown;
+}
+
+/** The view of a running simulation that faults and simulated operators use. */
+export interface SimulationContext {
+  readonly options: RunOptions;
+  readonly prng: Prng;
+  readonly cluster: Cluster;
+  readonly nodes: readonly SimulatedNode[];
+  readonly networkFaults: NetworkFaults;
+  readonly clientNetwork: ClientNetwork;
+  readonly clientIds: readonly number[];
+  readonly faultBudget: FaultBudget;
+  /** Returns the virtual time in ms. */
+  now(): number;
+  schedule(ms: number, run: () => void): void;
+  /** Queues an asynchronous task, which completes before virtual time advances. */
+  enqueueTask(run: () => Promise<void>): void;
+  /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
+  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void;
+  /** Records an injected disk fault, so that a resulting failure of the node or of its startup is not a violation. */
+  expectFailure(node: SimulatedNode, fault: InjectedFault): void;
+  /** Passes the event to the test that observes this run, if there is one. */
+  report(event: RunEvent): void;
+}
+
+/**
+ * Injects a fault and schedules its end. Returns a description for the trace, or null if there was no suitable target.
+ */
+export type Fault = (sim: SimulationContext) => string | null;
+
+/** Draws a fault's duration in ms. It is often shorter than an election timeout, and sometimes much longer. */
+export function drawFaultDuration(sim: SimulationContext): number {
+  const { prng, options } = sim;
+  return prng.exponential(options.electionTimeoutMs * prng.pick([0.3, 2, 6]));
+}
+
+export function pickRunning(sim: SimulationContext): SimulatedNode | null {
+  const running = sim.nodes.filter((node) => node.running && node.storage !== null);
+  return running.length === 0 ? null : sim.prng.pick(running);
+}
+
+/** Picks the leader with probability 0.5, and otherwise a random running node. */
+export function pickPreferringLeader(sim: SimulationContext): SimulatedNode | null {
+  const leader = sim.cluster.leader();
+  if (leader !== 0 && sim.prng.chance(0.5)) return sim.cluster.node(leader);
+  return pickRunning(sim);
+}

@@ -1,0 +1,193 @@
+// Dispatches the events of a run to the invariants, and records the first violation.
+import { META_GROUP } from '../../ts/proto/frame.js';
+import { decodeRaftFrame, type IncomingMessage, PEER_PREFIX_BYTES } from '../../ts/proto/peer-frames.js';
+import type { SplitChild } from '../../ts/storage/index.js';
+import { isRaftFrame } from '../../ts/transport/memory-network.js';
+import type { EntryHeader, RecoveredLog, WalSubmission } from './disk-image.js';
+import type { TrackedReplica } from './tracked-replica.js';
+import type { ReplicaObserver, SplitOrigin } from './replica-tracker.js';
+import { CLUSTER_INVARIANTS } from './invariants/index.js';
+import type { SimulatedNode } from './node.js';
+import { ALL_KEYS } from './shard-range.js';
+import { withHook, GroupChecker, type Invariant } from './group-checker.js';
+
+/** A violated invariant. The message starts with the invariant's name. */
+export class Violation extends Error {
+  readonly invariant: string;
+
+  constructor(invariant: string, message: string) {
+    super(`${invariant}: ${message}`);
+    this.invariant = invariant;
+  }
+}
+
+const DEEP_CHECK_INTERVAL = 64;
+
+export class InvariantChecker implements ReplicaObserver {
+  /** The first violation, or null if there was none. */
+  violation: Violation | null = null;
+  /** Called for each active node after its invariants were checked. */
+  onChecked: ((node: SimulatedNode) => void) | null = null;
+  readonly #metaGroup: GroupChecker;
+  readonly #groups = new Map<number, GroupChecker>();
+  readonly #invariants: readonly Invariant[];
+  readonly #afterEventHooks: ReturnType<typeof withHook<'afterEvent'>>;
+  /** The nodes that ran since the last check, without duplicates. There is nearly always only one. */
+  readonly #activeNodes: SimulatedNode[] = [];
+  #checkCount = 0;
+
+  constructor() {
+    this.#invariants = CLUSTER_INVARIANTS.map((make) => make(this));
+    this.#afterEventHooks = withHook(this.#invariants, 'afterEvent');
+    this.#metaGroup = this.#addGroup(META_GROUP, { origin: null, range: ALL_KEYS, committed: [] });
+  }
+
+  #addGroup(group: number, initialState: ConstructorParameters<typeof GroupChecker>[1]): GroupChecker {
+    const groupChecker = new GroupChecker(group, initialState, (invariant, message) => this.fail(invariant, message));
+    this.#groups.set(group, groupChecker);
+    return groupChecker;
+  }
+
+  fail(invariant: string, message: string): void {
+    this.violation ??= new Violation(invariant, message);
+  }
+
+  /** Registers current or future nodes of the cluster. */
+  addNodes(...nodes: readonly SimulatedNode[]): void {
+    for (const { tracker } of nodes) this.#metaGroup.replicas.push(tracker.meta);
+  }
+
+  /** The checkers of all groups, each with its committed log. */
+  get groups(): readonly GroupChecker[] {
+    return [...this.#groups.values()];
+  }
+
+  /** Returns the group that owns the key. If a split child has no replica yet, returns its parent. */
+  groupOf(key: string): number {
+    const hexKey = Buffer.from(key).toString('hex');
+    let groupChecker: GroupChecker | undefined = this.#metaGroup;
+    let group = 0;
+    for (; groupChecker !== undefined; groupChecker = this.#groups.get(groupChecker.childWithKey(hexKey))) group = groupChecker.group;
+    return group;
+  }
+
+  onActivity(node: SimulatedNode): void {
+    if (!this.#activeNodes.includes(node)) this.#activeNodes.push(node);
+  }
+
+  // ---- ReplicaObserver
+
+  onReplicaCreated(replica: TrackedReplica, origin: SplitOrigin | null): void {
+    const groupChecker = this.#groups.get(replica.group) ?? this.#addSplitChild(replica, origin);
+    groupChecker.onReplicaCreated(replica);
+  }
+
+  onSplit(replica: TrackedReplica, child: SplitChild): void {
+    for (const invariant of this.#invariants) invariant.onSplit?.(replica, child);
+    this.#groups.get(child.parent)?.deepCheck(replica.node.tracker.find(child.parent) ?? replica);
+    this.#groups.get(child.group)?.deepCheck(replica);
+  }
+
+  /** Creates the checker of a split child, whose committed log starts as the parent's log up to the split. */
+  #addSplitChild({ group, node }: TrackedReplica, origin: SplitOrigin | null): GroupChecker {
+    const parent = this.#groups.get(origin?.parent ?? 0);
+    const committed = parent?.committed.slice(0, origin?.index) ?? [];
+    const range = parent?.rangeOfChild(group) ?? ALL_KEYS;
+    if (origin === null || committed.length < origin.index || committed.at(-1)?.term !== origin.term)
+      this.fail('SplitAlike', `node ${node.id} has a replica of group ${group}, which no committed split created`);
+    return this.#addGroup(group, { origin, range, committed });
+  }
+
+  onRecovered(replica: TrackedReplica, recovered: RecoveredLog | null): void {
+    this.#groups.get(replica.group)?.onRecovered(replica, recovered);
+  }
+
+  /** Returns the entries that a snapshot at this index and term covers, from any disk that has had them. */
+  entriesUpTo(group: number, index: number, term: number): readonly EntryHeader[] {
+    for (const { image, lostImage } of this.#groups.get(group)?.replicas ?? []) {
+      for (const candidate of [image, lostImage]) if (candidate?.log[index - 1]?.term === term) return candidate.log.slice(0, index);
+    }
+    this.fail(
+      'StateMachineSafety',
+      `a replica of group ${group} starts after entry ${index} of term ${term}, which no replica has written`,
+    );
+    return [];
+  }
+
+  onSubmit(replica: TrackedReplica, submission: WalSubmission): void {
+    this.#groups.get(replica.group)?.onSubmit(replica, submission);
+    for (const invariant of this.#invariants) invariant.onSubmit?.(replica, submission);
+  }
+
+  // ---- Client and peer traffic
+
+  onRequest(connection: object, frame: Uint8Array): void {
+    for (const invariant of this.#invariants) invariant.onRequest?.(connection, frame);
+  }
+
+  onResponse(connection: object, frame: Uint8Array): void {
+    for (const invariant of this.#invariants) invariant.onResponse?.(connection, frame);
+  }
+
+  onBatchApplied(batch: string): void {
+    for (const invariant of this.#invariants) invariant.onBatchApplied?.(batch);
+  }
+
+  /** Called when a node sends a frame to a peer. */
+  onSend(from: SimulatedNode, frame: Uint8Array): void {
+    if (!isRaftFrame(frame)) return;
+    for (const { group, message } of decodeRaftMessages(frame)) {
+      const replica = from.tracker.find(group);
+      if (replica !== undefined) this.#groups.get(group)?.onSend(replica, message);
+      else this.fail('GoneForGood', `${message.type} is sent as replica ${message.from} by a node that has no replica of group ${group}`);
+    }
+  }
+
+  // ---- Checks
+
+  /** Checks the nodes that ran since the last call. Called after every event. Throws the first Violation. */
+  check(): void {
+    if (this.#activeNodes.length > 0) {
+      for (const node of this.#activeNodes) {
+        this.#checkNode(node);
+        this.onChecked?.(node);
+      }
+      this.#activeNodes.length = 0;
+    }
+    if (this.violation !== null) throw this.violation;
+  }
+
+  /** Runs the expensive checks on these nodes now. Throws the first Violation. */
+  runDeepChecks(nodes: readonly SimulatedNode[]): void {
+    for (const node of nodes) this.#deepCheckNode(node);
+    if (this.violation !== null) throw this.violation;
+  }
+
+  #checkNode(node: SimulatedNode): void {
+    if (node.multiRaft === null || node.kvNode === null) return;
+    for (const replica of node.tracker.all) {
+      if (replica.raft === null) continue;
+      this.#groups.get(replica.group)?.afterEvent(replica);
+      for (const invariant of this.#afterEventHooks) invariant.afterEvent(replica);
+    }
+    if (++this.#checkCount % DEEP_CHECK_INTERVAL === 0) this.#deepCheckNode(node);
+  }
+
+  /**
+   * Polls the storage first, because it may have failed or completed writes that the disk image does not reflect yet.
+   */
+  #deepCheckNode(node: SimulatedNode): void {
+    if (node.failure !== null || node.storage === null || node.storage.poll().failureCode !== 0) return;
+    for (const replica of node.tracker.all) {
+      if (replica.isRemoved) continue;
+      this.#groups.get(replica.group)?.deepCheck(replica);
+      for (const invariant of this.#invariants) invariant.deepCheck?.(replica);
+    }
+  }
+}
+
+export function decodeRaftMessages(frame: Uint8Array): readonly IncomingMessage[] {
+  const view = new DataView(frame.buffer, frame.byteOffset);
+  const headerEnd = PEER_PREFIX_BYTES + view.getUint32(4, true);
+  return decodeRaftFrame(frame.subarray(PEER_PREFIX_BYTES, headerEnd), frame.length - headerEnd);
+}

@@ -1,0 +1,33 @@
+import type { Message } from '../../../ts/raft/messages.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * A follower acknowledges an index only when the entry is durable and matches the log of that term's leader.
+ *
+ * Source: Ongaro & Ousterhout 2014, figure 2; openraft `ee460f37`, etcd-io/raft async_storage_writes_append_aba_race;
+ *         safety rule 2 (acknowledge only durable, matching entries) in docs/design-safety.md.
+ */
+export class PromisesKept implements Invariant {
+  readonly #context: GroupContext;
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  onSend(from: TrackedReplica, message: Message): void {
+    if (message.type !== 'heartbeatReply' && !(message.type === 'appendReply' && message.granted)) return;
+    if (message.index === 0) return;
+    const durableEntry = from.image.durable[message.index - 1];
+    const description = `${message.type} from ${from.id} to ${message.to} in term ${message.term} acknowledges entry ${message.index}`;
+    if (durableEntry === undefined) {
+      this.#context.fail('PromisesKept', `${description}, but the durable log ends at ${from.image.durable.length}`);
+      return;
+    }
+    const leader = this.#context.replicas.find(({ id, isRemoved }) => id === message.to && !isRemoved);
+    if (leader?.raft?.role !== 'leader' || leader.raft.term !== message.term) return;
+    const leaderTerm = leader.raft.termAt(message.index) || leader.image.log[message.index - 1]?.term;
+    if (leaderTerm !== durableEntry.term)
+      this.#context.fail('PromisesKept', `${description} of term ${durableEntry.term}, but the leader's entry has term ${leaderTerm ?? 'none'}`);
+  }
+}

@@ -1,0 +1,26 @@
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * Replicas with the same applied index have the same state: data, sessions, cached results and revision. This also
+ * holds across restarts.
+ *
+ * Source: Schneider 1990, state machine replication; openraft `state_machine_safety`, dragonboat's "SMs in sync".
+ */
+export class AppliedAlike implements Invariant {
+  readonly #context: GroupContext;
+  readonly #states = new Map<number, { readonly id: number; readonly digest: string }>(); // by applied index
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  deepCheck({ id, group, node: { storage }, raft }: TrackedReplica): void {
+    if (storage === null || raft?.installing) return; // the state is incomplete during an install
+    const { applied, digest } = storage.digest(group);
+    const expected = this.#states.get(applied);
+    if (expected === undefined) this.#states.set(applied, { id, digest });
+    else if (expected.digest !== digest)
+      this.#context.fail('AppliedAlike', `replicas ${expected.id} and ${id} have different states at applied index ${applied}`);
+  }
+}

@@ -1,0 +1,31 @@
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * A leader advances the commit index only to an entry of its own term. Older entries are committed indirectly.
+ *
+ * Source: Ongaro & Ousterhout 2014, §5.4.2 and figure 8; LogCabin#44.
+ */
+export class OwnTermCounting implements Invariant {
+  readonly #context: GroupContext;
+  readonly #commits = new WeakMap<object, { term: number; commit: number }>();
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  afterEvent({ id, raft }: TrackedReplica): void {
+    if (raft === null) return;
+    const previous = this.#commits.get(raft);
+    const { role, term, commit } = raft;
+    if (previous === undefined) {
+      this.#commits.set(raft, { term: role === 'leader' ? term : 0, commit });
+      return;
+    }
+    // Only advances within the same leadership count: the commit index at the election came from an earlier leader.
+    if (role === 'leader' && previous.term === term && commit > previous.commit && raft.termAt(commit) !== term)
+      this.#context.fail('OwnTermCounting', `replica ${id}, leader in term ${term}, commits up to entry ${commit}, which has an earlier term`);
+    previous.commit = commit;
+    previous.term = role === 'leader' ? term : 0;
+  }
+}

@@ -1,0 +1,23 @@
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * Everything that the storage engine reports as durable has been synced, so it would survive a crash now.
+ *
+ * Source: safety rule 3 (durability notifications) in docs/design-safety.md; for such bugs see etcd-io/raft 437bcb8 and
+ *         etcd#14370.
+ */
+export class DurableAsTold implements Invariant {
+  readonly #context: GroupContext;
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  deepCheck({ id, group, node: { storage }, image }: TrackedReplica): void {
+    if (storage === null) return;
+    const { term, vote, last, lastTerm } = storage.durableLog(group);
+    const error = image.checkDurableState(term, vote, last, lastTerm);
+    if (error !== '') this.#context.fail('DurableAsTold', `if replica ${id} crashed now: ${error}`);
+  }
+}

@@ -1,0 +1,40 @@
+import type { LogStore } from '../../../ts/storage/index.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * Compacted index <= applied index <= commit index <= last index, and the log is never compacted past the store's
+ * flushed index.
+ *
+ * Source: openraft `state_ordering`; safety rule 5 (no compaction past the flushed index) in docs/design-safety.md.
+ */
+export class OrderOfMarks implements Invariant {
+  readonly #context: GroupContext;
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  afterEvent({ id, driver }: TrackedReplica): void {
+    if (driver === null) return;
+    const { firstIndex, commit, lastIndex } = driver.raft;
+    const { applied, target } = driver.applier;
+    if (firstIndex - 1 <= applied && applied <= commit && target <= commit && commit <= lastIndex) return;
+    const indexes = `compacted ${firstIndex - 1}, applied ${applied} (target ${target}), commit ${commit}, last ${lastIndex}`;
+    this.#context.fail('OrderOfMarks', `the indexes of replica ${id} are out of order: ${indexes}`);
+  }
+
+  deepCheck({ id, group, node: { storage } }: TrackedReplica): void {
+    if (storage === null) return;
+    const compacted = storage.log.compactedIndex(group);
+    const flushed = storage.stateMachine.flushedIndex(group);
+    if (compacted <= flushed || this.#canReplaySplit(compacted, storage.log)) return;
+    this.#context.fail('OrderOfMarks', `replica ${id} compacted its log up to ${compacted}, but its store is flushed only up to ${flushed}`);
+  }
+
+  /** Returns whether the log starts at the group's split, and the parent's log still has the split entry to replay. */
+  #canReplaySplit(compacted: number, log: LogStore): boolean {
+    const { origin } = this.#context;
+    return origin !== null && compacted === origin.index && log.compactedIndex(origin.parent) < origin.index;
+  }
+}

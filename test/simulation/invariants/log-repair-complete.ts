@@ -1,0 +1,41 @@
+import type { RecoveredLog } from '../disk-image.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * Log repair ends only when the replica again has every entry that it had acknowledged and that was committed when it
+ * restarted with a corrupt or rolled-back log.
+ *
+ * Source: the safety argument in ts/host/members/repair.ts; for such bugs see Alagappan et al. 2018, "Protocol-Aware
+ *         Recovery".
+ */
+export class GivenBack implements Invariant {
+  readonly #context: GroupContext;
+  readonly #requiredIndex = new Map<TrackedReplica, number>(); // the commit index when the repair began
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  onRecovered(replica: TrackedReplica, _: RecoveredLog | null): void {
+    if (!replica.node.repairing) this.#requiredIndex.delete(replica);
+    else if (!this.#requiredIndex.has(replica)) this.#requiredIndex.set(replica, this.#context.committed.length);
+  }
+
+  afterEvent(replica: TrackedReplica): void {
+    const requiredIndex = this.#requiredIndex.get(replica);
+    const { image, lostImage, id, node } = replica;
+    const { multiRaft, hasUndetectedRollback } = node;
+    if (requiredIndex === undefined || lostImage === null || multiRaft === null || multiRaft.isRepairingLog || hasUndetectedRollback) return;
+    this.#requiredIndex.delete(replica);
+    for (let index = 1; index <= requiredIndex; index++) {
+      const term = this.#context.committed[index - 1]?.term ?? 0;
+      if (!lostImage.hasDurable(index, term) || image.hasDurable(index, term)) continue;
+      this.#context.fail(
+        'GivenBack',
+        `replica ${id} finished log repair without entry ${index} of term ${term}, which it had acknowledged`,
+      );
+      return;
+    }
+  }
+}

@@ -1,0 +1,27 @@
+import type { TrackedReplica } from '../tracked-replica.js';
+import { formatRange, hex } from '../shard-range.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * Each replica's key range is the one that follows from the committed splits. A split moves keys from one group to
+ * exactly one other, so every key is served by exactly one group.
+ *
+ * Source: native/core/src/store/split.rs; for such bugs see cockroachdb/cockroach#2944 and tikv/tikv#5852.
+ */
+export class EachKeyOnce implements Invariant {
+  readonly #context: GroupContext;
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  deepCheck({ id, group, raft, node: { storage } }: TrackedReplica): void {
+    const descriptor = storage?.stateMachine.keyRange(group) ?? null;
+    if (storage === null || descriptor === null || raft?.installing) return;
+    const applied = storage.stateMachine.appliedIndex(group);
+    const actual = formatRange({ start: hex(descriptor.start), end: hex(descriptor.end), system: descriptor.system });
+    const expected = formatRange(this.#context.rangeAt(applied));
+    if (actual === expected) return;
+    this.#context.fail('EachKeyOnce', `replica ${id} has ${actual} at applied index ${applied}; expected ${expected}`);
+  }
+}

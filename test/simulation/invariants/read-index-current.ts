@@ -1,0 +1,40 @@
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * A read's index covers every entry that any replica had committed when the read was requested.
+ *
+ * This check wraps methods of the Raft core, because neither messages nor disks reveal a read's index.
+ *
+ * Source: Ongaro 2014, §6.4; for such bugs see etcd#741, etcd-io/raft#12680 and etcd-io/raft#397.
+ */
+export class ReadsCurrent implements Invariant {
+  readonly #context: GroupContext;
+  readonly #instrumented = new WeakSet<object>();
+
+  constructor(groupContext: GroupContext) {
+    this.#context = groupContext;
+  }
+
+  afterEvent({ id, raft }: TrackedReplica): void {
+    if (raft === null || this.#instrumented.has(raft)) return;
+    this.#instrumented.add(raft);
+    const commitAtRequest = new Map<number, number>(); // keyed by read context
+    const [originalReadIndex, originalReady] = [raft.readIndex.bind(raft), raft.ready.bind(raft)];
+    raft.readIndex = (context) => {
+      commitAtRequest.set(context, this.#context.committed.length);
+      return originalReadIndex(context);
+    };
+    raft.ready = () => {
+      const ready = originalReady();
+      for (const { context, index } of ready.reads) this.#check(id, index, commitAtRequest.get(context) ?? 0);
+      return ready;
+    };
+  }
+
+  #check(id: number, index: number, committed: number): void {
+    if (index >= committed) return;
+    const message = `replica ${id} serves a read at index ${index}, but entry ${committed} was committed before the request`;
+    this.#context.fail('ReadsCurrent', message);
+  }
+}

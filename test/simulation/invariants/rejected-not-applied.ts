@@ -1,0 +1,101 @@
+import { decodeBatchSummary } from '../../../ts/proto/command-batch.js';
+import { decodeError } from '../../../ts/proto/connection-frames.js';
+import { FRAME, frameBody, readFrameHeader } from '../../../ts/proto/frame.js';
+import { batchId, type WalSubmission } from '../disk-image.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/** The observed state of one batch of a session. */
+interface BatchState {
+  sendCount: number;
+  /** The code with which the batch's only attempt was rejected as not applied. Empty if there was no such rejection. */
+  rejectionCode: string;
+  isLogged: boolean;
+}
+
+/**
+ * A write that was rejected as not applied is never in any log, because its client relies on that outcome.
+ *
+ * With shards the rule is weaker: the write must not be applied. It may have entered a log while a key belonged to
+ * another shard, and have been rejected on its next attempt.
+ *
+ * Only batches that were sent once are checked. With several attempts, a log entry cannot be attributed to one of them.
+ *
+ * Source: docs/protocol.md, "Errors".
+ */
+export class RefusalsKept implements Invariant {
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #batches = new Map<string, BatchState>(); // keyed by `group/session/sequence`
+  readonly #requests = new WeakMap<object, Map<number, string>>(); // batch ids, by connection and request id
+  #hasShards = false;
+
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
+  }
+
+  onRequest(connection: object, frame: Uint8Array): void {
+    if (frame[0] !== FRAME.write) return;
+    const { session, sequence } = decodeBatchSummary(frameBody(frame));
+    if (session === 0) return;
+    const { group, request } = readFrameHeader(frame);
+    const id = `${group}/${batchId(session, sequence)}`;
+    const batch = this.#getOrCreate(id);
+    batch.sendCount++;
+    batch.rejectionCode = '';
+    let requests = this.#requests.get(connection);
+    if (requests === undefined) {
+      requests = new Map();
+      this.#requests.set(connection, requests);
+    }
+    requests.set(request, id);
+  }
+
+  onResponse(connection: object, frame: Uint8Array): void {
+    const { kind, request } = readFrameHeader(frame);
+    const requests = this.#requests.get(connection);
+    const id = requests?.get(request);
+    if (requests === undefined || id === undefined) return;
+    requests.delete(request);
+    if (kind !== FRAME.error) return;
+    const { code, outcome } = decodeError(frameBody(frame));
+    const batch = this.#getOrCreate(id);
+    // A sequence gap is detected during apply, so such a batch is in the log although it has no effect.
+    if (outcome !== 'not-applied' || code === 'ERAFT_SEQUENCE_GAP' || batch.sendCount > 1) return;
+    batch.rejectionCode = code;
+    this.#check(id, batch);
+  }
+
+  onSplit(): void {
+    this.#hasShards = true;
+  }
+
+  onBatchApplied(id: string): void {
+    const rejectionCode = this.#batches.get(id)?.rejectionCode;
+    if (rejectionCode) this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but was applied`);
+  }
+
+  onSubmit({ group }: TrackedReplica, { batches }: WalSubmission): void {
+    if (this.#hasShards) return;
+    for (const sessionBatchId of batches) {
+      const id = `${group}/${sessionBatchId}`;
+      const batch = this.#getOrCreate(id);
+      if (batch.isLogged) continue;
+      batch.isLogged = true;
+      this.#check(id, batch);
+    }
+  }
+
+  #check(id: string, { rejectionCode, isLogged }: BatchState): void {
+    if (rejectionCode === '' || !isLogged) return;
+    this.#context.fail('RefusalsKept', `batch ${id} was rejected with ${rejectionCode}, but is in a log`);
+  }
+
+  #getOrCreate(id: string): BatchState {
+    let batch = this.#batches.get(id);
+    if (batch === undefined) {
+      batch = { sendCount: 0, rejectionCode: '', isLogged: false };
+      this.#batches.set(id, batch);
+    }
+    return batch;
+  }
+}

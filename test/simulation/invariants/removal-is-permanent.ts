@@ -1,0 +1,33 @@
+import type { Message } from '../../../ts/raft/messages.js';
+import type { WalSubmission } from '../disk-image.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * A removed replica sends and writes nothing, and its id is never reused. Its votes and entries are deleted, but its
+ * peers may still rely on them.
+ *
+ * Source: ts/host/shards/lifecycle.ts; for such a bug see tikv/tikv#5852.
+ */
+export class GoneForGood implements Invariant {
+  readonly #context: GroupContext;
+
+  constructor(context: GroupContext) {
+    this.#context = context;
+  }
+
+  onReplicaCreated({ id, node }: TrackedReplica): void {
+    if (node.hasUndetectedRollback || node.repairing) return; // a rolled-back data directory restores removed replicas
+    if (this.#context.replicas.some((other) => other.id === id && (other.isRemovalDurable || other.node.wiped)))
+      this.#context.fail('GoneForGood', `replica ${id} was created again after its state was deleted`);
+  }
+
+  onSend(from: TrackedReplica, message: Message): void {
+    if (from.isRemoved || message.from !== from.id)
+      this.#context.fail('GoneForGood', `removed replica ${message.from} sends ${message.type} to ${message.to}`);
+  }
+
+  onSubmit({ id, isRemoved }: TrackedReplica, _: WalSubmission): void {
+    if (isRemoved) this.#context.fail('GoneForGood', `removed replica ${id} writes to its log`);
+  }
+}

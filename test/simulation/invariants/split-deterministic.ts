@@ -1,0 +1,27 @@
+import type { SplitChild } from '../../../ts/storage/index.js';
+import type { TrackedReplica } from '../tracked-replica.js';
+import { hex } from '../shard-range.js';
+import type { Invariant, GroupContext } from '../group-checker.js';
+
+/**
+ * A split creates the same child on every node: at the same entry, with the same members and revisions. Otherwise two
+ * disjoint quorums could each elect a leader.
+ *
+ * Source: ts/host/shards/splits.ts.
+ */
+export class SplitAlike implements Invariant {
+  readonly #context: Pick<GroupContext, 'fail'>;
+  readonly #children = new Map<number, string>(); // serialized, by group id
+
+  constructor(context: Pick<GroupContext, 'fail'>) {
+    this.#context = context;
+  }
+
+  onSplit({ id }: TrackedReplica, { group, conf, ...child }: SplitChild): void {
+    const actual = JSON.stringify({ ...child, conf: hex(conf) });
+    const expected = this.#children.get(group);
+    if (expected === undefined) this.#children.set(group, actual);
+    else if (expected !== actual)
+      this.#context.fail('SplitAlike', `group ${group} starts as ${actual} on replica ${id}, but as ${expected} on another`);
+  }
+}

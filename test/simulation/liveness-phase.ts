@@ -1,0 +1,221 @@
+// The liveness phase of a run: heals the faults, then checks that the cluster converges and serves requests again.
+
+import { toLatin1 } from '../../ts/base/bytes.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
+import { nodeOf } from '../../ts/proto/replica-ids.js';
+import type { Prng } from '../../ts/simulation/prng.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { NetworkFaults } from '../../ts/simulation/network-faults.js';
+import type { TransactionLockInfo } from '../../ts/storage/index.js';
+import type { FaultBudget } from './fault-budget.js';
+import type { WorkloadRunner } from './workload-runner.js';
+import type { ClientNetwork } from './client-network.js';
+import type { Cluster } from './cluster.js';
+import type { NodeReplacer } from './members/node-replacer.js';
+import type { MembershipChanger } from './members/membership-changer.js';
+import type { PlacementChanger } from './members/placement-changer.js';
+import type { RunOptions } from './options.js';
+import type { TimeStepper } from './time-stepper.js';
+import { type ProcessSupervisor, RESTART_MS } from './process-supervisor.js';
+import type { SimulatedNode } from './node.js';
+import type { CoordinationWorkload } from './coordination-workload.js';
+import type { InvariantChecker } from './invariant-checker.js';
+import type { GroupChecker } from './group-checker.js';
+
+const SERVE_MS = 3_000;
+
+export interface LivenessPhaseDeps {
+  readonly options: RunOptions;
+  readonly prng: Prng;
+  readonly cluster: Cluster;
+  readonly supervisor: ProcessSupervisor;
+  readonly networkFaults: NetworkFaults;
+  readonly clientNetwork: ClientNetwork;
+  readonly workloadRunner: WorkloadRunner;
+  readonly membershipChanger: MembershipChanger;
+  readonly nodeReplacer: NodeReplacer;
+  readonly placementChanger: PlacementChanger;
+  readonly stepper: TimeStepper;
+  readonly coordination: CoordinationWorkload;
+  readonly trace: Trace;
+  /** Returns the fault budget of the current cluster. */
+  readonly faultBudget: () => FaultBudget;
+  readonly checker: () => InvariantChecker;
+  /** The keys that the workload writes. */
+  readonly keys: readonly string[];
+  readonly onUnexpectedError: (error: unknown) => void;
+}
+
+export class LivenessPhase {
+  readonly #deps: LivenessPhaseDeps;
+
+  constructor(deps: LivenessPhaseDeps) {
+    this.#deps = deps;
+  }
+
+  /** Heals all transient faults. Unless `healAll` is set, a minority of the voters may stay down. */
+  healFaults(): void {
+    const { networkFaults, clientNetwork, cluster, supervisor, membershipChanger, placementChanger, trace } = this.#deps;
+    membershipChanger.stop();
+    placementChanger.stop();
+    networkFaults.clear();
+    clientNetwork.healAll();
+    cluster.hub.heal();
+    supervisor.keptDown = this.#drawNodesKeptDown();
+    trace.recordEvent(`faults are healed; nodes kept down: ${supervisor.keptDown.map(({ id }) => id)}`);
+    for (const node of cluster.nodes) this.#healNode(node);
+  }
+
+  /** Picks the nodes that stay down, leaving a quorum of intact voters. Picks none unless the membership is stable. */
+  #drawNodesKeptDown(): readonly SimulatedNode[] {
+    const { options, prng, faultBudget, membershipChanger } = this.#deps;
+    const intactNodes = prng.shuffled(faultBudget().intactNodes);
+    const conf = faultBudget().stableConf;
+    // With shards, any node may be needed for some shard's quorum.
+    if (options.healAll || options.placeEveryMs > 0 || conf === null || !membershipChanger.isIdle) return [];
+    if (
+      !faultBudget()
+        .membersOf(conf)
+        .every((node) => node.hasBeenMember)
+    )
+      return [];
+    return intactNodes.filter(({ id }) => conf.isVoter(id)).slice(Math.floor(conf.allVoters.length / 2) + 1);
+  }
+
+  #healNode(node: SimulatedNode): void {
+    const { supervisor } = this.#deps;
+    node.isDiskStalled = false;
+    node.diskSlowdown = 1;
+    node.limitCapacity(-1);
+    node.failStore(0, 0);
+    node.resume();
+    if (supervisor.keptDown.includes(node)) this.#deps.stepper.enqueueTask(() => node.crash());
+    else if (node.kvNode === null) supervisor.start(node);
+    // A power loss during a snapshot operation does not fail the node, so its disk would stay dead without a crash.
+    else if (supervisor.expectedFailures.needsCrash(node)) supervisor.killAndRestart(node, 'power', RESTART_MS);
+  }
+
+  async awaitRecovery(): Promise<void> {
+    const { options, workloadRunner, cluster, stepper, membershipChanger, nodeReplacer, placementChanger, keys } = this.#deps;
+    await stepper.runUntil('a leader', () => cluster.leader() !== 0);
+    await stepper.runUntil('all membership changes and joins to finish', () => membershipChanger.isIdle);
+    await stepper.runUntil('all split and move requests to finish', () => placementChanger.isIdle);
+    if (options.placeEveryMs > 0)
+      await stepper.runUntil('the replacement of all nodes with wiped disks', () => nodeReplacer.isDone);
+    const succeededBefore = workloadRunner.succeeded;
+    await stepper.runFor(SERVE_MS);
+    if (keys.some(this.#isServed)) await stepper.runUntil('any call to succeed', () => workloadRunner.succeeded > succeededBefore);
+    workloadRunner.stopped = true;
+    await stepper.runUntil('all calls to finish', () => workloadRunner.inFlight === 0);
+    await this.#deps.coordination.finish(
+      stepper,
+      this.#deps.checker().groups.every(({ group }) => !this.#deps.faultBudget().isShardLost(group)),
+    );
+    if (this.#canRepair) await stepper.runUntil('log repair to finish', () => !this.#members.some(({ repairing }) => repairing));
+    await stepper.runUntil('all members to apply the whole log of the meta group', () => this.#hasMetaGroupConverged());
+    // The meta group is excluded, because some of its members may be lost.
+    const isShard = ({ group }: GroupChecker): boolean => group !== META_GROUP && !this.#deps.faultBudget().isShardLost(group);
+    const shards = this.#deps.checker().groups.filter(isShard);
+    await stepper.runUntil('all replicas of each shard to apply its whole log', () => shards.every((shard) => this.#hasShardConverged(shard)));
+    await stepper.runUntil('all transaction locks to be resolved', () => this.#txnLocks.every((lock) => this.#isUnresolvable(lock)));
+    // A client keeps retrying a write with unknown outcome (ts/client/writes/pipeline.ts), even if its shard is lost.
+    const isIdle = keys.every(this.#isServed) ? hasNoPendingRequests : hasNoInflightRequests;
+    await stepper.runUntil('all nodes to have no pending requests', () => this.#healthyMembers.every(isIdle));
+    this.#deps.checker().runDeepChecks(this.#healthyMembers);
+    let readsDone = false;
+    workloadRunner.readAll(this.#isServed).then(
+      () => {
+        readsDone = true;
+      },
+      (error: unknown) => this.#deps.onUnexpectedError(error),
+    );
+    await stepper.runUntil('the final reads', () => readsDone);
+  }
+
+  /** Returns whether the key's shard is alive and the key is not locked for a lost coordinator. */
+  readonly #isServed = (key: string): boolean =>
+    !this.#isKeyLost(key) &&
+    !this.#txnLocks.some(
+      ({ home, first, last }) => this.#deps.faultBudget().isShardLost(home) && toLatin1(first) <= key && key <= toLatin1(last),
+    );
+
+  #isKeyLost(key: string): boolean {
+    return this.#deps.faultBudget().isShardLost(this.#deps.checker().groupOf(key));
+  }
+
+  /** The open transaction locks of all live groups, according to their leaders. */
+  get #txnLocks(): readonly TransactionLockInfo[] {
+    return this.#deps
+      .checker()
+      .groups.flatMap(({ group, replicas }) => (this.#deps.faultBudget().isShardLost(group) ? [] : replicas))
+      .flatMap(({ raft, node, group }) => (raft?.role === 'leader' ? (node.storage?.stateMachine.transactionLocks(group) ?? []) : []));
+  }
+
+  /** Returns whether the lock's coordinator or a shard with one of its keys is lost. Resolving it needs all of them. */
+  #isUnresolvable({ home, first, last }: TransactionLockInfo): boolean {
+    const [from, to] = [toLatin1(first), toLatin1(last)];
+    const keys = [from, to, ...this.#deps.keys.filter((key) => key > from && key < to)];
+    return this.#deps.faultBudget().isShardLost(home) || keys.some((key) => this.#isKeyLost(key));
+  }
+
+  /** The members of the leader's configuration. Empty while there is no leader. */
+  get #members(): readonly SimulatedNode[] {
+    const { cluster, faultBudget } = this.#deps;
+    const leader = cluster.leader();
+    const conf = leader === 0 ? null : cluster.node(leader).conf;
+    return conf === null ? [] : faultBudget().membersOf(conf);
+  }
+
+  get #healthyMembers(): readonly SimulatedNode[] {
+    const { faultBudget, supervisor } = this.#deps;
+    return this.#members.filter((node) => !faultBudget().isLost(node) && !supervisor.keptDown.includes(node));
+  }
+
+  /**
+   * Whether log repair must be able to finish. It may need all other members, and two damaged nodes wait for each
+   * other.
+   */
+  get #canRepair(): boolean {
+    const { cluster, faultBudget, supervisor } = this.#deps;
+    const members = this.#members;
+    const lost = members.filter((node) => faultBudget().isLost(node));
+    const conf = cluster.leader() === 0 ? null : cluster.node(cluster.leader()).conf;
+    const allMembersExist = members.length === (conf?.allVoters.length ?? 0) + (conf?.learners.length ?? 0);
+    return supervisor.keptDown.length === 0 && allMembersExist && lost.length === 1 && lost.every(({ repairing }) => repairing);
+  }
+
+  /** Returns whether the shard has a leader, and all members with intact disks have applied its whole log. */
+  #hasShardConverged({ replicas }: GroupChecker): boolean {
+    const leaders = replicas.flatMap(({ raft }) => (raft?.role === 'leader' ? raft : []));
+    const [leader] = leaders.sort((a, b) => b.term - a.term);
+    if (leader === undefined) return false;
+    const { conf, lastIndex } = leader;
+    const lost = new Set(
+      this.#deps.cluster.nodes.filter((node) => this.#deps.faultBudget().isLost(node)).map(({ id }) => id),
+    );
+    const isCaughtUp = (id: number): boolean =>
+      lost.has(nodeOf(id)) ||
+      replicas.some((replica) => replica.id === id && replica.driver?.applier.applied === lastIndex);
+    return !conf.isJoint && [...conf.allVoters, ...conf.learners].every(isCaughtUp);
+  }
+
+  #hasMetaGroupConverged(): boolean {
+    const { cluster } = this.#deps;
+    const leader = cluster.leader();
+    if (leader === 0) return false;
+    const last = cluster.node(leader).raft?.lastIndex ?? 0;
+    return this.#healthyMembers.every(({ multiRaft, raft }) => raft?.commit === last && multiRaft?.group.applier.applied === last);
+  }
+}
+
+/** Returns whether the node holds no requests. Forwarded requests are ignored, as they are cleaned up only in bulk. */
+function hasNoPendingRequests(node: SimulatedNode): boolean {
+  return hasNoInflightRequests(node) && (node.kvNode?.service.gauges.framesWaitingForLeader ?? 0) === 0;
+}
+
+/** Like `hasNoPendingRequests`, but also ignores requests that wait for a leader. */
+function hasNoInflightRequests({ kvNode }: SimulatedNode): boolean {
+  if (kvNode === null) return true;
+  const { proposalsInFlight, txnStepsInFlight, readsWaiting } = kvNode.service.gauges;
+  return proposalsInFlight + txnStepsInFlight + readsWaiting === 0;
+}

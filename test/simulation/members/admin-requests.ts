@@ -1,0 +1,52 @@
+import { FRAME } from '../../../ts/proto/frame.js';
+import type { MembersRequest } from '../../../ts/proto/members.js';
+import { type DecodedResponse, membersFrame, decodeResponse } from '../../support/simulated/frames.js';
+import type { SimulationContext } from '../faults/context.js';
+import type { SimulatedNode } from '../node.js';
+
+const TIMEOUT_MS = 2_000;
+
+/** Sends a membership request to the leader. Calls `done` once, with null after a timeout. */
+export function sendMembershipRequest(
+  sim: SimulationContext,
+  request: MembersRequest,
+  done: (response: DecodedResponse | null) => void,
+  timeoutMs = TIMEOUT_MS,
+): void {
+  const leader = sim.cluster.leader();
+  const node = leader === 0 ? null : sim.cluster.node(leader);
+  const onResponse = (response: Uint8Array | null): void => done(response === null ? null : decodeResponse(response));
+  sendFrame(sim, node, membersFrame(request, timeoutMs), onResponse, timeoutMs);
+}
+
+/**
+ * Delivers a client frame to a node. Calls `done` once, with null after a timeout, and then treats the connection as
+ * closed.
+ */
+export function sendFrame(
+  sim: SimulationContext,
+  target: SimulatedNode | null,
+  frame: Uint8Array,
+  done: (response: Uint8Array | null) => void,
+  timeoutMs = TIMEOUT_MS,
+): void {
+  let alive = true;
+  const finish = (response: Uint8Array | null): void => {
+    if (!alive) return;
+    alive = false;
+    done(response);
+  };
+  const connection = {
+    get alive(): boolean {
+      return alive;
+    },
+    reply: (response: Uint8Array): void => {
+      // Ignore responses from a stopping process. They race with the closing of its storage, which is not
+      // deterministic.
+      const isStopping = target?.kvNode == null;
+      if (response[0] !== FRAME.leader && !isStopping) finish(response); // a leader frame is only a notification
+    },
+  };
+  target?.clock?.poll(() => target.kvNode?.service.handle(frame, connection));
+  sim.schedule(timeoutMs, () => finish(null));
+}

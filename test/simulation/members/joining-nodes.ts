@@ -1,0 +1,78 @@
+import { EraftError } from '../../../ts/base/errors.js';
+import { toJoinResult } from '../../../ts/embed/join.js';
+import type { JoinResult, JoinRequest } from '../../../ts/kv/kv-node.js';
+import type { SimulationContext } from '../faults/context.js';
+import type { SimulatedNode } from '../node.js';
+import { sendMembershipRequest } from './admin-requests.js';
+
+const RETRY_MS = 100;
+
+/** Creates joining nodes, and retries their join requests until they succeed or are cancelled. */
+export class JoiningNodes {
+  readonly #sim: SimulationContext;
+  /** The nodes that wait for a response, each with a function that aborts its join. */
+  readonly #pending = new Map<SimulatedNode, (error: EraftError) => void>();
+  #onJoinRequest = (): void => undefined;
+
+  constructor(sim: SimulationContext) {
+    this.#sim = sim;
+  }
+
+  get pendingCount(): number {
+    return this.#pending.size;
+  }
+
+  /** Adds a node with an empty disk on this machine. It joins when it starts. */
+  add(machineId: number): SimulatedNode {
+    const node: SimulatedNode = this.#sim.cluster.addJoiningNode((joinRequest) => this.#join(node, joinRequest), machineId);
+    return node;
+  }
+
+  /** Resolves when the node has started, or when it waits for a join response, which needs virtual time to advance. */
+  untilStartedOrJoining(startup: Promise<void>): Promise<void> {
+    const joinRequested = new Promise<void>((resolve) => {
+      this.#onJoinRequest = resolve;
+    });
+    return Promise.race([startup, joinRequested]);
+  }
+
+  /** Aborts a node's join. The cluster may or may not have added the node. */
+  cancelJoin(node: SimulatedNode, reason = new EraftError('ERAFT_UNAVAILABLE', 'the simulator cancelled the join')): void {
+    this.#pending.get(node)?.(reason);
+  }
+
+  cancelAll(): void {
+    for (const node of [...this.#pending.keys()]) this.cancelJoin(node);
+  }
+
+  #join(node: SimulatedNode, joinRequest: JoinRequest): Promise<JoinResult> {
+    return new Promise((resolve, reject) => {
+      this.#pending.set(node, (error) => {
+        this.#pending.delete(node);
+        reject(error);
+      });
+      this.#requestUntilJoined(node, joinRequest, resolve);
+      this.#onJoinRequest();
+    });
+  }
+
+  #requestUntilJoined(node: SimulatedNode, joinRequest: JoinRequest, onJoined: (joined: JoinResult) => void): void {
+    const sim = this.#sim;
+    sendMembershipRequest(sim, { type: 'join', ...joinRequest }, (response) => {
+      if (!this.#pending.has(node)) return;
+      if (response?.kind === 'error' && response.error.code === 'ERAFT_REPLICA_UNKNOWN') {
+        this.cancelJoin(node, response.error);
+        return;
+      }
+      if (response?.kind !== 'members') {
+        sim.schedule(RETRY_MS, () => this.#requestUntilJoined(node, joinRequest, onJoined));
+        return;
+      }
+      sim.enqueueTask(async () => {
+        if (!this.#pending.delete(node)) return;
+        onJoined(toJoinResult(response.members, joinRequest));
+        await node.startup;
+      });
+    });
+  }
+}

@@ -1,0 +1,143 @@
+// Simulates an operator who changes the membership continually, even during faults. Nodes join, replace others and are
+// removed, leadership is transferred, and removed nodes sometimes restart with their old disks.
+//
+// It follows the documented rules: while a member's disk is lost, no intact member is removed. A failure to recover is
+// therefore a bug.
+import { type GroupConf, isRemoved, ROLE } from '../../../ts/proto/group-conf.js';
+import type { MembersRequest } from '../../../ts/proto/members.js';
+import type { Prng } from '../../../ts/simulation/prng.js';
+import { type SimulationContext, drawFaultDuration } from '../faults/context.js';
+import type { SimulatedNode } from '../node.js';
+import { sendMembershipRequest } from './admin-requests.js';
+import { JoiningNodes } from './joining-nodes.js';
+
+/** The number of machines that are available in addition to the initial ones. */
+const SPARE_MACHINES = 2;
+
+export interface MembershipChangerDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
+  /** The machines of the initial cluster. Clients connect to these, so at least one must keep a member. */
+  readonly initialMachines: readonly number[];
+  /** The mean time between changes. Zero disables them. */
+  readonly meanIntervalMs: number;
+  readonly startNode: (node: SimulatedNode) => void;
+  /** Stops the node permanently. */
+  readonly decommission: (node: SimulatedNode) => Promise<void>;
+  readonly trace: (text: string) => void;
+}
+
+export class MembershipChanger {
+  readonly joiningNodes: JoiningNodes;
+  readonly #deps: MembershipChangerDeps;
+  #inFlight = 0;
+  #isStopped = false;
+
+  constructor(deps: MembershipChangerDeps) {
+    this.#deps = deps;
+    this.joiningNodes = new JoiningNodes(deps.sim);
+  }
+
+  start(): void {
+    if (this.#deps.meanIntervalMs > 0) this.#scheduleNext();
+  }
+
+  /** Stops making new changes. Those in progress continue. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  /** Whether a membership change may be in progress. */
+  get isChanging(): boolean {
+    const { meanIntervalMs, sim } = this.#deps;
+    return meanIntervalMs > 0 && (this.#inFlight > 0 || sim.cluster.leader() === 0);
+  }
+
+  get isIdle(): boolean {
+    return this.#inFlight === 0 && this.joiningNodes.pendingCount === 0;
+  }
+
+  #scheduleNext(): void {
+    const { sim, prng, meanIntervalMs } = this.#deps;
+    sim.schedule(prng.exponential(meanIntervalMs), () => {
+      if (this.#isStopped) return;
+      const leader = sim.cluster.leader();
+      const conf = leader === 0 ? undefined : sim.cluster.node(leader).multiRaft?.membership.conf;
+      if (conf !== undefined) this.#performRandomAction(conf);
+      this.#scheduleNext();
+    });
+  }
+
+  #performRandomAction(conf: GroupConf): void {
+    const { prng } = this.#deps;
+    const removedNodes = this.#deps.sim.cluster.nodes.filter(({ id }) => id !== 0 && isRemoved(conf, id));
+    if (removedNodes.length > 0 && prng.chance(0.5)) this.#restartOrDecommission(prng.pick(removedNodes));
+    else if (this.#findFreeMachine() !== 0 && prng.chance(0.4)) this.addNode();
+    else if (this.#inFlight === 0) this.#send(this.#drawRequest(conf));
+  }
+
+  #findFreeMachine(): number {
+    const { initialMachines, sim } = this.#deps;
+    const taken = new Set(sim.cluster.nodes.map(({ machineId }) => machineId));
+    const all = Array.from({ length: initialMachines.length + SPARE_MACHINES }, (_, i) => i + 1);
+    return all.find((machineId) => !taken.has(machineId)) ?? 0;
+  }
+
+  /** Starts a joining node. Returns false if no machine is free. */
+  addNode(): boolean {
+    const { startNode, trace, prng, sim } = this.#deps;
+    const machineId = this.#findFreeMachine();
+    if (machineId === 0) return false;
+    const node = this.joiningNodes.add(machineId);
+    trace(`a new node joins on machine ${machineId}`);
+    startNode(node);
+    if (prng.chance(0.1)) sim.schedule(drawFaultDuration(sim), () => this.joiningNodes.cancelJoin(node));
+    return true;
+  }
+
+  /** Restarts a removed node with its old disk, or decommissions it to free its machine. */
+  #restartOrDecommission(node: SimulatedNode): void {
+    const { prng, sim, decommission, trace } = this.#deps;
+    if (prng.chance(0.3)) {
+      sim.killAndRestart(node, prng.pick(['power', 'process']), drawFaultDuration(sim));
+      return;
+    }
+    trace(`node ${node.id} is decommissioned`);
+    sim.enqueueTask(() => decommission(node));
+  }
+
+  #drawRequest(conf: GroupConf): MembersRequest | null {
+    const { prng, sim, initialMachines } = this.#deps;
+    const { intactNodes } = sim.faultBudget;
+    const ids = [...conf.members.keys()];
+    const isIntact = (id: number): boolean => intactNodes.some((node) => node.id === id);
+    const lost = ids.filter((id) => !isIntact(id));
+    const learners = ids.filter((id) => isIntact(id) && conf.members.get(id)?.role === ROLE.learner);
+    const id = prng.pick(lost.length > 0 ? lost : ids);
+    const keepsInitialMachine = intactNodes.some((other) => other.id !== id && ids.includes(other.id) && initialMachines.includes(other.machineId));
+    switch (prng.pick(['remove', 'replace', 'replace', 'lead', 'voters'])) {
+      case 'remove':
+        return keepsInitialMachine ? { type: 'remove', id } : null;
+      case 'replace': {
+        const by = learners.filter((learner) => learner !== id);
+        return keepsInitialMachine && by.length > 0 ? { type: 'replace', id, by: prng.pick(by) } : null;
+      }
+      case 'lead':
+        return { type: 'lead', id: prng.pick(ids) };
+      default:
+        return { type: 'voters', count: prng.pick([1, 3, 3, 5]) };
+    }
+  }
+
+  #send(request: MembersRequest | null): void {
+    if (request === null) return;
+    this.#inFlight++;
+    this.#deps.trace(`membership request: ${JSON.stringify(request)}`);
+    sendMembershipRequest(this.#deps.sim, request, (response) => {
+      this.#inFlight--;
+      const result = response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response');
+      this.#deps.trace(`${JSON.stringify(request)}: ${result}`);
+      if (response?.kind === 'members') this.#deps.sim.report({ event: 'membership-changed', what: request.type });
+    });
+  }
+}

@@ -1,0 +1,95 @@
+// Simulates an operator who replaces nodes whose disks were wiped, following docs/operations.md. A new node joins, and
+// `eraft node replace` moves the lost node's shards away and makes the new node a voter in its place.
+import { type GroupConf, ROLE } from '../../../ts/proto/group-conf.js';
+import type { MembersRequest } from '../../../ts/proto/members.js';
+import type { SimulationContext } from '../faults/context.js';
+import { sendMembershipRequest } from './admin-requests.js';
+import type { MembershipChanger, MembershipChangerDeps } from './membership-changer.js';
+
+const POLL_MS = 1_000;
+/** Long, because shards move only two at a time. */
+const TIMEOUT_MS = 10_000;
+
+export class NodeReplacer {
+  readonly #deps: MembershipChangerDeps;
+  readonly #membershipChanger: MembershipChanger;
+  #isRequestPending = false;
+
+  /** @param membershipChanger - Used to add the new nodes. */
+  constructor(deps: MembershipChangerDeps, membershipChanger: MembershipChanger) {
+    this.#deps = deps;
+    this.#membershipChanger = membershipChanger;
+  }
+
+  start(): void {
+    const { sim, prng } = this.#deps;
+    sim.schedule(prng.exponential(POLL_MS), () => {
+      this.#poll();
+      this.start();
+    });
+  }
+
+  /** Whether a membership change may be in progress. */
+  get isChanging(): boolean {
+    return this.#isRequestPending || this.#membershipChanger.joiningNodes.pendingCount > 0;
+  }
+
+  /**
+   * Whether no live shard remains on a wiped node. Such a node stays a member only if a lost shard has a replica on it.
+   */
+  get isDone(): boolean {
+    const { sim } = this.#deps;
+    const conf = committedConf(sim);
+    if (conf === null || this.isChanging || sim.nodes.some(({ wiped }) => wiped)) return false;
+    return this.#lostMembersOf(conf).every((id) => sim.faultBudget.isInLostShard(id) && !sim.faultBudget.mayHostLiveShard(id));
+  }
+
+  #lostMembersOf({ members }: GroupConf): number[] {
+    return [...members.keys()].filter((id) => this.#deps.sim.faultBudget.isDiskGone(id));
+  }
+
+  #poll(): void {
+    const { sim, decommission, trace, prng } = this.#deps;
+    const wipedNode = sim.nodes.find((node) => node.wiped && node.startup === null);
+    if (wipedNode !== undefined) {
+      trace(`node ${wipedNode.id} is decommissioned because its disk was wiped`);
+      sim.enqueueTask(() => decommission(wipedNode));
+      return;
+    }
+    const conf = committedConf(sim);
+    if (conf === null || this.#isRequestPending || this.isDone) return;
+    const lost = this.#lostMembersOf(conf);
+    // The leader rejects joins while a member has never connected, so that member must be removed first.
+    const neverConnected = lost.find((id) => conf.members.get(id)?.uid === null);
+    if (neverConnected !== undefined) this.#send({ type: 'remove', id: neverConnected });
+    if (neverConnected !== undefined || this.#membershipChanger.joiningNodes.pendingCount > 0) return;
+    const { initialMachines } = this.#deps;
+    if (conf.members.size - lost.length < initialMachines.length && this.#membershipChanger.addNode()) return;
+    const id = prng.pick(lost);
+    const [by] = [...conf.members].filter(([other, { role }]) => role === ROLE.learner && !lost.includes(other));
+    this.#send(by === undefined ? { type: 'remove', id } : { type: 'replace', id, by: by[0] });
+  }
+
+  #send(request: MembersRequest): void {
+    const { sim, trace } = this.#deps;
+    this.#isRequestPending = true;
+    trace(`membership request: ${JSON.stringify(request)}`);
+    const done = (result: string): void => {
+      this.#isRequestPending = false;
+      trace(`${JSON.stringify(request)}: ${result}`);
+      if (result === 'members') sim.report({ event: 'membership-changed', what: request.type });
+    };
+    sendMembershipRequest(
+      sim,
+      request,
+      (response) => done(response?.kind === 'error' ? response.error.code : (response?.kind ?? 'no response')),
+      TIMEOUT_MS,
+    );
+  }
+}
+
+/** Returns the leader's committed membership, or null if there is no leader. */
+function committedConf({ cluster }: SimulationContext): GroupConf | null {
+  const leader = cluster.leader();
+  return leader === 0 ? null : (cluster.node(leader).multiRaft?.membership.conf ?? null);
+}

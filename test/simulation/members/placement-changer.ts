@@ -1,0 +1,120 @@
+// Simulates an operator who splits and moves shards continually, even during faults, by sending requests to random
+// nodes.
+
+import { decodeError } from '../../../ts/proto/connection-frames.js';
+import { FRAME, frameBody } from '../../../ts/proto/frame.js';
+import { encodeMembersRequest } from '../../../ts/proto/members.js';
+import {
+  type Configuration,
+  decodeConfiguration,
+  encodePlacementRequest,
+  type PlacementRequest,
+} from '../../../ts/proto/placement.js';
+import type { SplitLimits } from '../../../ts/proto/splitting.js';
+import type { Prng } from '../../../ts/simulation/prng.js';
+import type { SimulationContext } from '../faults/context.js';
+import { sendFrame } from './admin-requests.js';
+
+const SHARDS_MAX = 6;
+const RETRY_MS = 200;
+
+export interface PlacementChangerDeps {
+  readonly sim: SimulationContext;
+  readonly prng: Prng;
+  /** The mean time between requests. Zero disables them, so that there is only one shard. */
+  readonly meanIntervalMs: number;
+  /** The thresholds for automatic splits. */
+  readonly splitLimits: SplitLimits;
+  /** The keys at which a shard may be split. */
+  readonly splitKeys: readonly string[];
+  readonly trace: (text: string) => void;
+}
+
+export class PlacementChanger {
+  readonly #deps: PlacementChangerDeps;
+  /** The shard map from the most recent response. */
+  #shardMap: Configuration = { number: 0, shards: [] };
+  #inFlight = 0;
+  #isStopped = false;
+
+  constructor(deps: PlacementChangerDeps) {
+    this.#deps = deps;
+  }
+
+  /** Starts sending requests, with an empty shard map. */
+  start(): void {
+    this.#isStopped = false;
+    this.#shardMap = { number: 0, shards: [] };
+    const { meanIntervalMs, splitLimits } = this.#deps;
+    if (meanIntervalMs === 0) return;
+    this.#scheduleNext();
+    if ((splitLimits.size ?? splitLimits.load) !== null) this.#setLimits();
+  }
+
+  #setLimits(): void {
+    const { sim, prng, splitLimits } = this.#deps;
+    sim.schedule(RETRY_MS, () => {
+      if (this.#isStopped) return;
+      sendFrame(sim, prng.pick(sim.nodes), encodeMembersRequest({ type: 'limits', ...splitLimits }), (response) => {
+        if (response?.[0] !== FRAME.membersReply) this.#setLimits();
+      });
+    });
+  }
+
+  /** Stops sending new requests. Those in progress continue. */
+  stop(): void {
+    this.#isStopped = true;
+  }
+
+  get isIdle(): boolean {
+    return this.#inFlight === 0;
+  }
+
+  #scheduleNext(): void {
+    const { sim, prng, meanIntervalMs } = this.#deps;
+    sim.schedule(prng.exponential(meanIntervalMs), () => {
+      if (this.#isStopped) return;
+      this.#send(this.#drawRequest());
+      this.#scheduleNext();
+    });
+  }
+
+  #drawRequest(): PlacementRequest {
+    const { prng, splitKeys } = this.#deps;
+    const { shards } = this.#shardMap;
+    if (shards.length === 0 || (shards.length < SHARDS_MAX && prng.chance(0.3)))
+      return { type: 'split', key: Buffer.from(prng.pick(splitKeys)).toString('base64') };
+    const { shard, nodes } = prng.pick(shards);
+    const generators: (() => PlacementRequest)[] = [
+      () => ({ type: 'move', shard, nodes: this.#pickNodes() }),
+      () => ({ type: 'move', shard, nodes: this.#pickNodes() }),
+      () => ({ type: 'lead', shard, node: prng.pick(nodes) }),
+      () => ({ type: 'release', shard }),
+      () => ({ type: 'shards' }),
+    ];
+    return prng.pick(generators)();
+  }
+
+  #pickNodes(): number[] {
+    const { prng, sim } = this.#deps;
+    const leader = sim.cluster.leader();
+    const conf = leader === 0 ? null : sim.cluster.node(leader).conf;
+    const ids = sim.cluster.ids.filter((id) => conf === null || conf.includes(id));
+    return prng.shuffled(ids).slice(0, prng.pick([1, 2, 3, 3, 3]));
+  }
+
+  #send(request: PlacementRequest): void {
+    const { sim, prng, trace } = this.#deps;
+    const description = JSON.stringify(request);
+    const target = prng.pick(sim.nodes);
+    this.#inFlight++;
+    trace(`placement request to node ${target.id}: ${description}`);
+    sendFrame(sim, target, encodePlacementRequest(request), (response) => {
+      this.#inFlight--;
+      const kind = response?.[0] ?? 0;
+      if (response !== null && kind === FRAME.configuration) this.#shardMap = decodeConfiguration(frameBody(response.slice()));
+      const result = response !== null && kind === FRAME.error ? decodeError(frameBody(response)).code : `${kind}`;
+      trace(`${description}: ${result}`);
+    });
+  }
+}

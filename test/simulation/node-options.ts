@@ -1,0 +1,46 @@
+import { MiB } from '../../ts/base/limits.js';
+import type { KvNodeOptions } from '../../ts/kv/kv-node.js';
+import type { RunOptions } from './options.js';
+
+/** Converts the options of a run to those with which its nodes are opened. */
+export function nodeOptions(options: RunOptions): Partial<KvNodeOptions> {
+  return {
+    electionTimeoutMs: options.electionTimeoutMs,
+    heartbeatIntervalMs: options.heartbeatIntervalMs,
+    inflightBatchesMax: options.inflightBatchesMax,
+    storage: {
+      segmentBytes: options.segmentBytes,
+      tailBytes: options.tailBytes,
+      frameBytesMax: options.frameBytesMax,
+      queueBytesMax: options.queueBytesMax,
+      flushLogBytes: options.flushLogBytes,
+      inlineBytesMax: options.inlineBytesMax,
+      resultsBytesMax: options.resultsBytesMax,
+      viewsMax: options.viewsMax,
+      viewIdleMs: options.viewIdleMs,
+      cacheBytes: 1 * MiB,
+      // Large enough that `flushLogBytes` triggers first. RocksDB's own flushes are not deterministic.
+      memtableBytes: 4 * MiB,
+      directIo: false,
+    },
+    limits: {
+      maxLogBytes: options.maxLogBytes,
+      maxLogEntries: options.maxLogEntries,
+      trailingLogBytes: options.trailingLogBytes,
+      snapshotBytesPerSecondMax: options.snapshotBytesPerSecondMax,
+      snapshotStreamsMax: options.snapshotStreamsMax,
+      inflightMessagesMax: options.inflightMessagesMax,
+      inflightBytesMax: options.inflightBytesMax,
+      appendBytesMax: options.appendBytesMax,
+      uncommittedBytesMax: options.uncommittedBytesMax,
+      applyLagBytesMax: options.applyLagBytesMax,
+      applyIdleMs: options.applyIdleMs,
+      replaceAfterMs: options.replaceAfterMs,
+      splitAfterMs: 3_000,
+      proposalFramesMax: options.proposalFramesMax,
+      readFramesMax: options.readFramesMax,
+      waitingFramesMax: options.waitingFramesMax,
+      forwardFramesMax: options.forwardFramesMax,
+    },
+  };
+}

@@ -1,0 +1,281 @@
+// One node of a simulated cluster: a disk, and a process that can be started, stopped and crashed.
+import type { EraftError } from '../../ts/base/errors.js';
+import type { Logger } from '../../ts/base/logger.js';
+import { BUILD } from '../../ts/base/version.js';
+import type { MultiRaft } from '../../ts/host/multi-raft.js';
+import { DEFAULT_NODE_LIMITS, type NodeLimits } from '../../ts/host/options.js';
+import type { PeerEvents } from '../../ts/host/peers/events.js';
+import type { PendingRequest } from '../../ts/kv/pending-request.js';
+import { KvNode, type KvNodeOptions } from '../../ts/kv/kv-node.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
+import type { Configuration, RaftNode } from '../../ts/raft/index.js';
+import { StorageDriver } from '../../ts/simulation/storage-driver.js';
+import { ProcessClock, type VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import {
+  setMemoryDiskSessionLimit,
+  openStorage,
+  STORAGE_DEFAULTS,
+  type Storage,
+  type StorageOptions,
+  type StorageTuning,
+} from '../../ts/storage/index.js';
+import type { MemoryHub, MemoryNetwork } from '../../ts/transport/memory-network.js';
+import { SimulatedDisk, parseBitRot } from './disk.js';
+import { ReplicaTracker, type ReplicaObserver } from './replica-tracker.js';
+import { ObservedStorage } from './observed-storage.js';
+
+/** The environment that all nodes of a cluster share. */
+export interface NodeEnvironment {
+  readonly time: VirtualTime;
+  readonly hub: MemoryHub;
+  readonly random: () => number;
+  readonly ids: readonly number[];
+  /** The name prefix of the cluster's in-memory disks. It is unique within the test process. */
+  readonly name: string;
+  readonly options: Partial<KvNodeOptions>;
+  /** The size of the session table. Undefined selects the default. */
+  readonly sessionsMax?: number | undefined;
+  readonly clockRateOf: (id: number) => number;
+  /** Draws the duration of one unit of disk work. */
+  readonly diskMs: (id: number) => number;
+  /** Receives the nodes' events. */
+  readonly observer: NodeObserver;
+}
+
+export interface NodeObserver extends ReplicaObserver {
+  /** Called whenever the node's process runs a callback. */
+  onActivity?(node: SimulatedNode): void;
+  /** Called with records that a node submits to its WAL. The buffer is valid only during the call. */
+  onRecords?(slab: Uint8Array, start: number, end: number): void;
+  /** Called during a graceful stop, after the node has sent its last responses. */
+  onStopping?(node: SimulatedNode): void;
+  onLog?(node: SimulatedNode, text: string, fields: Readonly<Record<string, unknown>>): void;
+}
+
+const LOG_LINES_MAX = 200;
+
+export class SimulatedNode extends SimulatedDisk {
+  /** The machine that the node runs on, which determines its addresses. A later node may reuse the machine. */
+  readonly machineId: number;
+  kvNode: KvNode | null = null;
+  storage: Storage | null = null;
+  clock: ProcessClock | null = null;
+  endpoint: MemoryNetwork | null = null;
+  build = BUILD; // the eraft version of the next process
+  /** The factor by which disk work is slowed down. */
+  diskSlowdown = 1;
+  failure: EraftError | null = null;
+  /** The meta group's configuration, as the node last knew it. */
+  conf: Configuration | null = null;
+  /** The start in progress, or null. A joining node's start spans virtual time, because it waits for the cluster. */
+  startup: Promise<void> | null = null;
+  /** Whether the node has ever been an initialized member, and so may have voted or acknowledged entries. */
+  hasBeenMember = false;
+  readonly log: string[] = [];
+  override readonly tracker: ReplicaTracker;
+  /** The limits in effect, for the QueuesBounded invariant. */
+  readonly limits: NodeLimits & StorageTuning;
+  readonly #environment: NodeEnvironment;
+  readonly #join: KvNodeOptions['join'];
+  #id: number;
+  #isDiskStalled = false;
+  #storageDriver: StorageDriver | null = null;
+
+  /**
+   * @param serial - The number of nodes that the cluster has created, including this one.
+   * @param join - Set for a joining node, which receives its id from the cluster. An initial node's id is `machineId`.
+   */
+  constructor(machineId: number, serial: number, nodeEnvironment: NodeEnvironment, join?: KvNodeOptions['join']) {
+    super(`${nodeEnvironment.name}-${serial}`);
+    this.machineId = machineId;
+    this.#id = join === undefined ? machineId : 0;
+    this.#join = join;
+    this.#environment = nodeEnvironment;
+    this.tracker = new ReplicaTracker(this, nodeEnvironment.observer);
+    const { limits, storage } = nodeEnvironment.options;
+    this.limits = { ...DEFAULT_NODE_LIMITS, ...STORAGE_DEFAULTS, ...limits, ...storage };
+  }
+
+  /** The node id. Zero until a joining node has been added to the cluster. */
+  get id(): number {
+    return this.#id;
+  }
+
+  get isJoiningNode(): boolean {
+    return this.#join !== undefined;
+  }
+
+  /** While true, the disk makes no progress. */
+  get isDiskStalled(): boolean {
+    return this.#isDiskStalled;
+  }
+
+  set isDiskStalled(isDiskStalled: boolean) {
+    if (isDiskStalled === this.#isDiskStalled) return;
+    this.#isDiskStalled = isDiskStalled;
+    this.#wakeDisk();
+  }
+
+  /** The node's multi-Raft layer. Null while the node is down or has failed. */
+  get multiRaft(): MultiRaft<PendingRequest> | null {
+    return this.peerEvents?.multiRaft ?? null;
+  }
+
+  /** The receiver of the node's peer network events. */
+  get peerEvents(): PeerEvents<PendingRequest> | null {
+    return (this.endpoint?.handler ?? null) as PeerEvents<PendingRequest> | null;
+  }
+
+  get raft(): RaftNode | null {
+    return this.multiRaft?.group.raft ?? null;
+  }
+
+  get running(): boolean {
+    return this.kvNode !== null && this.failure === null;
+  }
+
+  /** Starts the process. If KvNode.open() fails, rejects with its error and leaves the node down. */
+  async start(): Promise<void> {
+    const { time, observer, clockRateOf } = this.#environment;
+    const clock = new ProcessClock(time, clockRateOf(this.id));
+    clock.onRun = () => observer.onActivity?.(this);
+    this.clock = clock;
+    this.failure = null;
+    try {
+      this.kvNode = await this.#openNode(clock);
+    } catch (error) {
+      clock.end();
+      this.storage = null;
+      throw error;
+    }
+    this.kvNode.events.on('failed', (failure) => {
+      this.failure = failure;
+    });
+  }
+
+  #openNode(clock: ProcessClock): Promise<KvNode> {
+    const { hub, random, ids, options } = this.#environment;
+    const peers = Object.fromEntries(ids.map((peer) => [peer, `replica-${peer}:2470`]));
+    const identity =
+      this.#join === undefined
+        ? { id: this.id, peers }
+        : { join: this.#join, peerListen: `replica-${this.machineId}:2470` };
+    return KvNode.open({
+      dir: `/replica-${this.machineId}`, // appears in messages to peers, so it must be deterministic
+      ...identity,
+      clientAddress: clientAddressOf(this.machineId),
+      logger: this.#createLogger(),
+      ...options,
+      environment: {
+        clock,
+        random,
+        build: this.build,
+        network: (id) => {
+          this.#id = id;
+          this.endpoint = hub.endpoint(id, clock);
+          return this.endpoint;
+        },
+        openStorage: (options) => this.#openStorage(options),
+      },
+    });
+  }
+
+  async #openStorage(options: StorageOptions): Promise<Storage> {
+    const { random, observer, sessionsMax } = this.#environment;
+    if (sessionsMax !== undefined) setMemoryDiskSessionLimit(this.memoryName, sessionsMax);
+    const entropy = Array.from({ length: 64 }, () => Math.floor(random() * 16).toString(16)).join('');
+    const inner = await openStorage({ ...options, mode: 'stepped', memoryDisk: this.memoryName, entropy });
+    this.onOpened(inner);
+    const storage = new ObservedStorage(inner, this.tracker, {
+      onRecords: (slab, start, end) => observer.onRecords?.(slab, start, end),
+      onWorkQueued: () => this.#wakeDisk(),
+    });
+    this.storage = storage;
+    this.#storageDriver = new StorageDriver(storage, this.#environment.time, {
+      isOpen: () => this.storage === storage,
+      isStalled: () => this.isDiskStalled,
+      stepDurationMs: () => this.#environment.diskMs(this.id) * this.diskSlowdown,
+      onProgress: () => this.clock?.poll(options.onProgress),
+    });
+    return storage;
+  }
+
+  #wakeDisk(): void {
+    this.#storageDriver?.work();
+  }
+
+  resume(): void {
+    this.clock?.resume();
+    if (this.endpoint?.handler != null) this.#environment.hub.join(this.endpoint);
+  }
+
+  /** Simulates a power failure: unsynced writes are lost or torn. */
+  async crash(): Promise<void> {
+    const { kvNode, storage, clock } = this;
+    this.kvNode = null;
+    this.storage = null;
+    clock?.end();
+    storage?.crash(Math.floor(this.#environment.random() * 0x1_0000_0000));
+    await kvNode?.close({ transferLeadership: false });
+  }
+
+  /** Stops the process as gracefully as its state allows. The machine keeps running, so unsynced writes survive. */
+  async stop(): Promise<void> {
+    const { kvNode, clock } = this;
+    this.kvNode = null;
+    const closing = kvNode?.close({ transferLeadership: false }); // sends the last responses before the process ends
+    this.#environment.observer.onStopping?.(this);
+    clock?.end();
+    await closing;
+    this.storage = null;
+  }
+
+  override limitCapacity(bytes: number): void {
+    super.limitCapacity(bytes);
+    this.#wakeDisk();
+  }
+
+  /** Returns whether each of `others` would detect a rollback to the saved copy, even after a crash. */
+  isRollbackDetectableBy(others: readonly SimulatedNode[]): boolean {
+    return this.wouldPeersDetectRollback(this.id, others);
+  }
+
+  /**
+   * Whether the node started normally although entries that it needs are corrupt. Corruption in files that hold only
+   * compacted entries does not count.
+   */
+  get hasMissedBitRot(): boolean {
+    const lastCorruptIndex = parseBitRot(this.bitRot)?.lastIndex ?? 0;
+    return lastCorruptIndex > (this.storage?.log.compactedIndex(META_GROUP) ?? lastCorruptIndex);
+  }
+
+  /** Updates the repair state after corruption or a rollback. Returns true if log repair has just finished. */
+  pollRepair(): boolean {
+    const isLogCorrupt = this.multiRaft?.isRepairingLog;
+    if (isLogCorrupt === true) this.hasUndetectedRollback = false;
+    if (!this.repairing || this.hasUndetectedRollback || isLogCorrupt !== false) return false;
+    this.onRepaired();
+    return true;
+  }
+
+  #createLogger(): Logger {
+    const logAt =
+      (level: string) =>
+      (message: string, fields: Readonly<Record<string, unknown>> = {}) => {
+        const text = `${this.#environment.time.now().toFixed(1)} ${level} ${message} ${JSON.stringify(fields, errorsAsMessages)}`;
+        this.log.push(text);
+        if (this.log.length > LOG_LINES_MAX) this.log.shift();
+        this.#environment.observer.onLog?.(this, text, fields);
+      };
+    return { debug: logAt('debug'), info: logAt('info'), warn: logAt('warn'), error: logAt('error') };
+  }
+}
+
+/** A JSON replacer that writes an Error as its message. By default an Error's message is omitted. */
+function errorsAsMessages(_: string, value: unknown): unknown {
+  return value instanceof Error ? value.message : value;
+}
+
+export function clientAddressOf(machineId: number): string {
+  return `replica-${machineId}:2460`;
+}

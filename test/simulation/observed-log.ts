@@ -1,0 +1,77 @@
+import type { LogStore } from '../../ts/storage/index.js';
+import { readBatchIds, readEntryHeaders } from './disk-image.js';
+import type { ReplicaTracker } from './replica-tracker.js';
+import type { StorageObserver } from './storage-observer.js';
+
+/** The offset of the group id in a record's header. */
+const GROUP_OFFSET = 12;
+
+/** Wraps the WAL to report each submission to the replica tracker, and to wake the simulated disk. */
+export class ObservedLog implements LogStore {
+  readonly #inner: LogStore;
+  readonly #tracker: ReplicaTracker;
+  readonly #observer: StorageObserver;
+
+  constructor(inner: LogStore, tracker: ReplicaTracker, observer: StorageObserver) {
+    this.#inner = inner;
+    this.#tracker = tracker;
+    this.#observer = observer;
+  }
+
+  verifyBatch(bytes: Uint8Array, start: number, end: number): number {
+    return this.#inner.verifyBatch(bytes, start, end);
+  }
+
+  sealRecord(...args: Parameters<LogStore['sealRecord']>): number {
+    return this.#inner.sealRecord(...args);
+  }
+
+  inspectRecords(slab: Uint8Array, start: number, end: number, out: Float64Array): number {
+    return this.#inner.inspectRecords(slab, start, end, out);
+  }
+
+  submit(slab: Uint8Array, start: number, end: number, states: Float64Array, count: number): number {
+    const walSequence = this.#inner.submit(slab, start, end, states, count);
+    const [stateGroup = 0, term = 0, vote = 0, commit = 0] = states;
+    const group = count > 0 ? stateGroup : new DataView(slab.buffer, slab.byteOffset).getUint32(start + GROUP_OFFSET, true);
+    this.#observer.onRecords(slab, start, end);
+    const hardState = count === 0 ? null : { term, vote, commit };
+    this.#tracker.onSubmit(group, {
+      walSequence,
+      hardState,
+      headers: readEntryHeaders(slab, start, end),
+      batches: readBatchIds(slab, start, end),
+    });
+    return walSequence;
+  }
+
+  startWrite(): void {
+    this.#inner.startWrite();
+    this.#observer.onWorkQueued();
+  }
+
+  saveConf(group: number, index: number, conf: Uint8Array): number {
+    const walSequence = this.#inner.saveConf(group, index, conf);
+    this.#tracker.onConfSaved(group, conf);
+    this.#observer.onWorkQueued();
+    return walSequence;
+  }
+
+  readTail(...args: Parameters<LogStore['readTail']>): number {
+    return this.#inner.readTail(...args);
+  }
+
+  fetch(group: number, from: number, to: number, maxBytes: number, tag: number): void {
+    this.#inner.fetch(group, from, to, maxBytes, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  compact(group: number, index: number): void {
+    this.#inner.compact(group, index);
+    this.#observer.onWorkQueued();
+  }
+
+  compactedIndex(group: number): number {
+    return this.#inner.compactedIndex(group);
+  }
+}

@@ -1,0 +1,94 @@
+import type { SnapshotStore, StateMachine } from '../../ts/storage/index.js';
+import type { ResponseCallbacks } from './response-callbacks.js';
+import type { ReplicaTracker } from './replica-tracker.js';
+import type { StorageObserver } from './storage-observer.js';
+
+/** Wraps the snapshot store to report installations to the replica tracker, and to wake the simulated disk. */
+export class ObservedSnapshots implements SnapshotStore {
+  /**
+   * Set by a simulated crash. Later attempts to release streams and snapshots are ignored, as those no longer exist.
+   */
+  crashed = false;
+  readonly #inner: SnapshotStore;
+  readonly #tracker: ReplicaTracker;
+  readonly #callbacks: ResponseCallbacks;
+  readonly #observer: StorageObserver;
+  readonly #installing = new Map<number, number>(); // group id to snapshot index
+
+  constructor(inner: SnapshotStore, tracker: ReplicaTracker, callbacks: ResponseCallbacks, observer: StorageObserver) {
+    this.#inner = inner;
+    this.#tracker = tracker;
+    this.#callbacks = callbacks;
+    this.#observer = observer;
+  }
+
+  /**
+   * Detects finished installations. Apply pauses during one, so it is done when the applied index reaches the
+   * snapshot's.
+   */
+  pollInstalls(machine: StateMachine): void {
+    if (this.#installing.size === 0) return;
+    for (const [group, index] of this.#installing) {
+      if (machine.appliedIndex(group) < index) continue;
+      this.#installing.delete(group);
+      this.#tracker.onInstallFinished(group);
+    }
+  }
+
+  create(group: number, tag: number): void {
+    this.#inner.create(group, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  openStream(group: number, snapshotId: number, tag: number): void {
+    this.#inner.openStream(group, snapshotId, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  readStream(stream: number, tag: number): void {
+    this.#inner.readStream(stream, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  closeStream(stream: number): void {
+    if (!this.crashed) this.#inner.closeStream(stream);
+  }
+
+  latest(group: number): ReturnType<SnapshotStore['latest']> {
+    return this.#inner.latest(group);
+  }
+
+  retain(id: string): boolean {
+    return this.#inner.retain(id);
+  }
+
+  release(id: string): void {
+    if (!this.crashed) this.#inner.release(id);
+  }
+
+  readChunk(id: string, chunk: number, tag: number): void {
+    this.#inner.readChunk(id, chunk, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  beginReceive(...args: Parameters<SnapshotStore['beginReceive']>): void {
+    this.#inner.beginReceive(...args);
+    this.#observer.onWorkQueued();
+  }
+
+  receiveChunk(...args: Parameters<SnapshotStore['receiveChunk']>): void {
+    this.#inner.receiveChunk(...args);
+    this.#observer.onWorkQueued();
+  }
+
+  install(...args: Parameters<SnapshotStore['install']>): void {
+    const [group, index, term, tag] = args;
+    this.#installing.set(group, index);
+    this.#tracker.onInstallStarted(group, index, term);
+    this.#callbacks.set(tag, (status) => {
+      if (status !== 0 && this.#installing.delete(group)) this.#tracker.onInstallFailed(group);
+    });
+    this.#inner.install(...args);
+    this.#observer.onWorkQueued();
+  }
+}

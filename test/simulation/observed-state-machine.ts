@@ -1,0 +1,112 @@
+import type { GroupRange, TransactionLockInfo, StateMachine } from '../../ts/storage/index.js';
+import type { StorageObserver } from './storage-observer.js';
+
+/** Wraps the state machine to wake the simulated disk whenever a call queues background work. */
+export class ObservedStateMachine implements StateMachine {
+  readonly #inner: StateMachine;
+  readonly #observer: StorageObserver;
+
+  constructor(inner: StateMachine, observer: StorageObserver) {
+    this.#inner = inner;
+    this.#observer = observer;
+  }
+
+  clusterId(group: number): string {
+    return this.#inner.clusterId(group);
+  }
+
+  keyRange(group: number): GroupRange | null {
+    return this.#inner.keyRange(group);
+  }
+
+  execute(group: number, to: number): boolean {
+    const done = this.#inner.execute(group, to);
+    if (!done) this.#observer.onWorkQueued();
+    return done;
+  }
+
+  startDeferredApply(): void {
+    this.#inner.startDeferredApply();
+  }
+
+  apply(group: number, to: number, wantResults: boolean, isUrgent: boolean): boolean {
+    const done = this.#inner.apply(group, to, wantResults, isUrgent);
+    if (!done) this.#observer.onWorkQueued();
+    return done;
+  }
+
+  takeResults(out: Uint8Array, outStart: number): number {
+    return this.#inner.takeResults(out, outStart);
+  }
+
+  read(...args: Parameters<StateMachine['read']>): number {
+    const bytes = this.#inner.read(...args);
+    this.#observer.onWorkQueued();
+    return bytes;
+  }
+
+  scan(group: number, tag: number, slab: Uint8Array, start: number, end: number): void {
+    this.#inner.scan(group, tag, slab, start, end);
+    this.#observer.onWorkQueued();
+  }
+
+  readChanges(group: number, tag: number, request: Uint8Array): void {
+    this.#inner.readChanges(group, tag, request);
+    this.#observer.onWorkQueued();
+  }
+
+  findExpired(group: number, tag: number): void {
+    this.#inner.findExpired(group, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  transactionLocks(group: number): TransactionLockInfo[] {
+    return this.#inner.transactionLocks(group);
+  }
+
+  measureSize(group: number, tag: number, first: Uint8Array, bytes: number): void {
+    this.#inner.measureSize(group, tag, first, bytes);
+    this.#observer.onWorkQueued();
+  }
+
+  nextExpiry(group: number): number {
+    return this.#inner.nextExpiry(group);
+  }
+
+  pinCrossShardSnapshot(snapshotId: number, group: number): void {
+    this.#inner.pinCrossShardSnapshot(snapshotId, group);
+  }
+
+  closeCrossShardSnapshot(snapshotId: number): void {
+    this.#inner.closeCrossShardSnapshot(snapshotId);
+  }
+
+  closeReadSnapshot(readSnapshot: number): void {
+    this.#inner.closeReadSnapshot(readSnapshot);
+  }
+
+  getCached(group: number, key: Uint8Array, out: Uint8Array): number {
+    return this.#inner.getCached(group, key, out);
+  }
+
+  executedIndex(group: number): number {
+    return this.#inner.executedIndex(group);
+  }
+
+  appliedIndex(group: number): number {
+    return this.#inner.appliedIndex(group);
+  }
+
+  revision(group: number): number {
+    return this.#inner.revision(group);
+  }
+
+  flushedIndex(group: number): number {
+    return this.#inner.flushedIndex(group);
+  }
+
+  flush(): void {
+    this.#inner.flush();
+    this.#observer.onWorkQueued();
+  }
+}

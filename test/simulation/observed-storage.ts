@@ -1,0 +1,146 @@
+// Wraps a node's storage engine, so that the simulator sees every write and can step the engine at a simulated disk's
+// pace.
+
+import type { EraftError } from '../../ts/base/errors.js';
+import type {
+  DiskFault,
+  DurableLog,
+  SplitChild,
+  GroupRecovery,
+  LogStore,
+  IncarnationStore,
+  StorageProgress,
+  ReplicaTombstone,
+  StateMachine,
+  Storage,
+  StorageDigest,
+  StorageIdentity,
+  StorageStats,
+} from '../../ts/storage/index.js';
+import { ResponseCallbacks } from './response-callbacks.js';
+import type { ReplicaTracker } from './replica-tracker.js';
+import type { StorageObserver } from './storage-observer.js';
+import { ObservedLog } from './observed-log.js';
+import { ObservedStateMachine } from './observed-state-machine.js';
+import { ObservedSnapshots } from './observed-snapshots.js';
+
+export class ObservedStorage implements Storage {
+  readonly log: LogStore;
+  readonly stateMachine: StateMachine;
+  readonly snapshots: ObservedSnapshots;
+  readonly #inner: Storage;
+  readonly #tracker: ReplicaTracker;
+  readonly #observer: StorageObserver;
+  readonly #callbacks = new ResponseCallbacks();
+
+  constructor(inner: Storage, tracker: ReplicaTracker, observer: StorageObserver) {
+    this.#inner = inner;
+    this.#tracker = tracker;
+    this.#observer = observer;
+    this.log = new ObservedLog(inner.log, tracker, observer);
+    this.stateMachine = new ObservedStateMachine(inner.stateMachine, observer);
+    this.snapshots = new ObservedSnapshots(inner.snapshots, tracker, this.#callbacks, observer);
+  }
+
+  get identity(): StorageIdentity {
+    return this.#inner.identity;
+  }
+
+  get token(): number {
+    return this.#inner.token;
+  }
+
+  recoveredGroups(): readonly GroupRecovery[] {
+    return this.#inner.recoveredGroups();
+  }
+
+  takeSplitChildren(): readonly SplitChild[] {
+    const children = this.#inner.takeSplitChildren();
+    for (const child of children) this.#tracker.onSplit(child);
+    return children;
+  }
+
+  hasUnreportedSplitChild(): boolean {
+    return this.#inner.hasUnreportedSplitChild();
+  }
+
+  removeReplica(group: number, replica: number, tag: number): void {
+    this.#tracker.onRemovalStarted(group);
+    this.#callbacks.set(tag, (status) => {
+      if (status === 0) this.#tracker.onRemovalDurable(group);
+    });
+    this.#inner.removeReplica(group, replica, tag);
+    this.#observer.onWorkQueued();
+  }
+
+  tombstones(): readonly ReplicaTombstone[] {
+    return this.#inner.tombstones();
+  }
+
+  poll(): StorageProgress {
+    const progress = this.#inner.poll();
+    this.#tracker.onDurable(progress.durableSeq, progress.durableHardStateSeq);
+    this.snapshots.pollInstalls(this.#inner.stateMachine);
+    return progress;
+  }
+
+  failure(): EraftError | undefined {
+    return this.#inner.failure();
+  }
+
+  takeResponses(out: Uint8Array, outStart: number): number {
+    const bytes = this.#inner.takeResponses(out, outStart);
+    if (bytes > 0) this.#callbacks.dispatch(new DataView(out.buffer, out.byteOffset + outStart, bytes));
+    return bytes;
+  }
+
+  get incarnations(): IncarnationStore {
+    return this.#inner.incarnations;
+  }
+
+  markInitialized(): void {
+    this.#inner.markInitialized();
+  }
+
+  setRepaired(group: number): void {
+    this.#inner.setRepaired(group);
+  }
+
+  stats(): StorageStats {
+    return this.#inner.stats();
+  }
+
+  digest(group: number): StorageDigest {
+    return this.#inner.digest(group);
+  }
+
+  durableLog(group: number): DurableLog {
+    return this.#inner.durableLog(group);
+  }
+
+  close(): Promise<void> {
+    return this.#inner.close();
+  }
+
+  step(): boolean {
+    return this.#inner.step();
+  }
+
+  setNow(ms: number): void {
+    this.#inner.setNow(ms);
+  }
+
+  crash(seed: number): void {
+    this.snapshots.crashed = true;
+    this.#inner.crash(seed);
+  }
+
+  failOperation(n: number, fault: DiskFault): void {
+    this.#inner.failOperation(n, fault);
+  }
+
+  setCapacity(bytes: number): void {
+    this.#inner.setCapacity(bytes);
+    this.#observer.onWorkQueued();
+  }
+}

@@ -1,0 +1,219 @@
+// Resolves writes with unknown outcome after a run, by replaying the committed log.
+//
+// The linearizability checker must try such a write at every position after its call, and also leave it out. With many
+// of them the search does not finish. The simulator can avoid this because it has seen the log.
+//
+// Claim:   the resolved history is linearizable only if the history that the clients saw is.
+// Why:     an unknown write may take effect at any time after its call, or never. Resolving it picks one of these
+//          possibilities, so it removes legal orders and adds none.
+//
+// A resolved outcome may be wrong, because not every record is known here after a snapshot. If the resolved history is
+// rejected, run-seed.ts therefore checks the original history.
+import {
+  COMMAND,
+  type DecodedCommand,
+  decodeBatchSummary,
+  decodeCommands,
+  decodeSecret,
+} from '../../ts/proto/command-batch.js';
+import { RECORD_HEADER_BYTES } from '../../ts/storage/index.js';
+import { batchId } from './disk-image.js';
+import { isCrossShard, TxnLockModel, type ApplyContext } from './txn-lock-model.js';
+import type { History, Input, Operation } from './linearizability/history.js';
+import type { ShardRange } from './shard-range.js';
+
+/** A group's committed log, as the invariant checker has recorded it. */
+export interface CommittedLog {
+  readonly group: number;
+  readonly committed: readonly { readonly term: number; readonly crc: number }[];
+  /** The split that created the group. The entries up to it are also in the parent's log. */
+  readonly origin: { readonly parent: number; readonly index: number } | null;
+  /** Returns the group's key range after entry `index` is applied. */
+  rangeAt(index: number): ShardRange;
+}
+
+export interface AppliedCommand extends DecodedCommand {
+  readonly revision: number;
+  /** The id of the command's batch, as `group/session/sequence`. */
+  readonly batch: string;
+  /** The log time of the command's entry. */
+  readonly time: number;
+}
+
+const COMMANDS_RECORD_KIND = 2;
+const PREFIX_BYTES = 8;
+
+/** Collects the records that any node submits to its WAL, and replays the committed ones. */
+export class OutcomeResolver {
+  readonly #sessionsMax: number;
+  readonly #records = new Map<string, Uint8Array>(); // keyed by index, term and checksum
+
+  constructor(sessionsMax: number) {
+    this.#sessionsMax = sessionsMax;
+  }
+
+  /** Copies the command records in `slab[start..end)`. */
+  addRecords(slab: Uint8Array, start: number, end: number): void {
+    const view = new DataView(slab.buffer, slab.byteOffset, slab.byteLength);
+    for (let offset = start; offset < end; ) {
+      const next = offset + RECORD_HEADER_BYTES + padded(view.getUint32(offset + 4, true));
+      const id = recordId(u64(view, offset + 16), u64(view, offset + 24), view.getUint32(offset, true));
+      if (view.getUint8(offset + 9) === COMMANDS_RECORD_KIND && !this.#records.has(id)) this.#records.set(id, slab.slice(offset, next));
+      offset = next;
+    }
+  }
+
+  /**
+   * Returns the history with each identifiable unknown write resolved, to its revision in the log or to not applied.
+   */
+  resolve(history: History, logs: readonly CommittedLog[]): History {
+    const lastPosition = history.length === 0 ? 0 : Math.max(...history.map((op) => Math.max(op.call, returnPositionOf(op))));
+    const hasUnknownWrites = history.some((op) => op.outcome === 'unknown' && fingerprintOf(op.input) !== null);
+    const revisions = this.#revisionsByFingerprint(hasUnknownWrites ? logs : []);
+    return history.map((op) => {
+      const fingerprint = op.outcome === 'unknown' ? fingerprintOf(op.input) : null;
+      if (fingerprint === null) return op;
+      const revision = revisions.get(fingerprint);
+      if (revision === undefined) return { ...op, outcome: 'not-applied' };
+      return { ...op, return: lastPosition + 1, outcome: { revision } };
+    });
+  }
+
+  /** Returns the revision of each applied write that has a fingerprint. */
+  #revisionsByFingerprint(logs: readonly CommittedLog[]): Map<string, number> {
+    const revisions = new Map<string, number>();
+    for (const command of this.appliedCommands(logs)) {
+      const fingerprint = fingerprintOfCommand(command);
+      if (fingerprint !== null) revisions.set(fingerprint, command.revision);
+    }
+    return revisions;
+  }
+
+  /**
+   * Yields the commands that were executed, including the parts of transactions.
+   *
+   * @param logs - Ordered so that each parent precedes its children.
+   */
+  *appliedCommands(logs: readonly CommittedLog[]): Generator<AppliedCommand> {
+    const inheritedLocks = new Map<number, TxnLockModel>();
+    for (const { group, committed, origin, rangeAt } of logs) {
+      const sessions = new SessionModel(this.#sessionsMax);
+      const locks = inheritedLocks.get(group) ?? new TxnLockModel(group);
+      const childByIndex = new Map(
+        logs.flatMap((log) => (log.origin?.parent === group ? [[log.origin.index, log.group]] : [])),
+      );
+      for (const [i, { term, crc }] of committed.entries()) {
+        if (i < (origin?.index ?? 0)) continue;
+        const [record, child] = [this.#records.get(recordId(i + 1, term, crc)), childByIndex.get(i + 1)];
+        if (record !== undefined) yield* replayRecord(record, sessions, locks, { group, range: rangeAt(i), term });
+        if (child !== undefined) inheritedLocks.set(child, new TxnLockModel(child, locks));
+      }
+    }
+  }
+}
+
+function* replayRecord(record: Uint8Array, sessions: SessionModel, locks: TxnLockModel, context: ApplyContext): Generator<AppliedCommand> {
+  const view = new DataView(record.buffer, record.byteOffset, record.byteLength);
+  let revision = u64(view, 40);
+  for (let offset = RECORD_HEADER_BYTES; offset < record.length; ) {
+    const length = view.getUint32(offset, true);
+    const body = record.subarray(offset + PREFIX_BYTES, offset + PREFIX_BYTES + length);
+    const commands = decodeCommands(body);
+    const { session, sequence } = decodeBatchSummary(body);
+    const batch = `${context.group}/${batchId(session, sequence)}`;
+    const wide = commands.some(isCrossShard);
+    const isAccepted = sessions.acceptBatch(
+      body,
+      revision,
+      commands.every((part) => locks.canAccessKeys(part, wide, context)),
+    );
+    if (commands[0]?.kind === COMMAND.register) sessions.register(revision, decodeSecret(body));
+    for (let commandIndex = 0; commandIndex < commands.length; revision++) {
+      const command = commands[commandIndex] as DecodedCommand;
+      const parts = command.kind === COMMAND.transact ? command.parts : 0;
+      if (isAccepted && locks.apply(command, revision, context))
+        yield* commands.slice(commandIndex, commandIndex + 1 + parts).map((part) => ({ ...part, revision, batch, time: u64(view, 32) }));
+      commandIndex += 1 + parts;
+    }
+    offset += PREFIX_BYTES + padded(length);
+  }
+}
+
+interface Session {
+  readonly secret: string;
+  sequence: number;
+  lastUsed: number;
+}
+
+/** A model of the session table, which decides whether a batch is applied. See docs/log-format.md. */
+class SessionModel {
+  readonly #max: number;
+  readonly #sessions = new Map<number, Session>();
+
+  constructor(max: number) {
+    this.#max = max;
+  }
+
+  /** Returns whether the batch whose first revision is `revision` is applied, and updates its session. */
+  acceptBatch(body: Uint8Array, revision: number, ownsKeys: boolean): boolean {
+    const { session, sequence } = decodeBatchSummary(body);
+    if (session === 0) return ownsKeys;
+    const state = this.#sessions.get(session);
+    if (state?.secret !== decodeSecret(body)) return false;
+    state.lastUsed = revision;
+    if (sequence !== state.sequence + 1 || !ownsKeys) return false;
+    state.sequence = sequence;
+    return true;
+  }
+
+  /** Adds a session. If the table is full, evicts the least recently used one. */
+  register(revision: number, secret: string): void {
+    if (this.#sessions.size >= this.#max) {
+      const [oldest] = [...this.#sessions].sort(([, a], [, b]) => a.lastUsed - b.lastUsed);
+      if (oldest !== undefined) this.#sessions.delete(oldest[0]);
+    }
+    this.#sessions.set(revision, { secret, sequence: 0, lastUsed: revision });
+  }
+}
+
+function returnPositionOf(op: Operation): number {
+  return Number.isFinite(op.return) ? op.return : 0;
+}
+
+function recordId(index: number, term: number, crc: number): string {
+  return `${index}/${term}/${crc}`;
+}
+
+function padded(bytes: number): number {
+  return Math.ceil(bytes / 8) * 8;
+}
+
+function u64(view: DataView, offset: number): number {
+  return view.getUint32(offset, true) + view.getUint32(offset + 4, true) * 0x1_0000_0000;
+}
+
+/**
+ * Returns a string that identifies a write, which works because the workload never reuses a value or an increment.
+ * Returns null for deletions and conditional writes, whose presence in the log does not identify them or show their
+ * result.
+ */
+function fingerprintOf(input: Input): string | null {
+  if (input.op === 'put' || input.op === 'append') return `${input.key} ${input.value}`;
+  if (input.op === 'increment') return `${input.key} ${input.by}`;
+  if (input.op !== 'transact' || input.when.length > 0) return null;
+  for (const change of input.changes) {
+    if ('put' in change) return `${change.put} ${change.value}`;
+    if ('append' in change) return `${change.append} ${change.value}`;
+    if ('increment' in change) return `${change.increment} ${change.by}`;
+  }
+  return null;
+}
+
+function fingerprintOfCommand({ kind, key, value, number }: DecodedCommand): string | null {
+  if (kind === COMMAND.put || kind === COMMAND.append) return `${text(key)} ${text(value)}`;
+  return kind === COMMAND.increment ? `${text(key)} ${number}` : null;
+}
+
+function text(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString();
+}

@@ -1,0 +1,43 @@
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { BitFlip, NetworkFaults } from '../../ts/simulation/network-faults.js';
+import { isRaftFrame } from '../../ts/transport/memory-network.js';
+import type { Cluster } from './cluster.js';
+import { decodeRaftMessages, type InvariantChecker } from './invariant-checker.js';
+
+export interface PeerNetworkHookDeps {
+  readonly networkFaults: NetworkFaults;
+  readonly trace: Trace;
+  readonly checker: () => InvariantChecker;
+}
+
+/**
+ * Applies network faults to the frames between nodes, and reports those frames to the invariant checker and the trace.
+ */
+export function installPeerNetworkHooks(cluster: Cluster, { networkFaults, trace, checker }: PeerNetworkHookDeps): void {
+  const { hub } = cluster;
+  hub.faultModel = (from, to, frame) => networkFaults.planDelivery(from, to, frame);
+  hub.onSend = (from, _, frame) => checker().onSend(cluster.node(from), frame);
+  let damage: BitFlip | null = null; // the corruption of the frame being delivered
+  hub.corrupt = (from, to, frame) => {
+    damage = networkFaults.nextBitFlip(from, to, frame);
+    if (damage === null) return null;
+    const { byte, bit } = damage;
+    return (bytes) => {
+      bytes[byte] = (bytes[byte] ?? 0) ^ bit;
+    };
+  };
+  hub.onCorruptionUndetected = (from, to) => {
+    if (damage?.isInSelfChecksummedTail === false)
+      checker().fail('DamageNoticed', `node ${to} accepts a frame from node ${from} although byte ${damage.byte} is corrupt`);
+  };
+  hub.onInvalidFrame = (from, to, error) => {
+    if (damage === null) checker().fail('NoGarbage', `node ${to} rejects an intact frame from node ${from}: ${error}`);
+  };
+  hub.onDelivery = (from, to, frame) => {
+    trace.bytes(from, to, frame);
+    if (trace.write === null || !isRaftFrame(frame)) return;
+    for (const { group, message } of decodeRaftMessages(frame)) {
+      trace.log(`${from} > ${to} group ${group} ${JSON.stringify(message)}`);
+    }
+  };
+}

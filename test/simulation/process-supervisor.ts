@@ -1,0 +1,120 @@
+// Starts and stops the nodes' processes, and reports failures that no injected fault explains.
+import { EraftError } from '../../ts/base/errors.js';
+import type { Prng } from '../../ts/simulation/prng.js';
+import type { Trace } from '../../ts/simulation/trace.js';
+import type { ClientNetwork } from './client-network.js';
+import type { Cluster } from './cluster.js';
+import { ExpectedFailures } from './expected-failures.js';
+import type { JoiningNodes } from './members/joining-nodes.js';
+import type { SimulatedNode } from './node.js';
+
+/** The typical delay before a failed process restarts. */
+export const RESTART_MS = 200;
+
+export interface ProcessSupervisorDeps {
+  readonly cluster: Cluster;
+  readonly clientNetwork: () => ClientNetwork;
+  readonly joiningNodes: () => JoiningNodes;
+  readonly prng: Prng;
+  readonly trace: Trace;
+  /** Queues an asynchronous task, which completes before virtual time advances. */
+  readonly enqueueTask: (run: () => Promise<void>) => void;
+  readonly fail: (invariant: string, message: string) => void;
+}
+
+export class ProcessSupervisor {
+  readonly expectedFailures = new ExpectedFailures();
+  /** The nodes that stay down during the liveness phase. */
+  keptDown: readonly SimulatedNode[] = [];
+  readonly #deps: ProcessSupervisorDeps;
+
+  constructor(deps: ProcessSupervisorDeps) {
+    this.#deps = deps;
+  }
+
+  #schedule(ms: number, run: () => void): void {
+    const { time } = this.#deps.cluster;
+    time.at(time.now() + ms, run);
+  }
+
+  start(node: SimulatedNode): void {
+    const { trace, enqueueTask, joiningNodes } = this.#deps;
+    if (!this.#mayStart(node)) return;
+    if (node.isJoiningNode && node.wiped) {
+      // With an empty disk it would join as a new node. Free its machine for a regular join instead.
+      enqueueTask(() => this.decommission(node));
+      return;
+    }
+    trace.recordEvent(`the node on machine ${node.machineId} starts`);
+    enqueueTask(async () => {
+      if (!this.#mayStart(node)) return;
+      node.startup = this.#open(node);
+      await joiningNodes().untilStartedOrJoining(node.startup);
+    });
+  }
+
+  #mayStart(node: SimulatedNode): boolean {
+    const isUp = node.kvNode !== null || node.startup !== null;
+    return !isUp && !this.keptDown.includes(node) && this.#deps.cluster.nodes.includes(node);
+  }
+
+  async #open(node: SimulatedNode): Promise<void> {
+    const { trace, clientNetwork, fail } = this.#deps;
+    try {
+      await node.start();
+    } catch (error) {
+      await this.#onStartFailed(node, error);
+      return;
+    } finally {
+      node.startup = null;
+    }
+    clientNetwork().onNodeStarted(node);
+    trace.recordEvent(`node ${node.id} is up`);
+    if (node.hasMissedBitRot) fail('RotUnnoticed', `node ${node.id} started without detecting bit rot: ${node.bitRot}`);
+  }
+
+  async #onStartFailed(node: SimulatedNode, error: unknown): Promise<void> {
+    const { trace, fail } = this.#deps;
+    const code = EraftError.is(error) ? error.code : '';
+    trace.recordEvent(`the node on machine ${node.machineId} fails to start: ${code}`);
+    if (node.bitRot !== '' && code === 'ERAFT_DATA_DAMAGED') return;
+    // The join was cancelled, or the node was removed before it learned that it had joined.
+    if (node.isJoiningNode && (code === 'ERAFT_UNAVAILABLE' || code === 'ERAFT_DATA_MISMATCH')) {
+      await this.decommission(node);
+      return;
+    }
+    if (!this.expectedFailures.isExpectedOpenError(node, error)) {
+      const details = error instanceof Error ? (error.stack ?? error.message) : String(error);
+      fail('OpenFailed', `node ${node.id}: ${details}`);
+    }
+    this.#schedule(RESTART_MS, () => this.start(node));
+  }
+
+  /** Ends the node's process, by a power failure (`power`) or a graceful stop (`process`), and restarts it later. */
+  killAndRestart(node: SimulatedNode, mode: 'power' | 'process', restartAfterMs: number): void {
+    if (node.kvNode === null) return;
+    this.#deps.enqueueTask(async () => {
+      if (mode === 'process' && !this.expectedFailures.needsCrash(node)) await node.stop();
+      else {
+        this.expectedFailures.onCrashed(node);
+        node.failStore(0, 0);
+        await node.crash();
+      }
+    });
+    this.#schedule(restartAfterMs, () => this.start(node));
+  }
+
+  /** Stops the node permanently. */
+  async decommission(node: SimulatedNode): Promise<void> {
+    await node.crash();
+    this.#deps.cluster.decommission(node);
+  }
+
+  /** Restarts a node that has failed. Reports a violation unless an injected fault explains the failure. */
+  onNodeFailed(node: SimulatedNode): void {
+    const { prng, fail } = this.#deps;
+    const unexpected = this.expectedFailures.checkFailure(node);
+    if (unexpected !== '') fail('FailedByItself', `node ${node.id}: ${unexpected}`);
+    this.killAndRestart(node, prng.chance(0.7) ? 'power' : 'process', prng.exponential(RESTART_MS));
+  }
+}

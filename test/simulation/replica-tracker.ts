@@ -1,0 +1,178 @@
+import { replicaOnNode } from '../../ts/host/shards/shard-members.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
+import { decodeGroupConf } from '../../ts/proto/group-conf.js';
+import type { ReplicaId } from '../../ts/raft/index.js';
+import type { SplitChild, GroupRecovery } from '../../ts/storage/index.js';
+import { DiskImage, type EntryHeader, type RecoveredLog, type WalSubmission } from './disk-image.js';
+import { TrackedReplica } from './tracked-replica.js';
+import type { SimulatedNode } from './node.js';
+
+/** The split that created a group: entry `index` of the parent's log. */
+export type SplitOrigin = Pick<SplitChild, 'parent' | 'index' | 'term'>;
+
+/** Receives events about a node's replicas. All methods are optional. */
+export interface ReplicaObserver {
+  /**
+   * Called when a replica first appears on a node.
+   *
+   * @param origin - The split that created it, or null if it was not created by a local split.
+   */
+  onReplicaCreated?(replica: TrackedReplica, origin: SplitOrigin | null): void;
+  /** Called when the node has applied the split that creates this replica. */
+  onSplit?(replica: TrackedReplica, child: SplitChild): void;
+  onRecovered?(replica: TrackedReplica, recovered: RecoveredLog | null): void;
+  onSubmit?(replica: TrackedReplica, submission: WalSubmission): void;
+  /** Returns the group's entries up to the given one, from any disk that has had them. */
+  entriesUpTo?(group: number, index: number, term: number): readonly EntryHeader[];
+}
+
+/** The saved state of each replica, for rolling back a data directory. */
+type TrackerSnapshot = readonly (readonly [group: number, id: ReplicaId, image: DiskImage, isGone: boolean])[];
+
+/** Tracks the replicas of one node by observing the calls to its storage and their results. */
+export class ReplicaTracker {
+  /** The replica of the meta group, which every node has. */
+  readonly meta: TrackedReplica;
+  readonly #node: SimulatedNode;
+  readonly #observer: ReplicaObserver;
+  readonly #all = new Map<number, TrackedReplica>();
+
+  constructor(node: SimulatedNode, observer: ReplicaObserver) {
+    this.#node = node;
+    this.#observer = observer;
+    this.meta = new TrackedReplica(node, META_GROUP, 0);
+    this.#all.set(META_GROUP, this.meta);
+  }
+
+  get all(): Iterable<TrackedReplica> {
+    return this.#all.values();
+  }
+
+  find(group: number): TrackedReplica | undefined {
+    return this.#all.get(group);
+  }
+
+  // ---- Startup
+
+  /** @param foundBitRot - Whether recovery has detected injected bit rot. */
+  onOpened(groups: readonly GroupRecovery[], foundBitRot: boolean): void {
+    for (const recovered of groups) {
+      const replica = this.#all.get(recovered.group) ?? this.#addRecoveredChild(recovered);
+      if (replica === null) continue;
+      replica.isRemoved = false; // the node crashed before the removal was durable
+      if (recovered.damaged !== undefined && foundBitRot) {
+        replica.lostImage = replica.image;
+        replica.image = replica.lostImage.afterSalvage(recovered);
+      }
+      this.#observer.onRecovered?.(replica, recovered);
+    }
+    for (const replica of this.#all.values()) {
+      if (groups.some(({ group }) => group === replica.group)) continue;
+      if (replica.isRemoved) this.onRemovalDurable(replica.group);
+      else this.#observer.onRecovered?.(replica, null);
+    }
+  }
+
+  /** Tracks a split child that recovery found, but that the storage had not reported before the crash. */
+  #addRecoveredChild({ group, conf, compactedIndex: index, compactedTerm: term }: GroupRecovery): TrackedReplica | null {
+    if (conf === undefined) return null;
+    const members = decodeGroupConf(conf);
+    const id = replicaOnNode(members, this.#node.id);
+    if (id === 0) return null;
+    const replica = this.#add(group, id, { parent: members.parent, index, term });
+    replica.image.initFromSplit(this.#observer.entriesUpTo?.(members.parent || group, index, term) ?? []);
+    return replica;
+  }
+
+  #add(group: number, id: ReplicaId, origin: SplitOrigin | null): TrackedReplica {
+    const replica = new TrackedReplica(this.#node, group, id);
+    this.#all.set(group, replica);
+    this.#observer.onReplicaCreated?.(replica, origin);
+    return replica;
+  }
+
+  // ---- Storage events
+
+  onSplit(child: SplitChild): void {
+    const { group, parent, index, conf } = child;
+    const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
+    if (id === 0) return; // this node joined the parent later and is not a member of the child
+    const existing = this.#all.get(group);
+    const replica = existing?.id === id ? existing : this.#add(group, id, child);
+    replica.image.initFromSplit(this.#all.get(parent)?.image.log.slice(0, index) ?? []);
+    this.#observer.onSplit?.(replica, child);
+  }
+
+  /** Called when a group's configuration is saved, which may be the first write of a new replica. */
+  onConfSaved(group: number, conf: Uint8Array): void {
+    const id = replicaOnNode(decodeGroupConf(conf), this.#node.id);
+    const existing = this.#all.get(group);
+    // A replica that crashed before it stored any entry may be superseded by one with a higher id.
+    if (id !== 0 && (existing === undefined || (existing.id < id && existing.image.log.length === 0)))
+      this.#add(group, id, null);
+  }
+
+  onSubmit(group: number, submission: WalSubmission): void {
+    const replica = this.#all.get(group);
+    if (replica === undefined) return;
+    replica.image.submit(submission);
+    this.#observer.onSubmit?.(replica, submission);
+  }
+
+  /** Marks submissions durable up to `walSequence`, and their terms and votes up to `voteSequence`. */
+  onDurable(walSequence: number, voteSequence: number): void {
+    for (const { image } of this.#all.values()) image.markDurable(walSequence, voteSequence);
+  }
+
+  onInstallStarted(group: number, index: number, term: number): void {
+    this.#all.get(group)?.image.beginInstall(this.#observer.entriesUpTo?.(group, index, term) ?? []);
+  }
+
+  onInstallFinished(group: number): void {
+    this.#all.get(group)?.image.finishInstall();
+  }
+
+  onInstallFailed(group: number): void {
+    this.#all.get(group)?.image.abortInstall();
+  }
+
+  onRemovalStarted(group: number): void {
+    const replica = this.#all.get(group);
+    if (replica !== undefined) replica.isRemoved = true;
+  }
+
+  onRemovalDurable(group: number): void {
+    const replica = this.#all.get(group);
+    if (replica !== undefined) replica.isRemovalDurable = true;
+    this.#all.delete(group);
+  }
+
+  // ---- Disk replacement
+
+  copy(): TrackerSnapshot {
+    return [...this.#all.values()].map(({ group, id, image, isRemoved }) => [group, id, image.copy(), isRemoved]);
+  }
+
+  /** Switches to a disk with the `saved` contents. The old images are kept, because peers may have relied on them. */
+  replace(saved: TrackerSnapshot): void {
+    for (const replica of this.#all.values()) {
+      replica.lostImage = replica.image;
+      replica.image = new DiskImage();
+    }
+    const previous = new Map(this.#all);
+    this.#all.clear();
+    this.#all.set(META_GROUP, this.meta);
+    for (const [group, id, image, isRemoved] of saved) {
+      const existing = previous.get(group);
+      const replica = existing?.id === id ? existing : this.#add(group, id, null);
+      this.#all.set(group, replica);
+      replica.image = image;
+      replica.isRemoved = isRemoved; // recovery shows whether the removal was durable
+    }
+  }
+
+  /** Discards the lost images once log repair has finished. */
+  onRepaired(): void {
+    for (const replica of this.#all.values()) replica.lostImage = null;
+  }
+}

@@ -1,0 +1,23 @@
+// Operations from which several tests build their histories.
+import { by } from './history-builders.js';
+import { ok } from './illegal-histories.js';
+
+export const PUT_XY_1 = by(1, 0, 1).transact(
+  [],
+  [
+    { put: 'x', value: '1' },
+    { put: 'y', value: '1' },
+  ],
+  ok(1),
+);
+export const PUT_XY_2 = by(1, 2, 9).transact(
+  [],
+  [
+    { put: 'x', value: '2' },
+    { put: 'y', value: '2' },
+  ],
+  ok(2),
+);
+export const PUT_PA = by(1, 0, 1).put('pa', '1', ok(1));
+export const PUT_PB = by(1, 2, 3).put('pb', '2', ok(2));
+export const PREFIX_P = { first: 'p', end: 'q' };

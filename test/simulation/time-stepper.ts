@@ -1,0 +1,71 @@
+import type { VirtualTime } from '../../ts/simulation/virtual-clock.js';
+import { Violation } from './invariant-checker.js';
+
+const POLL_MS = 20;
+/** Ends a run that makes no progress in virtual time. It is far above the number of events in any correct run. */
+const EVENTS_MAX = 20_000_000;
+
+/** Advances virtual time, and runs promise continuations between its events. */
+export class TimeStepper {
+  readonly #time: VirtualTime;
+  readonly #check: () => void;
+  readonly #livenessTimeoutMs: number;
+  readonly #tasks: (() => Promise<void>)[] = [];
+  #mayHaveSettled = false;
+
+  /** @param check - Called after every event. An exception ends the run. */
+  constructor(time: VirtualTime, check: () => void, livenessTimeoutMs: number) {
+    this.#time = time;
+    this.#check = check;
+    this.#livenessTimeoutMs = livenessTimeoutMs;
+  }
+
+  /** Signals that a promise may have settled, so that its continuations run before the next event. */
+  readonly onPromiseSettled = (): void => {
+    this.#mayHaveSettled = true;
+  };
+
+  /** Queues an asynchronous task, which completes before virtual time advances. */
+  enqueueTask(run: () => Promise<void>): void {
+    this.#tasks.push(run);
+  }
+
+  async runFor(ms: number): Promise<void> {
+    const end = this.#time.now() + ms;
+    while (this.#time.nextDueAt <= end) await this.#stepTo(end);
+  }
+
+  /** Advances time until `condition` holds. Rejects with a Violation after the liveness timeout. */
+  async runUntil(description: string, condition: () => boolean): Promise<void> {
+    const end = this.#time.now() + this.#livenessTimeoutMs;
+    while (!condition()) {
+      if (this.#time.now() > end)
+        throw new Violation('Liveness', `timed out after ${this.#livenessTimeoutMs} ms without faults, waiting for ${description}`);
+      await this.#stepTo(this.#time.now() + POLL_MS);
+    }
+  }
+
+  /** Runs events up to `end`, but stops after one that may have settled a promise. Most events settle none. */
+  async #stepTo(end: number): Promise<void> {
+    const time = this.#time;
+    while (time.nextDueAt <= end) {
+      time.step();
+      if (time.eventsRun > EVENTS_MAX) throw new Violation('Liveness', `the run did not end within ${EVENTS_MAX} events`);
+      this.#check();
+      if (this.#mayHaveSettled || this.#tasks.length > 0) break;
+    }
+    if (time.nextDueAt > end) time.runTo(end);
+    while (this.#mayHaveSettled || this.#tasks.length > 0) {
+      this.#mayHaveSettled = false;
+      const nextTask = this.#tasks.shift();
+      if (nextTask !== undefined) await nextTask();
+      await drainMicrotasks();
+    }
+    this.#check();
+  }
+}
+
+/** Resolves after all pending promise continuations have run. */
+export function drainMicrotasks(): Promise<void> {
+  return new Promise((resolve) => setImmediate(resolve));
+}

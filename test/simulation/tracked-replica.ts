@@ -1,0 +1,54 @@
+import type { RaftDriver } from '../../ts/host/raft-driver.js';
+import type { PendingRequest } from '../../ts/kv/pending-request.js';
+import { META_GROUP } from '../../ts/proto/frame.js';
+import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
+import { DiskImage } from './disk-image.js';
+import type { SimulatedNode } from './node.js';
+
+/** The simulator's view of one replica: its live Raft state, and a model of what its disk should contain. */
+export class TrackedReplica {
+  readonly node: SimulatedNode;
+  readonly group: number;
+  /** The expected contents of the disk. */
+  image = new DiskImage();
+  /**
+   * The disk's contents before a wipe, rollback or bit rot. The votes and acknowledgements in it were valid when sent.
+   */
+  lostImage: DiskImage | null = null;
+  /** Whether the replica's removal has started. It must not send or write anything from then on. */
+  isRemoved = false;
+  /** Whether the removal is durable. The replica must never reappear from then on. */
+  isRemovalDurable = false;
+  readonly #id: ReplicaId;
+  #multiRaft: object | null = null;
+  #driver: RaftDriver<PendingRequest> | null = null;
+
+  /**
+   * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
+   */
+  constructor(node: SimulatedNode, group: number, id: ReplicaId) {
+    this.node = node;
+    this.group = group;
+    this.#id = id;
+  }
+
+  /** The replica id, which is never reused within the group. */
+  get id(): ReplicaId {
+    return this.#id === 0 ? this.node.id : this.#id;
+  }
+
+  /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
+  get driver(): RaftDriver<PendingRequest> | null {
+    const { multiRaft } = this.node;
+    if (multiRaft === null || this.isRemoved) return null;
+    if (this.group === META_GROUP) return multiRaft.group;
+    if (this.#multiRaft !== multiRaft) this.#driver = null;
+    this.#multiRaft = multiRaft;
+    this.#driver ??= multiRaft.groups.find(({ id }) => id === this.group) ?? null;
+    return this.#driver;
+  }
+
+  get raft(): RaftNode | null {
+    return this.driver?.raft ?? null;
+  }
+}

@@ -1,0 +1,91 @@
+// An independent model of a group's transaction locks, computed from its log. See docs/log-format.md.
+
+import { fromLatin1 } from '../../ts/base/bytes.js';
+import { COMMAND, COMMAND_FLAG, type DecodedCommand } from '../../ts/proto/command-batch.js';
+import { decodeTxnPayloadHeader, decodeLockRequests } from '../../ts/proto/txn.js';
+import { containsKey, hex, type ShardRange } from './shard-range.js';
+
+const LOCK_ID_BYTES = 16;
+const SET_HEADER_BYTES = 28;
+const ITEM_HEADER_BYTES = 24;
+const NEVER_BLOCKED_KINDS: readonly number[] = [COMMAND.expire, COMMAND.retainChanges, COMMAND.resolve];
+
+/** The group's state at a batch's position in the log. */
+export interface ApplyContext {
+  readonly group: number;
+  readonly range: ShardRange;
+  readonly term: number;
+}
+
+export function isCrossShard({ flags }: DecodedCommand): boolean {
+  return (flags & COMMAND_FLAG.crossShard) !== 0;
+}
+
+/**
+ * Tracks the keys that a group has locked as a participant or imported as a coordinator. Lock ids and keys are hex
+ * strings. Assumes that no read set or write set is divided into several parts.
+ */
+export class TxnLockModel {
+  readonly #group: number;
+  readonly #locked: Map<string, readonly string[]>;
+  readonly #imported = new Map<string, { readonly keys: readonly string[]; readonly term: number }>();
+
+  /** @param parent - The parent's model at the split. The child inherits its locks. */
+  constructor(group: number, parent?: TxnLockModel) {
+    this.#group = group;
+    this.#locked = new Map(parent === undefined ? [] : parent.#locked);
+  }
+
+  /** Returns whether all keys of the command are in the group's range and unlocked, or are imported. */
+  canAccessKeys(command: DecodedCommand, inCrossShardBatch: boolean, { range, term }: ApplyContext): boolean {
+    if (command.key.length === 0) return true;
+    const [{ kind }, key] = [command, hex(command.key)];
+    if (!containsKey(range, key))
+      return inCrossShardBatch && [...this.#imported.values()].some((imported) => imported.term === term && imported.keys.includes(key));
+    if (kind === COMMAND.deleteRange) {
+      const end = hex(command.value);
+      return (range.end === '' || end <= range.end) && !this.#lockedKeys.some((lockedKey) => lockedKey >= key && lockedKey < end);
+    }
+    return NEVER_BLOCKED_KINDS.includes(kind) || !this.#lockedKeys.includes(key);
+  }
+
+  /** Applies one command of an accepted batch. Returns false if the command has no effect. */
+  apply({ kind, key, value, number }: DecodedCommand, revision: number, { range, term }: ApplyContext): boolean {
+    const lockId = (): string => hex(value.subarray(0, LOCK_ID_BYTES));
+    if (kind === COMMAND.prepare) {
+      const keys = decodeLockRequests(value)
+        .map((requestedKey) => hex(fromLatin1(requestedKey)))
+        .filter((requestedKey) => containsKey(range, requestedKey));
+      if (keys.some((requestedKey) => this.#lockedKeys.includes(requestedKey))) return false;
+      this.#locked.set(encodeLockId(this.#group, number, revision), keys);
+    } else if (kind === COMMAND.import)
+      this.#imported.set(lockId(), { keys: number === term ? keysOfReadSet(value) : [], term });
+    else if (kind === COMMAND.decide) this.#imported.delete(lockId());
+    else if (kind === COMMAND.resolve && number < revision && decodeTxnPayloadHeader(value).count === 0)
+      this.#locked.delete(lockId());
+    return kind !== COMMAND.expire || !this.#lockedKeys.includes(hex(key));
+  }
+
+  get #lockedKeys(): readonly string[] {
+    return [...this.#locked.values()].flat();
+  }
+}
+
+function encodeLockId(participant: number, coordinator: number, revision: number): string {
+  const lockId = Buffer.alloc(LOCK_ID_BYTES);
+  lockId.writeUInt32LE(participant, 0);
+  lockId.writeUInt32LE(coordinator, 4);
+  lockId.writeBigUInt64LE(BigInt(revision), 8);
+  return hex(lockId);
+}
+
+function keysOfReadSet(readSet: Uint8Array): string[] {
+  const view = new DataView(readSet.buffer, readSet.byteOffset, readSet.length);
+  const keys: string[] = [];
+  for (let offset = SET_HEADER_BYTES; offset < readSet.length; ) {
+    const end = offset + ITEM_HEADER_BYTES + view.getUint16(offset + 2, true);
+    keys.push(hex(readSet.subarray(offset + ITEM_HEADER_BYTES, end)));
+    offset = end + view.getUint32(offset + 4, true);
+  }
+  return keys;
+}

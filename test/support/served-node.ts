@@ -1,0 +1,46 @@
+// Test fixture: a real node behind a real server, in a temporary data directory.
+import { KvNode } from '../../ts/kv/kv-node.js';
+import type { BackendKind } from '../../ts/server/fronts/backend.js';
+import { Server, type ServerLimits } from '../../ts/server/server.js';
+import { withTempDir } from './directories.js';
+
+export interface ServedNode {
+  readonly dir: string;
+  readonly server: Server;
+  readonly node: KvNode;
+}
+
+/** Starts a standalone node and its server, runs `body`, then closes both and deletes the data directory. */
+export async function withServedNode(
+  backend: BackendKind,
+  body: (served: ServedNode) => Promise<void>,
+  limits: Partial<ServerLimits> = {},
+): Promise<void> {
+  await withTempDir(async (dir) => {
+    const served = await startServedNode(backend, dir, limits);
+    try {
+      await body(served);
+    } finally {
+      await stopServedNode(served);
+    }
+  });
+}
+
+/** Starts a standalone node and its server. With port 0, the OS chooses the port. */
+export async function startServedNode(
+  backend: BackendKind,
+  dir: string,
+  limits: Partial<ServerLimits> = {},
+  port = 0,
+): Promise<ServedNode> {
+  const server = await Server.listen({ server: backend, limits, port });
+  const node = await KvNode.open({ dir, clientAddress: server.address });
+  server.serve(node);
+  await node.ready(10_000);
+  return { dir, server, node };
+}
+
+export async function stopServedNode({ server, node }: ServedNode): Promise<void> {
+  await server.close();
+  await node.close();
+}

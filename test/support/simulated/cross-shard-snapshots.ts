@@ -1,0 +1,110 @@
+// Helpers for the cross-shard snapshot scenarios: three shards with known leaders, and hooks that count or delay the
+// steps of a snapshot.
+import assert from 'node:assert/strict';
+import { buffer } from 'node:stream/consumers';
+import type { ScanOptions } from '../../../ts/client/key-value.js';
+import { KeyValueClient } from '../../../ts/client/key-value-client.js';
+import { type FrameService, LocalTransport } from '../../../ts/client/local-transport.js';
+import type { SnapshotStep } from '../../../ts/proto/cross-shard-snapshot.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { readBackupEntries } from '../../simulation/backup-file.js';
+import type { Store } from '../../simulation/workload.js';
+import { LONG_TIMEOUT_MS, type ShardedHarnessOptions, ShardedHarness } from './sharded-harness.js';
+
+/**
+ * One key per shard of `openThreeShards`. Node `n` leads the shard of key `n`, and each key starts with the value '0'.
+ */
+export const SHARD_KEYS = ['1', '2', '3'];
+
+export async function openThreeShards(seed: number, overrides: Partial<ShardedHarnessOptions> = {}): Promise<ShardedHarness> {
+  const harness = await ShardedHarness.open({ seed, nodes: 3, splits: '23', ...overrides });
+  for (const [i, { id: shard }] of (await harness.fetchShards()).shards.entries()) {
+    await harness.runUntilDone(harness.cluster.move(shard, [1, 2, 3]));
+    await harness.runUntilDone(harness.cluster.lead(i + 1, { shard }));
+    await harness.runUntilDone(harness.textKv.put(`${i + 1}`, '0'));
+  }
+  return harness;
+}
+
+/**
+ * Returns an in-process client of the node.
+ *
+ * @param service - Receives the client's frames. Pass a wrapper to intercept them.
+ */
+export function localClientOn(harness: ShardedHarness, nodeId: number, service: FrameService = harness.sim.kvNode(nodeId).service): Store {
+  const { time, random } = harness.sim;
+  const clock = new ProcessClock(time);
+  const transport = new LocalTransport(service);
+  return new KeyValueClient({ transport, clock, keepAliveClock: clock, random, timeoutMs: LONG_TIMEOUT_MS }).as('utf8', 'utf8');
+}
+
+export async function scanValues(kv: Store, options: ScanOptions = {}): Promise<string[]> {
+  const values: string[] = [];
+  for await (const { value } of kv.scan({ snapshot: true, ...options })) values.push(value);
+  return values;
+}
+
+export async function getManyValues(kv: Store, keys = SHARD_KEYS): Promise<(string | undefined)[]> {
+  return (await kv.getMany(keys)).map((entry) => entry?.value);
+}
+
+export async function backupValues({ client }: ShardedHarness): Promise<string[]> {
+  return [...readBackupEntries(await buffer(client.backup())).values()].map(({ value }) => value);
+}
+
+const isSnapshotStep = (frame: Uint8Array, stepName: SnapshotStep['type']): boolean => Buffer.from(frame).includes(`"what":"${stepName}"`);
+
+/**
+ * Starts counting the snapshot steps of this kind that nodes send to each other. Returns a function that reads the
+ * count.
+ */
+export function countSnapshotSteps({ sim }: ShardedHarness, stepName: SnapshotStep['type']): () => number {
+  let count = 0;
+  sim.hub.onSend = (_from, _to, frame) => {
+    if (isSnapshotStep(frame, stepName)) count++;
+  };
+  return () => count;
+}
+
+/**
+ * Delays the next snapshot step of this kind to `nodeId` by `ms`. Resolves when the other nodes have completed that
+ * step.
+ */
+export async function delaySnapshotStep(harness: ShardedHarness, stepName: SnapshotStep['type'], nodeId: number, ms: number): Promise<void> {
+  const { hub } = harness.sim;
+  hub.faultModel = (_from, to, frame) => {
+    if (to !== nodeId || !isSnapshotStep(frame, stepName)) return { delays: [0.2], inOrder: true };
+    hub.faultModel = null;
+    return { delays: [ms], inOrder: false };
+  };
+  await harness.runUntil(() => hub.faultModel === null, `the snapshot step ${stepName}`, 5_000);
+  await harness.runFor(20);
+}
+
+export function countReadSnapshots({ sim }: ShardedHarness, nodes = sim.ids): number {
+  return nodes.reduce((sum, id) => sum + (sim.kvNode(id).metrics().storage?.storeViews ?? 0), 0);
+}
+
+/** Calls `action` in a loop. Returns a function that stops the loop and resolves with the number of calls. */
+export function repeatUntilStopped(harness: ShardedHarness, action: () => Promise<unknown>): () => Promise<number> {
+  let [isRunning, count] = [true, 0];
+  const done = (async () => {
+    for (; isRunning; count++) await action();
+    return count;
+  })();
+  return () => {
+    isRunning = false;
+    return harness.runUntilDone(done);
+  };
+}
+
+/** Increments each of `SHARD_KEYS` once, in order. */
+export async function incrementInOrder(kv: Store): Promise<void> {
+  for (const key of SHARD_KEYS) await kv.increment(key);
+}
+
+/** Asserts that `values` is a state that repeated calls of `incrementInOrder` pass through. */
+export function assertPointInTime(values: readonly (string | undefined)[]): void {
+  const [a = -1, b = 0, c = 0] = values.map(Number);
+  assert.ok(a >= b && b >= c && c >= a - 1, `the keys never had the values ${values} at the same time`);
+}

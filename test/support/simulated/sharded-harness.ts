@@ -1,0 +1,216 @@
+// The harness of the multi-shard scenarios: production nodes and clients, in virtual time.
+//
+// The scenarios derive from the sharding lab of MIT 6.824, in which whole groups of three servers join and leave. Here
+// single nodes do: a node joins and then receives replicas, or leaves after its replicas have moved to other nodes.
+import assert from 'node:assert/strict';
+import type { Configuration } from '../../../ts/client/admin/placement.js';
+import { Client, type ClientOptions } from '../../../ts/client/client.js';
+import type { KvNodeOptions } from '../../../ts/kv/kv-node.js';
+import { DEFAULT_SERVER_LIMITS, type ServerLimits } from '../../../ts/server/limits.js';
+import { Trace } from '../../../ts/simulation/trace.js';
+import { ProcessClock } from '../../../ts/simulation/virtual-clock.js';
+import { type DeliveryPlan, isRaftFrame } from '../../../ts/transport/memory-network.js';
+import { ClientNetwork } from '../../simulation/client-network.js';
+import { clientAddressOf } from '../../simulation/node.js';
+import type { Store } from '../../simulation/workload.js';
+import { joinNodeWith } from './membership.js';
+import { runUntilAsync } from './shards.js';
+import { Simulation } from './simulation.js';
+
+export interface ShardedHarnessOptions {
+  readonly seed: number;
+  readonly nodes: number;
+  /** The split keys, one per character. Default: the odd digits. */
+  readonly splits?: string;
+  readonly options?: Partial<KvNodeOptions>;
+  readonly serverLimits?: Partial<ServerLimits>;
+}
+
+export const DIGIT_KEYS = [...'0123456789'];
+/** A timeout for calls that must outlast any injected fault. */
+export const LONG_TIMEOUT_MS = 300_000;
+const REPLICATION_FACTOR = 3;
+/** The placement controller plans at least once within this time. */
+const PLACEMENT_INTERVAL_MS = 500;
+
+export class ShardedHarness implements AsyncDisposable {
+  readonly sim: Simulation;
+  readonly #network: ClientNetwork;
+  readonly #clients: Client[] = [];
+  #client: Client | null = null;
+
+  private constructor({ seed, nodes, options = {}, serverLimits }: ShardedHarnessOptions) {
+    const ids = Array.from({ length: nodes }, (_, i) => i + 1);
+    this.sim = new Simulation({ seed, ids, options });
+    const { time, random } = this.sim;
+    this.#network = new ClientNetwork({
+      ...{ time, random, limits: { ...DEFAULT_SERVER_LIMITS, ...serverLimits } },
+      trace: new Trace(() => time.now(), null),
+      nodes: () => this.sim.nodes,
+      checker: { onRequest: () => undefined, onResponse: () => undefined },
+      latencyMs: () => 0.2 + 0.3 * random(),
+      onPromiseSettled: () => undefined, // `runUntil` already lets promises settle every millisecond
+    });
+  }
+
+  /** Starts the nodes, splits the key space, and waits until every shard has its three replicas. */
+  static async open(options: ShardedHarnessOptions): Promise<ShardedHarness> {
+    const { splits = '13579' } = options;
+    const harness = new ShardedHarness(options);
+    await harness.start(...harness.sim.ids);
+    harness.#client = await harness.connect();
+    for (const key of splits) await harness.runUntilDone(harness.cluster.split(key));
+    await harness.waitForStablePlacement(splits === '' ? options.nodes : Math.min(REPLICATION_FACTOR, options.nodes));
+    return harness;
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    const closing = Promise.all(this.#clients.map((client) => client.close({ timeoutMs: 1 })));
+    await this.runFor(10);
+    await closing;
+    await this.sim[Symbol.asyncDispose]();
+  }
+
+  // ---- time and randomness
+
+  async runFor(ms: number): Promise<void> {
+    const end = this.sim.time.now() + ms;
+    await this.runUntil(() => this.sim.time.now() >= end, 'time to pass', ms + 1_000);
+  }
+
+  runUntil(condition: () => boolean, description: string, ms = LONG_TIMEOUT_MS): Promise<void> {
+    return runUntilAsync(this.sim, condition, description, ms);
+  }
+
+  /** Runs the simulation until `call` settles, and returns its result. */
+  async runUntilDone<T>(call: Promise<T>, description = 'a response'): Promise<T> {
+    let isDone = false;
+    const markDone = (): void => {
+      isDone = true;
+    };
+    call.then(markDone, markDone);
+    await this.runUntil(() => isDone, description);
+    return await call;
+  }
+
+  /** Resolves after `ms` of virtual time. Unlike `runFor`, it does not advance the simulation itself. */
+  sleep(ms: number): Promise<void> {
+    return new Promise((resolve) => this.sim.time.at(this.sim.time.now() + ms, resolve));
+  }
+
+  /** Returns a random integer from 0 to `n` - 1. */
+  randomInt(n: number): number {
+    return Math.floor(this.sim.random() * n);
+  }
+
+  /**
+   * While true, 10% of Raft frames are dropped, frames between nodes are delayed by up to 26 ms, Raft frames may be
+   * reordered, and client connections are reset at random.
+   */
+  set unreliable(unreliable: boolean) {
+    const { hub } = this.sim;
+    const wasUnreliable = hub.faultModel !== null;
+    hub.faultModel = unreliable ? (_from, _to, frame) => this.#unreliableDelivery(frame) : null;
+    if (unreliable && !wasUnreliable) void this.#breakConnections();
+  }
+
+  #unreliableDelivery(frame: Uint8Array): DeliveryPlan {
+    const delay = 0.2 + 26 * this.sim.random();
+    if (!isRaftFrame(frame)) return { delays: [delay], inOrder: true };
+    return { delays: this.randomInt(10) === 0 ? [] : [delay], inOrder: false };
+  }
+
+  async #breakConnections(): Promise<void> {
+    while (this.sim.hub.faultModel !== null) {
+      await this.sleep(this.randomInt(500));
+      this.#network.resetClient(1 + this.randomInt(this.#clients.length));
+    }
+  }
+
+  // ---- clients
+
+  async connect(options: ClientOptions = {}): Promise<Client> {
+    const clock = new ProcessClock(this.sim.time);
+    const dial = this.#network.dialerFor(this.#clients.length + 1, clock);
+    const endpoints = this.sim.nodes.map(({ machineId }) => clientAddressOf(machineId));
+    const environment = { clock, keepAliveClock: clock, random: this.sim.random, dial };
+    const client = await this.runUntilDone(Client.connect(endpoints, { timeoutMs: LONG_TIMEOUT_MS, ...options }, environment));
+    this.#clients.push(client);
+    return client;
+  }
+
+  /** Partitions the clients from all nodes. */
+  partitionClients(...clients: readonly Client[]): void {
+    const ids = clients.map((client) => this.#clients.indexOf(client) + 1);
+    for (const { id } of this.sim.nodes) this.#network.partition(id, ids);
+  }
+
+  /** Resets the connections of one client. Clients are numbered from 1 in the order of their creation. */
+  resetConnections(clientNumber: number): void {
+    this.#network.resetClient(clientNumber);
+  }
+
+  get client(): Client {
+    assert.ok(this.#client !== null);
+    return this.#client;
+  }
+
+  get textKv(): Store {
+    return this.client.as('utf8', 'utf8');
+  }
+
+  get cluster(): Client['cluster'] {
+    return this.client.cluster;
+  }
+
+  // ---- nodes
+
+  async start(...ids: readonly number[]): Promise<void> {
+    for (const id of ids) {
+      await this.sim.start(id);
+      this.#network.onNodeStarted(this.sim.node(id));
+    }
+  }
+
+  /** Simulates a power failure on each node. */
+  async crash(...ids: readonly number[]): Promise<void> {
+    for (const id of ids) await this.sim.crash(id);
+  }
+
+  /** Joins a new node and returns its id. The placement controller moves replicas to it afterwards. */
+  async addNode(): Promise<number> {
+    const id = await joinNodeWith(this.sim, (joiningNode) => this.runUntilDone(this.cluster.join(joiningNode), 'the join response'));
+    this.#network.onNodeStarted(this.sim.node(id));
+    return id;
+  }
+
+  /** Removes the nodes one at a time. Each node is stopped after its replicas have moved to other nodes. */
+  async removeNodes(...ids: readonly number[]): Promise<void> {
+    for (const id of ids) {
+      await this.runUntilDone(this.cluster.remove(id), `node ${id} to be removed`);
+      await this.sim.crash(id);
+    }
+  }
+
+  // ---- shards
+
+  /** Returns the shard configuration with the number `at`, or the current one. */
+  fetchShards(at?: number): Promise<Configuration> {
+    return this.runUntilDone(this.cluster.shards({ at }));
+  }
+
+  /** Waits until every shard has `replicaCount` voters and no learners, and the configuration has stopped changing. */
+  async waitForStablePlacement(replicaCount = REPLICATION_FACTOR): Promise<Configuration> {
+    const end = this.sim.time.now() + LONG_TIMEOUT_MS;
+    let previousNumber = 0;
+    for (;;) {
+      const configuration = await this.fetchShards();
+      const { number, shards } = configuration;
+      const isFullyReplicated = shards.every(({ nodes, learners }) => nodes.length === replicaCount && learners.length === 0);
+      if (isFullyReplicated && number === previousNumber) return configuration;
+      assert.ok(this.sim.time.now() < end, `the placement did not stabilize\n${this.sim.describe()}`);
+      previousNumber = number;
+      await this.runFor(PLACEMENT_INTERVAL_MS);
+    }
+  }
+}

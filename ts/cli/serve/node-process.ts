@@ -1,0 +1,193 @@
+// The lifecycle of a node process: start from the configuration, serve, and shut down gracefully.
+import { existsSync } from 'node:fs';
+import { Socket } from 'node:net';
+import { join, resolve } from 'node:path';
+import type { Readable } from 'node:stream';
+import { EraftError } from '../../base/errors.js';
+import type { Logger } from '../../base/logger.js';
+import { VERSION } from '../../base/version.js';
+import { joinCluster } from '../../embed/join.js';
+import { LoopbackJoinError } from '../../embed/loopback.js';
+import { type JoinResult, type JoinRequest, KvNode } from '../../kv/kv-node.js';
+import { Server } from '../../server/server.js';
+import { loadOsScheduler } from '../../storage/index.js';
+import { loadTls } from '../../tls/load.js';
+import type { TlsContext } from '../../tls/tls.js';
+import { SERVING_MARKER } from '../cluster/supervised-node.js';
+import { SERVE_POLL_MICROS } from '../config/options.js';
+import type { ServeConfig } from '../config/serve-config.js';
+import { EXIT, type ExitCode, renderError } from '../exit.js';
+import { stopSignals } from '../signals.js';
+import { type LogContext, openLogger } from '../logging.js';
+import { waitUntilHostResolves } from './wait-for-dns.js';
+
+/**
+ * The shutdown deadline. It allows for draining the server and flushing the store. After it the process exits abruptly,
+ * which is safe because acknowledged writes are in the WAL.
+ */
+const STOP_TIMEOUT_MS = 30_000;
+
+/**
+ * Runs a node until it receives a stop signal, `supervisorPipe` closes, or the node fails in a way that a restart may
+ * fix.
+ *
+ * @returns The exit code.
+ * @throws EraftError if the node cannot start.
+ */
+export async function runNode(
+  config: ServeConfig,
+  warnings: readonly string[],
+  supervisorPipe: Readable | undefined,
+): Promise<ExitCode> {
+  const context: LogContext = {};
+  const logger = openLogger(config.logLevel, config.logFormat, context, config.logRepeatsMax);
+  for (const warning of warnings) logger.warn(warning);
+  const stop = stopRequested(supervisorPipe);
+  const dataDir = resolve(config.dataDir);
+  // A new data directory is logged explicitly, because it may indicate a wrong path or an unmounted disk.
+  const isNew = !existsSync(join(dataDir, 'identity'));
+  if (!(await waitUntilHostResolves(config.listen.host, logger, stop))) return EXIT.ok;
+  const pollMicros = resolvePollMicros(config);
+  const { server, node } = await startNode({ ...config, storage: { ...config.storage, pollMicros } }, logger);
+  context.replica = node.id;
+  const failed = new Promise<EraftError>((settle) => node.events.once('failed', settle));
+  const dataState = isNew ? `created a new, empty data directory ${dataDir}` : 'data recovered';
+  logger.info(`${dataState}; serving clients on ${server.address}`, {
+    event: 'serving',
+    address: server.address,
+    peers: config.peerListen ?? 'none',
+    ...(config.redis && { redis: server.redisAddress }),
+    ...(config.tls && { tls: config.tls.optional ? 'optional' : 'required' }),
+    dataDir,
+    isNew,
+    pollMicros,
+    cluster: node.clusterId || 'new',
+    version: VERSION,
+    pid: process.pid,
+  });
+  if (supervisorPipe !== undefined) process.stdout.write(`${SERVING_MARKER}\n`);
+  const stopCause = await Promise.race([stop, failed]).then((cause) =>
+    typeof cause !== 'string' && keepRunningAfter(cause, logger) ? stop : cause,
+  );
+  if (typeof stopCause !== 'string') {
+    logger.error('the node has failed and is stopping', { error: stopCause });
+    process.stderr.write(renderError(stopCause));
+  } else {
+    logger.info(`stopping: ${stopCause}`);
+  }
+  const forceExitTimer = setTimeout(() => {
+    logger.warn(`shutdown did not finish within ${STOP_TIMEOUT_MS} ms; exiting now. No acknowledged write is lost`);
+    process.exit(EXIT.failure);
+  }, STOP_TIMEOUT_MS);
+  await server.transferAndClose(node);
+  await node.close();
+  clearTimeout(forceExitTimer);
+  logger.info('stopped', { event: 'stopped' });
+  return typeof stopCause === 'string' ? EXIT.ok : EXIT.failure;
+}
+
+/**
+ * Returns true, and logs the reason, if the node failed because it cannot apply a committed entry. A restart would fail
+ * on the same entry, so the process stays up to report the error until it is stopped.
+ */
+function keepRunningAfter({ cause, message }: EraftError, logger: Logger): boolean {
+  if (!EraftError.is(cause) || cause.code !== 'ERAFT_CANNOT_APPLY') return false;
+  logger.error('cannot apply a committed entry; serving status only (a restart would fail on the same entry)', {
+    code: cause.code,
+    error: message,
+  });
+  return true;
+}
+
+interface RunningNode {
+  readonly server: Server;
+  readonly node: KvNode;
+}
+
+/**
+ * Binds the client port before opening the store, so that a port conflict is detected early and /health responds during
+ * recovery.
+ */
+async function startNode(config: ServeConfig, logger: Logger): Promise<RunningNode> {
+  const { host, port } = config.listen;
+  const tls = config.tls && (await loadTls(config.tls, { hasPeers: config.peerListen !== undefined, logger }));
+  const server = await Server.listen({
+    tls,
+    host,
+    port,
+    server: config.server,
+    redis: config.redis,
+    logger,
+    limits: config.serverLimits,
+  });
+  try {
+    const node = await KvNode.open({
+      dir: config.dataDir,
+      mustExist: config.mustExist,
+      ...(config.join === undefined
+        ? { id: config.id, peers: config.peers }
+        : { join: createJoinCallback(config.join, config.joinToken, logger) }),
+      clusterName: config.clusterName,
+      ...(config.peerListen === undefined ? {} : { peerListen: config.peerListen }),
+      tls,
+      clientAddress: config.advertise ?? server.address,
+      labels: config.labels,
+      auth: config.auth,
+      rootToken: config.rootToken,
+      logger,
+      storage: config.storage,
+      limits: config.limits,
+      electionTimeoutMs: config.electionTimeoutMs,
+      heartbeatIntervalMs: config.heartbeatIntervalMs,
+    });
+    server.serve(node);
+    return { server, node };
+  } catch (error) {
+    await server.close();
+    throw error;
+  }
+}
+
+/** Busy polling is off by default on a single CPU or under a CPU quota, where it would take time from requests. */
+function resolvePollMicros({ pollMicros }: ServeConfig): number {
+  return pollMicros ?? (loadOsScheduler().hasProcessorsToSpare() ? SERVE_POLL_MICROS : 0);
+}
+
+function createJoinCallback(
+  endpoints: string,
+  token: string | undefined,
+  logger: Logger,
+): (joinRequest: JoinRequest, tls?: TlsContext) => Promise<JoinResult> {
+  return async (joinRequest, tls) => {
+    logger.info(`requesting to join the cluster at ${endpoints}`);
+    try {
+      return await joinCluster(endpoints, joinRequest, tls, token);
+    } catch (cause) {
+      if (cause instanceof LoopbackJoinError) throw cause;
+      if (!EraftError.is(cause) || ['ERAFT_REPLICA_UNKNOWN', 'ERAFT_TLS'].includes(cause.code)) throw cause;
+      const isDenied = cause.code === 'ERAFT_UNAUTHENTICATED' || cause.code === 'ERAFT_FORBIDDEN';
+      const advice = isDenied
+        ? 'Specify an administrator token with --join-token-file'
+        : '--join must be the client address (--listen) or the peer address (--peer-listen) of a running node of the cluster';
+      throw new EraftError(cause.code, `cannot join the cluster at ${endpoints}: ${cause.message}. ${advice}`, {
+        cause,
+      });
+    }
+  };
+}
+
+/**
+ * Resolves with the reason for the first stop request. Later signals are ignored, because shutdown has its own
+ * deadline.
+ */
+function stopRequested(supervisorPipe: Readable | undefined): Promise<string> {
+  return new Promise((settle) => {
+    for (const signal of stopSignals()) process.on(signal, () => settle(signal));
+    if (supervisorPipe === undefined) return;
+    supervisorPipe.on('end', () => settle('the supervisor has exited'));
+    supervisorPipe.on('error', () => settle('the supervisor has exited'));
+    supervisorPipe.resume();
+    // The pipe must not keep the process alive, or a node that failed to start would never exit.
+    if (supervisorPipe instanceof Socket) supervisorPipe.unref();
+  });
+}

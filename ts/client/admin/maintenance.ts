@@ -1,0 +1,129 @@
+// Backups and log compaction, and the helper through which all administrative requests are sent.
+
+import { ReadableStream } from 'node:stream/web';
+import type { Clock } from '../../base/clock.js';
+import {
+  type BackupReply,
+  type Compaction,
+  decodeBackupReply,
+  decodeCompactReply,
+  encodeBackupRequest,
+  encodeCompactRequest,
+  END_OF_BACKUP,
+} from '../../proto/backup-frames.js';
+import { FRAME } from '../../proto/frame.js';
+import type { CallOptions } from '../key-value.js';
+import { CALL_OPTION_NAMES, validateOptionNames, parseSignal, parseTimeout } from '../options.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import type { SingleRequests } from '../single-request.js';
+
+export interface AdminDeps extends PipelineDeps {
+  readonly singleRequests: SingleRequests;
+  /** A clock whose timers keep the process alive. */
+  readonly keepAliveClock: Clock;
+  /** @throws EraftError if the store is closed. */
+  assertOpen(): void;
+}
+
+/** Bounds of the interval at which the progress of a compaction is polled. */
+const POLL_MS_MIN = 20;
+const POLL_MS_MAX = 1_000;
+
+/** Returns a backup as a stream of bytes. The stream reads one chunk ahead. */
+export function backupStream(deps: AdminDeps, options: CallOptions | undefined): ReadableStream<Uint8Array> {
+  const chunks = backupChunks(deps, options);
+  return new ReadableStream<Uint8Array>({
+    async pull(controller) {
+      const { value, done } = await chunks.next();
+      if (done === true) controller.close();
+      else controller.enqueue(value);
+    },
+    async cancel() {
+      await chunks.return();
+    },
+  });
+}
+
+async function* backupChunks(deps: AdminDeps, options: CallOptions | undefined): AsyncGenerator<Uint8Array, void, undefined> {
+  const send = createAdminSender(deps, options);
+  const backup = randomJobId(deps);
+  let node = 0; // Zero until the first response names the node that produces the backup.
+  const fetchChunk = (chunkIndex: number): Promise<BackupReply> =>
+    send(
+      'the request for a backup chunk',
+      FRAME.backup,
+      FRAME.backupChunk,
+      encodeBackupRequest({ backup, node, chunkIndex }),
+      (body) => {
+        const reply = decodeBackupReply(body);
+        return { ...reply, data: reply.data.slice() };
+      },
+    );
+  let isComplete = false;
+  try {
+    for (let part = 0; ; part++) {
+      const reply = await fetchChunk(part);
+      node = reply.node;
+      isComplete = reply.data.length === 0;
+      if (isComplete) return;
+      yield reply.data;
+    }
+  } finally {
+    // Cancel the unfinished backup without waiting. If the request is lost, the node releases the backup after a
+    // timeout.
+    if (!isComplete && node !== 0) fetchChunk(END_OF_BACKUP).catch(() => undefined);
+  }
+}
+
+/**
+ * Makes every node take a snapshot and compact its log. Resolves when each node has finished, has failed or is
+ * unreachable.
+ */
+export async function compactAllNodes(deps: AdminDeps, options: CallOptions | undefined): Promise<readonly Compaction[]> {
+  const send = createAdminSender(deps, options);
+  const job = randomJobId(deps);
+  for (let waitMs = POLL_MS_MIN; ; waitMs = Math.min(2 * waitMs, POLL_MS_MAX)) {
+    const request = encodeCompactRequest(job);
+    const results = await send(
+      'the compaction request',
+      FRAME.compact,
+      FRAME.compactReply,
+      request,
+      decodeCompactReply,
+    );
+    if (results.every(({ state }) => state !== 'making')) return results;
+    await new Promise<void>((resolve) => deps.keepAliveClock.after(waitMs, resolve));
+  }
+}
+
+export type SendAdminRequest = <T>(
+  description: string,
+  kind: number,
+  responseKind: number,
+  frame: Uint8Array,
+  decode: (body: Uint8Array) => T,
+) => Promise<T>;
+
+/**
+ * Validates `options` and returns a function that sends administrative requests. The timeout applies to each request
+ * separately, so an operation with many requests does not time out while it makes progress.
+ */
+export function createAdminSender(deps: AdminDeps, options: CallOptions | undefined): SendAdminRequest {
+  validateOptionNames('this call', options, CALL_OPTION_NAMES);
+  const signal = parseSignal(options);
+  const timeoutMs = parseTimeout(options?.timeoutMs, deps.timeoutMs);
+  return async (description, kind, responseKind, frame, decode) => {
+    deps.assertOpen();
+    const deadline = deps.clock.now() + timeoutMs;
+    // Pin the connection. Reconnecting to the leader would resend the request there and start the work twice.
+    const unpin = deps.channel.pinConnection();
+    return await deps.singleRequests
+      .send({ frame, kind, responseKind, description, deadline, signal, generation: undefined, decode })
+      .finally(unpin);
+  };
+}
+
+/** Returns a random nonzero integer below 2^53. */
+function randomJobId({ random }: AdminDeps): number {
+  return 1 + Math.floor(random() * (Number.MAX_SAFE_INTEGER - 1));
+}

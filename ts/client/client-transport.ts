@@ -1,0 +1,94 @@
+// The interface between the client and its connection to the cluster. This is the place to start reading ts/client.
+//
+// ts/client implements the KeyValue API over a transport that can disconnect and reconnect at any time. The calls of
+// one event-loop turn are batched into frames at the end of that turn, and responses settle their promises:
+//
+// 1. typed-handle.ts validates each call.
+// 2. writes/router.ts and reads/router.ts find the shard that has its keys, using the shard map in shard-map.ts.
+// 3. One pipeline per shard (pipeline.ts in both directories) batches, sends and retries the requests.
+// 4. channel.ts matches responses to requests.
+//
+// key-value-client.ts wires these together. client.ts and network/ provide the WebSocket transport, watches/ implements
+// watches, and admin/ implements cluster and user administration.
+//
+// This module must not import consensus, storage or native code, so that `eraft/client` loads on any platform. Clocks
+// and random sources are injected, so that tests can run in virtual time.
+import type { EraftError } from '../base/errors.js';
+import type { Leader } from '../proto/connection-frames.js';
+
+/** The limits of the connected node, as reported in its handshake response (`Welcome`). */
+export interface TransportLimits {
+  readonly keyBytesMax: number;
+  readonly valueBytesMax: number;
+  readonly frameBytesMax: number;
+  readonly batchCommandsMax: number;
+  /** The maximum number of unanswered write frames, and separately of read frames. At least 1. */
+  readonly inflightBatchesMax: number;
+}
+
+/**
+ * Notifications from a transport. Frames arrive only between `onUp` and `onDown`, and a request that was sent before
+ * the latest `onUp` never receives a response.
+ */
+export interface TransportEvents {
+  onUp(limits: TransportLimits): void;
+  /**
+   * The connection was lost or an attempt to connect failed. Unanswered requests may or may not have reached the node.
+   * `onUp` or `onEnded` follows, possibly much later.
+   */
+  onDown(reason: EraftError): void;
+  /**
+   * The given requests will receive no response, and may or may not have reached the node. The transport is still up.
+   */
+  onRequestsLost(requests: readonly number[], reason: EraftError): void;
+  /** Delivers one complete frame, which is valid only during the call. */
+  onFrame(bytes: Uint8Array): void;
+  /**
+   * The transport is down because its credentials were rejected. Pending calls reject with `reason`; the transport
+   * keeps retrying.
+   */
+  onAuthFailed?(reason: EraftError): void;
+  /**
+   * The transport has been down for a long time, and one endpoint belongs to another cluster. Watches reject with
+   * `reason`; the transport keeps retrying.
+   */
+  onForeignCluster?(reason: EraftError): void;
+  /** The transport has ended permanently. All pending and future calls reject with `reason`. */
+  onEnded(reason: EraftError): void;
+}
+
+/**
+ * Carries frames between a client and the cluster: over a WebSocket that can switch nodes, or to a node in the same
+ * process. The in-process transport ignores all routing hints.
+ */
+export interface ClientTransport {
+  /** Starts connecting. Called once. May call `events.onUp` before it returns. */
+  open(events: TransportEvents): void;
+  /**
+   * Sends one complete frame. Allowed only between `onUp` and `onDown`. The transport never modifies the frame. The
+   * sender rewrites its header only to resend it, after a response or a disconnect.
+   */
+  send(frame: Uint8Array): void;
+  /**
+   * Reports the client addresses of the cluster's nodes, which the transport can use to reconnect.
+   *
+   * @param endpoints - A comma-separated list of host:port.
+   * @param isComplete - False if the list may lack nodes that the responding node has not contacted since it started.
+   */
+  updateEndpoints(endpoints: string, isComplete: boolean): void;
+  /** Reports the leader of the meta group. The transport may reconnect to it, which causes `onDown` and then `onUp`. */
+  followLeader(leader: Leader): void;
+  /** Reports the leader of a shard. The transport may send that shard's requests directly to it. */
+  setShardLeader(group: number, leader: Leader): void;
+  /**
+   * Keeps the transport from switching nodes, where possible, until the returned function is called. Used while the
+   * node holds state for this connection, such as a read snapshot.
+   */
+  pinConnection(): () => void;
+  /** Reports that the connected node has no leader. If that lasts, the transport tries another node. */
+  reportNoLeader(): void;
+  /** Disconnects from a node that has failed or violated the protocol, and reconnects: `onDown`, and later `onUp`. */
+  fail(reason: EraftError): void;
+  /** Closes the transport. No events are delivered afterwards. */
+  close(): void;
+}

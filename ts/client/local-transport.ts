@@ -1,0 +1,146 @@
+// The transport to a node in the same process. Requests and responses are passed by function calls.
+import type { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+import type { SendCapacity } from '../base/send-capacity.js';
+import { setImmediate } from '../base/timers.js';
+import { isNodeFailure } from './channel.js';
+import type { ClientTransport, TransportEvents, TransportLimits } from './client-transport.js';
+
+/** The part of a node's key-value service that the transport uses. */
+export interface FrameService {
+  /**
+   * Handles one request. `frame` is valid only during the call. The response goes to `connection`, during the call or
+   * later.
+   */
+  handle(
+    frame: Uint8Array,
+    connection: { reply(frame: Uint8Array): void; readonly alive: boolean; readonly sendCapacity: SendCapacity },
+  ): void;
+}
+
+/** The limits that a network client would receive in the handshake. */
+const LOCAL_LIMITS: TransportLimits = {
+  keyBytesMax: LIMITS.keyBytesMax,
+  valueBytesMax: LIMITS.valueBytesMax,
+  frameBytesMax: LIMITS.clientFrameBytesMax,
+  batchCommandsMax: LIMITS.batchCommandsMax,
+  inflightBatchesMax: LIMITS.sessionWindow,
+};
+
+/**
+ * Needs no handshake and does not follow the leader, because the local node forwards requests. It goes down only after
+ * a malformed response, or while its service is detached.
+ */
+export class LocalTransport implements ClientTransport {
+  #service: FrameService | undefined;
+  #connection: LocalConnection | undefined;
+  readonly #sendCapacity: () => SendCapacity;
+  #events: TransportEvents | undefined;
+
+  /**
+   * @param sendCapacity - Returns how large a response may be. Default: unlimited, because responses go directly to the
+   *   caller.
+   */
+  constructor(service: FrameService | undefined, sendCapacity: () => SendCapacity = () => 'any') {
+    this.#service = service;
+    this.#sendCapacity = sendCapacity;
+  }
+
+  open(events: TransportEvents): void {
+    this.#events = events;
+    if (this.#service === undefined || this.#connection !== undefined) return;
+    this.#connection = new LocalConnection(events, this.#sendCapacity);
+    events.onUp(LOCAL_LIMITS);
+  }
+
+  /** Detaches the service. The transport is down until `attach` is called. */
+  detach(reason: EraftError): void {
+    this.#service = undefined;
+    this.#dropConnection();
+    this.#events?.onDown(reason);
+  }
+
+  /** Attaches a new service for the same node, and brings the transport up. */
+  attach(service: FrameService): void {
+    this.#service = service;
+    if (this.#events !== undefined) this.open(this.#events);
+  }
+
+  send(frame: Uint8Array): void {
+    if (this.#connection !== undefined) this.#service?.handle(frame, this.#connection);
+  }
+
+  updateEndpoints(): void {
+    // There is no other node to connect to.
+  }
+
+  followLeader(): void {
+    // The local node forwards requests to the leader.
+  }
+
+  setShardLeader(): void {
+    // The local node forwards requests to the shard's leader.
+  }
+
+  pinConnection(): () => void {
+    return () => undefined; // This transport never switches nodes.
+  }
+
+  reportNoLeader(): void {
+    // There is no other node to connect to.
+  }
+
+  fail(reason: EraftError): void {
+    const events = this.#events;
+    if (events === undefined) return;
+    if (isNodeFailure(reason)) {
+      this.end(reason); // The only node has stopped serving, so reconnecting cannot help.
+      return;
+    }
+    this.#dropConnection();
+    events.onDown(reason);
+    setImmediate(() => {
+      if (this.#events === events) this.open(events);
+    });
+  }
+
+  /** Ends the transport because the node has failed. All pending and future calls reject with `reason`. */
+  end(reason: EraftError): void {
+    const events = this.#events;
+    this.close();
+    events?.onEnded(reason);
+  }
+
+  close(): void {
+    this.#dropConnection();
+    this.#events = undefined;
+  }
+
+  #dropConnection(): void {
+    if (this.#connection !== undefined) this.#connection.alive = false;
+    this.#connection = undefined;
+  }
+}
+
+/**
+ * Receives the service's responses. A new one is created each time the transport comes up, so that late responses to an
+ * earlier connection are dropped.
+ */
+class LocalConnection {
+  alive = true;
+  readonly #events: TransportEvents;
+  readonly #sendCapacity: () => SendCapacity;
+
+  constructor(events: TransportEvents, room: () => SendCapacity) {
+    this.#events = events;
+    this.#sendCapacity = room;
+  }
+
+  get sendCapacity(): SendCapacity {
+    return this.#sendCapacity();
+  }
+
+  reply(frame: Uint8Array): void {
+    if (this.alive) this.#events.onFrame(frame);
+  }
+}

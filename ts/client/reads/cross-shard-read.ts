@@ -1,0 +1,130 @@
+// One getMany call whose keys span several shards. It reads in rounds; a round sends one read to each shard in
+// parallel.
+import { type Bytes, copyBytes, type OwnedBytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import type { EntryReader } from '../../proto/entry-reader.js';
+import type { PendingCalls } from '../call.js';
+import type { Shard } from '../shard-map.js';
+import { ReadCall, type ReadLocation } from './call.js';
+import { responseTooLarge, type ReadParams } from './pipeline.js';
+
+/** The result of one round, in the order of the call's keys. */
+export interface RoundResult {
+  /**
+   * For an existing key, its revision. For a missing key, its negated absence marker, which changes whenever the key
+   * may have been written. Zero if there is no version to compare.
+   */
+  readonly versions: number[];
+  readonly values: (OwnedBytes | undefined)[];
+  bytes: number;
+}
+
+export interface CrossShardReadDeps {
+  readonly pending: PendingCalls;
+  /** Returns the limit on the total size of a call's values, which is the same as for a single shard. */
+  bytesMax(): number;
+  /** Submits a read to one shard. @throws EraftError if the read is not accepted. */
+  submit(shard: Shard, call: ReadCall, keys: readonly Bytes[], params: ReadParams, signal: AbortSignal | undefined): void;
+}
+
+/** The read of one shard's keys within a round. */
+export class ShardReadCall extends ReadCall {
+  readonly #keyIndexes: readonly number[];
+  readonly #result: RoundResult;
+
+  constructor(
+    parent: ReadCall,
+    keyIndexes: readonly number[],
+    result: RoundResult,
+    resolve: () => void,
+    reject: (error: unknown) => void,
+  ) {
+    super(parent.deadline, resolve, reject, 'entries', parent.codec, keyIndexes, keyIndexes.length);
+    this.#keyIndexes = keyIndexes;
+    this.#result = result;
+  }
+
+  override decodeResult(entries: EntryReader): void {
+    const result = this.#result;
+    for (const keyIndex of this.#keyIndexes) {
+      entries.next();
+      result.versions[keyIndex] = entries.present ? entries.revision : -entries.revision;
+      if (entries.present) result.values[keyIndex] = entries.copyValue();
+      result.bytes += entries.valueBytes;
+    }
+  }
+}
+
+export class CrossShardRead implements ReadLocation {
+  readonly call: ReadCall;
+  readonly keys: readonly Uint8Array[];
+  /** The error of the last failed attempt to open a cross-shard snapshot. */
+  snapshotError: EraftError | undefined;
+  readonly #deps: CrossShardReadDeps;
+  #shardCalls: ShardReadCall[] = [];
+
+  constructor(deps: CrossShardReadDeps, call: ReadCall, keys: readonly Bytes[]) {
+    this.#deps = deps;
+    this.call = call;
+    this.keys = keys.map(copyBytes);
+    call.location = this;
+  }
+
+  get lastError(): EraftError | undefined {
+    return this.#shardCalls.find(({ isSettled }) => !isSettled)?.location?.lastError ?? this.snapshotError;
+  }
+
+  /**
+   * Reads all keys once. Rejects with the same errors as a single-shard read.
+   *
+   * @returns Undefined if the round must be repeated, because a route was stale or the snapshot was lost.
+   */
+  readRound(shards: { shardForKey(key: Bytes): Shard | undefined }, params: ReadParams): Promise<RoundResult | undefined> {
+    const { pending } = this.#deps;
+    const groups = new Map<number, { shard: Shard; keyIndexes: number[]; keys: Bytes[] }>();
+    for (const [keyIndex, key] of this.keys.entries()) {
+      const shard = shards.shardForKey(key);
+      if (shard === undefined) return Promise.resolve(undefined);
+      const group = groups.get(shard.group) ?? { shard, keyIndexes: [], keys: [] };
+      groups.set(shard.group, group);
+      group.keyIndexes.push(keyIndex);
+      group.keys.push(key);
+    }
+    const result: RoundResult = { versions: new Array(this.keys.length), values: new Array(this.keys.length), bytes: 0 };
+    const shardCalls: ShardReadCall[] = [];
+    this.#shardCalls = shardCalls;
+    return new Promise((resolve, reject) => {
+      let remaining = groups.size;
+      const fail = (error: unknown): void => {
+        for (const shardCall of shardCalls) pending.settle(shardCall);
+        if (EraftError.is(error) && RESTART_ROUND_CODES.includes(error.code)) resolve(undefined);
+        else reject(error);
+      };
+      const onShardDone = (): void => {
+        if (result.bytes > this.#deps.bytesMax()) fail(responseTooLarge(result.bytes, this.#deps.bytesMax()));
+        else if (--remaining === 0) resolve(result);
+      };
+      try {
+        for (const { shard, keyIndexes, keys } of groups.values()) {
+          const shardCall = new ShardReadCall(this.call, keyIndexes, result, onShardDone, fail);
+          this.#deps.submit(shard, shardCall, keys, params, this.call.signal);
+          shardCalls.push(shardCall);
+        }
+      } catch (error) {
+        fail(error);
+      }
+    });
+  }
+
+  /** Resolves the call with the result of a round. @throws TypeError for invalid UTF-8. */
+  complete({ values, versions }: RoundResult): void {
+    const { call } = this;
+    const entries = call.keys.map((key, i) => {
+      const value = values[i];
+      return value && { key, value: call.codec.value(value), revision: versions[i] };
+    });
+    if (this.#deps.pending.settle(call)) call.resolve(entries);
+  }
+}
+
+const RESTART_ROUND_CODES = ['ERAFT_NOT_HERE', 'ERAFT_SNAPSHOT_LOST'];

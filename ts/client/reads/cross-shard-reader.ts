@@ -1,0 +1,175 @@
+// Implements getMany across shards with a double collect: the keys are read repeatedly until two consecutive rounds
+// return the same versions. If the keys change too often, they are read from a cross-shard snapshot instead.
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { CONSISTENCY, READ_FLAG } from '../../proto/read-batch.js';
+import type { PipelineDeps } from '../pipeline-deps.js';
+import type { Range } from '../range.js';
+import type { ClientShardMap } from '../shard-map.js';
+import type { SingleRequests } from '../single-request.js';
+import { batchTooLarge } from '../size-errors.js';
+import { isRetryableRead, type ReadCall } from './call.js';
+import { CrossShardSnapshotHandle } from './cross-shard-snapshot.js';
+import type { ReadParams } from './pipeline.js';
+import { VersionCache } from './version-cache.js';
+import { type RoundResult, type CrossShardReadDeps, CrossShardRead } from './cross-shard-read.js';
+
+/** The first round needs only versions, and may be stale. */
+const FIRST_COLLECT: ReadParams = {
+  consistency: CONSISTENCY.stale,
+  minRevision: 0,
+  flags: READ_FLAG.absenceTokens | READ_FLAG.noValues,
+};
+const SECOND_COLLECT: ReadParams = { consistency: CONSISTENCY.linearizable, minRevision: 0, flags: READ_FLAG.absenceTokens };
+const COMPARISONS_MAX = 3;
+/** If rounds take longer than this, fall back to a snapshot without further comparisons. */
+const COMPARING_MS_MAX = 200;
+/**
+ * The timeout for opening a snapshot that all waiting calls share. It bounds how long one unavailable shard delays
+ * calls that do not need it.
+ */
+const SHARED_SNAPSHOT_TIMEOUT_MS = 3_000;
+/**
+ * For this long after a failure, only calls for the same set of shards share a snapshot. It is also their timeout,
+ * because giving up early on a busy cluster would waste snapshots.
+ */
+const ISOLATION_MS = 10_000;
+const ALL_SHARDS = '';
+
+interface SnapshotWaiter {
+  readonly read: CrossShardRead;
+  /** The sorted, comma-separated ids of the groups that the call reads. */
+  readonly shardSet: string;
+  readonly resolve: (result: RoundResult | undefined) => void;
+  readonly reject: (error: unknown) => void;
+}
+
+export class CrossShardReader {
+  readonly #deps: PipelineDeps;
+  readonly #readDeps: CrossShardReadDeps;
+  readonly #shardMap: ClientShardMap;
+  readonly #singleRequests: SingleRequests;
+  readonly #versionCache = new VersionCache();
+  /**
+   * The calls that wait for the next snapshot. A call cannot use a snapshot that was requested before it started, which
+   * might miss earlier writes.
+   */
+  #waiters: SnapshotWaiter[] = [];
+  readonly #openingSnapshots = new Set<string>();
+  #isolatedUntil = Number.NEGATIVE_INFINITY;
+  /** The number of keys of the calls that wait for a snapshot. */
+  waitingKeys = 0;
+
+  constructor(deps: PipelineDeps, shards: ClientShardMap, singleRequests: SingleRequests, submit: CrossShardReadDeps['submit']) {
+    this.#deps = deps;
+    this.#readDeps = { pending: deps.pending, bytesMax: () => deps.channel.limits.frameBytesMax, submit };
+    this.#shardMap = shards;
+    this.#singleRequests = singleRequests;
+  }
+
+  /** Runs a call that is already registered as pending, and settles it. */
+  submit(call: ReadCall, keys: readonly Bytes[]): void {
+    this.#read(call, keys).catch((error) => this.#deps.pending.reject(call, error));
+  }
+
+  // SAFETY: two rounds with equal versions show the store at one point in time between them.
+  // Claim:   at that time, every key had the version that both rounds returned.
+  // Why:     the first round, however stale, shows that the version was committed by then. The second round is
+  //          linearizable and starts later, so it shows that the version had not been replaced yet.
+  // Assumes: a key never has the same revision twice, and a missing key has a marker that changes with every write
+  //          (store/row_cache.rs). A linearizable read waits for transactions that have locked its keys.
+  // Tested:  test/scenarios/shards/get-many.test.ts
+  async #read(call: ReadCall, keys: readonly Bytes[]): Promise<void> {
+    if (keys.length > LIMITS.readKeysMax) throw batchTooLarge(keys.length, LIMITS.readKeysMax, 'keys');
+    const startedAt = this.#deps.turn.now();
+    const read = new CrossShardRead(this.#readDeps, call, keys);
+    let previousVersions = this.#versionCache.getAll(read.keys) ?? (await read.readRound(this.#shardMap, FIRST_COLLECT))?.versions;
+    for (let rounds = 1; !call.isSettled; rounds++) {
+      const current = await read.readRound(this.#shardMap, SECOND_COLLECT);
+      if (current !== undefined && previousVersions !== undefined && versionsMatch(previousVersions, current.versions)) {
+        this.#versionCache.setAll(read.keys, current.versions);
+        return read.complete(current);
+      }
+      previousVersions = current?.versions;
+      const shouldUseSnapshot = rounds % COMPARISONS_MAX === 0 || this.#deps.turn.now() - startedAt > COMPARING_MS_MAX;
+      const snapshotResult = shouldUseSnapshot ? await this.#readFromSnapshot(read) : undefined;
+      if (snapshotResult !== undefined) return read.complete(snapshotResult);
+    }
+  }
+
+  /** Queues a read for the next snapshot. Resolves with undefined if the snapshot could not be opened or was lost. */
+  #readFromSnapshot(read: CrossShardRead): Promise<RoundResult | undefined> {
+    this.waitingKeys += read.keys.length;
+    this.#deps.turn.scheduleEnd();
+    const shardSet = [...new Set(read.keys.map((key) => this.#shardMap.shardForKey(key).group))].sort().join();
+    return new Promise((resolve, reject) => this.#waiters.push({ read, shardSet, resolve, reject }));
+  }
+
+  /**
+   * Opens one snapshot at a time for all waiting calls or, after a failure, one per set of shards. Called at the end of
+   * a turn.
+   */
+  flush(): void {
+    if (this.#waiters.length === 0 || this.#openingSnapshots.has(ALL_SHARDS)) return;
+    const isIsolated = this.#deps.turn.now() < this.#isolatedUntil;
+    const waitersByShardSet = new Map<string, SnapshotWaiter[]>();
+    for (const waiter of this.#waiters.splice(0)) {
+      const shardSet = isIsolated ? waiter.shardSet : ALL_SHARDS;
+      if (this.#openingSnapshots.has(shardSet)) {
+        this.#waiters.push(waiter);
+        continue;
+      }
+      this.waitingKeys -= waiter.read.keys.length;
+      if (waiter.read.call.isSettled) waiter.resolve(undefined);
+      else if (!waitersByShardSet.get(shardSet)?.push(waiter)) waitersByShardSet.set(shardSet, [waiter]);
+    }
+    for (const [shardSet, waiters] of waitersByShardSet) void this.#serveFromSnapshot(shardSet, waiters);
+  }
+
+  async #serveFromSnapshot(shardSet: string, waiters: readonly SnapshotWaiter[]): Promise<void> {
+    const { channel, turn } = this.#deps;
+    let snapshot: CrossShardSnapshotHandle;
+    this.#openingSnapshots.add(shardSet);
+    try {
+      const options = {
+        ranges: this.#snapshotRanges(waiters),
+        brief: true,
+        deadline: turn.now() + (shardSet === ALL_SHARDS ? SHARED_SNAPSHOT_TIMEOUT_MS : ISOLATION_MS),
+        signal: undefined,
+      };
+      snapshot = await CrossShardSnapshotHandle.open(channel, this.#singleRequests, options);
+    } catch (error) {
+      this.#isolatedUntil = turn.now() + ISOLATION_MS;
+      for (const { read, resolve, reject } of waiters) {
+        if (EraftError.is(error) && isRetryableRead(error)) {
+          read.snapshotError = error;
+          resolve(undefined);
+        } else reject(error);
+      }
+      return;
+    } finally {
+      this.#openingSnapshots.delete(shardSet);
+      turn.scheduleEnd();
+    }
+    const params = { consistency: CONSISTENCY.crossShardSnapshot, minRevision: snapshot.id, flags: 0 };
+    const serve = ({ read, resolve, reject }: SnapshotWaiter) =>
+      read.call.isSettled ? resolve(undefined) : read.readRound(snapshot, params).then(resolve, reject);
+    await Promise.all(waiters.map(serve));
+    snapshot.close();
+  }
+
+  /**
+   * Returns one single-key range per shard. A snapshot covers whole shards anyway, and the caller may lack permission
+   * for the keys between its own.
+   */
+  #snapshotRanges(waiters: readonly SnapshotWaiter[]): Range[] {
+    const keys = new Map<number, Uint8Array>();
+    for (const { read } of waiters) for (const key of read.keys) keys.set(this.#shardMap.shardForKey(key).group, key);
+    return [...keys.values()].map((first) => ({ first, end: Buffer.concat([first], first.length + 1) }));
+  }
+}
+
+function versionsMatch(a: readonly number[], b: readonly number[]): boolean {
+  return a.every((version, i) => version !== 0 && version === b[i]);
+}

@@ -1,0 +1,96 @@
+// The client's handle on a cross-shard snapshot. The connected node creates the snapshot and keeps it for this
+// connection.
+
+import type { Bytes } from '../../base/bytes.js';
+import { compareBytes } from '../../base/bytes.js';
+import {
+  compareByFirstKey,
+  type CrossShardSnapshot,
+  type HexKeyRange,
+  decodeCrossShardSnapshot,
+  encodeCrossShardSnapshotRequest,
+  toHex,
+  decodeRange,
+  findShardForKey,
+} from '../../proto/cross-shard-snapshot.js';
+import { META_GROUP, FRAME } from '../../proto/frame.js';
+import { type Channel, ignoreResponse } from '../channel.js';
+import type { Range } from '../range.js';
+import type { Shard } from '../shard-map.js';
+import type { SingleRequests } from '../single-request.js';
+
+export interface CrossShardSnapshotOptions {
+  /** The key ranges to include. They must not overlap. */
+  readonly ranges: readonly Range[];
+  /** True for a short-lived snapshot that serves one round of point reads. */
+  readonly brief: boolean;
+  readonly deadline: number;
+  readonly signal: AbortSignal | undefined;
+}
+
+export class CrossShardSnapshotHandle {
+  readonly id: number;
+  /** The channel generation in which the snapshot was opened. The snapshot is lost if it changes. */
+  readonly generation: number;
+  readonly #channel: Channel;
+  readonly #shards: readonly (HexKeyRange & { readonly shard: Shard })[];
+  readonly #brief: boolean;
+  readonly #unpin: () => void;
+
+  private constructor(channel: Channel, { id, shards }: CrossShardSnapshot, brief: boolean) {
+    this.#brief = brief;
+    this.id = id;
+    this.generation = channel.generation;
+    this.#channel = channel;
+    // A `neighbour` of 0 disables the stale-route check: the snapshot keeps its ranges even if a shard splits.
+    this.#shards = shards.map((entry) => ({ ...entry, shard: { ...decodeRange(entry), group: entry.group, neighbour: 0 } }));
+    this.#unpin = channel.pinConnection();
+  }
+
+  /** Opens a snapshot, which the caller must close. Rejects with the same errors as a read. */
+  static async open(channel: Channel, singleRequests: SingleRequests, options: CrossShardSnapshotOptions): Promise<CrossShardSnapshotHandle> {
+    const ranges = options.ranges.map(({ first, end }) => ({ first: toHex(first), end: toHex(end) })).sort(compareByFirstKey);
+    return await singleRequests.send({
+      frame: encodeCrossShardSnapshotRequest({ type: 'open', ranges, isShortLived: options.brief }),
+      kind: FRAME.crossShardSnapshot,
+      responseKind: FRAME.crossShardSnapshotReply,
+      description: 'the request for a cross-shard snapshot',
+      deadline: options.deadline,
+      signal: options.signal,
+      generation: undefined,
+      decode: (body) => new CrossShardSnapshotHandle(channel, decodeCrossShardSnapshot(body), options.brief),
+      discard: (snapshot) => snapshot.close(),
+    });
+  }
+
+  /**
+   * Returns the shard that contained `key` when the snapshot was taken, or undefined if the snapshot does not cover the
+   * key.
+   */
+  shardForKey(key: Bytes): Shard | undefined {
+    return findShardForKey(this.#shards, toHex(key))?.shard;
+  }
+
+  /**
+   * Returns the snapshot's shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is
+   * set.
+   */
+  firstShardOf({ first, end }: Range, reverse: boolean): Shard | undefined {
+    if (!reverse) return this.shardForKey(first);
+    return this.#shards.findLast(({ shard }) => end.length === 0 || compareBytes(shard.first, end) < 0)?.shard;
+  }
+
+  /** Releases the snapshot. If the request is lost, the node releases it after a timeout. */
+  close(): void {
+    const channel = this.#channel;
+    if (channel.isUp && channel.generation === this.generation)
+      channel.send(
+        encodeCrossShardSnapshotRequest({ type: 'close', id: this.id, isShortLived: this.#brief }),
+        FRAME.crossShardSnapshot,
+        META_GROUP,
+        1,
+        ignoreResponse(FRAME.crossShardSnapshotReply),
+      );
+    this.#unpin();
+  }
+}

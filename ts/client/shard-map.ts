@@ -1,0 +1,217 @@
+// The client's cache of the shard map: which Raft group serves which keys.
+//
+// The client starts with a single shard, and fetches the map when a group rejects a request because of a stale route.
+// Shards only split and never merge, so maps from different nodes can be combined, and a known boundary never has to be
+// discarded.
+import { type Bytes, equalBytes } from '../base/bytes.js';
+import type { EraftError } from '../base/errors.js';
+import { META_GROUP, FRAME } from '../proto/frame.js';
+import {
+  decodeShardMap,
+  encodeShardsRequest,
+  INITIAL_SHARD_MAP,
+  mergeShardMaps,
+  shardIndexOf,
+  type ShardMap,
+} from '../proto/shard-map.js';
+import { Backoff } from './backoff.js';
+import { abortError, Call } from './call.js';
+import type { ResponseHandler, ChannelListener } from './channel.js';
+import type { PipelineDeps } from './pipeline-deps.js';
+import { EMPTY_RANGE, type Range } from './range.js';
+import { readTimeoutError } from './reads/call.js';
+
+/** A shard descriptor: a key range and the Raft group that serves it. */
+export interface Shard extends Range {
+  readonly group: number;
+  /**
+   * The group of the next shard in key order, or this shard's own group if it is the last. A split changes it, so
+   * requests carry it to let nodes detect a stale route.
+   */
+  readonly neighbour: number;
+}
+
+const UNBOUNDED = new Uint8Array(0);
+
+export class ClientShardMap implements ChannelListener, ResponseHandler {
+  readonly responseKind = FRAME.shardMap;
+  readonly #deps: PipelineDeps;
+  readonly #backoff: Backoff;
+  readonly #listeners: (() => void)[] = [];
+  #map = INITIAL_SHARD_MAP;
+  #onlyShard: Shard | undefined = shardAt(INITIAL_SHARD_MAP, 0);
+  /** Shards whose group has rejected a key in their range, which proves that a newer map exists. */
+  #staleShards: Shard[] = [];
+  readonly #waiters = new Set<RefreshWaiter>();
+  #isFetching = false;
+  #lastError: EraftError | undefined;
+
+  constructor(deps: PipelineDeps) {
+    this.#deps = deps;
+    // Retry quickly: writes are blocked in the meantime, and a node has the new map a turn or two after it rejects a
+    // stale route.
+    this.#backoff = new Backoff(deps.clock, deps.random, { initialMs: 2, maxMs: 500 });
+  }
+
+  /** The only shard, or undefined if the map has several. */
+  get onlyShard(): Shard | undefined {
+    return this.#onlyShard;
+  }
+
+  shardForKey(key: Bytes): Shard {
+    if (this.#onlyShard !== undefined) return this.#onlyShard;
+    const bytes = typeof key === 'string' ? Buffer.from(key) : key;
+    return shardAt(this.#map, shardIndexOf(this.#map, bytes));
+  }
+
+  /** Returns the shard in which a scan of the range starts: its lowest shard, or its highest if `reverse` is set. */
+  firstShardOf(range: Range, reverse: boolean): Shard {
+    if (!reverse || range === EMPTY_RANGE) return this.shardForKey(range.first);
+    const { shards } = this.#map;
+    if (range.end.length === 0) return shardAt(this.#map, shards.length - 1);
+    const last = shardIndexOf(this.#map, range.end);
+    // The end is exclusive, so that shard is outside the range.
+    const startsAtRangeEnd = equalBytes(shards[last]?.start ?? UNBOUNDED, range.end);
+    return shardAt(this.#map, startsAtRangeEnd ? last - 1 : last);
+  }
+
+  /** Returns true if the map still has this shard with the same group and range. */
+  isCurrent(shard: Shard): boolean {
+    const current = this.shardForKey(shard.first);
+    return current.group === shard.group && equalBytes(current.end, shard.end);
+  }
+
+  /** Returns true if the shard's group has rejected a key that this map assigns to it. */
+  isStale(shard: Shard): boolean {
+    return this.#staleShards.some(({ group }) => group === shard.group);
+  }
+
+  /**
+   * Records that the shard's group has rejected a key in its range, and fetches a newer map unless one has already
+   * arrived.
+   */
+  markStale(shard: Shard): void {
+    if (this.isCurrent(shard) && !this.isStale(shard)) this.#staleShards.push(shard);
+    this.refreshIfStale();
+  }
+
+  /** Registers a listener that is called whenever the map changes. */
+  onChange(listener: () => void): void {
+    this.#listeners.push(listener);
+  }
+
+  /** Marks a shard as stale, and resolves once a newer map has replaced it. Rejects with the same errors as a read. */
+  waitForRefresh(shard: Shard, description: string, deadline: number, signal: AbortSignal | undefined): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (signal?.aborted) throw abortError(signal, undefined);
+      this.markStale(shard);
+      if (!this.isStale(shard)) {
+        resolve();
+        return;
+      }
+      const timeoutError = (): EraftError => readTimeoutError(description, this.#timeoutCause);
+      const waiter = new RefreshWaiter(deadline, reject, {
+        shard,
+        resolve,
+        timeoutError,
+        unregister: () => this.#waiters.delete(waiter),
+      });
+      this.#waiters.add(waiter);
+      this.#deps.pending.add(waiter, signal);
+      this.refreshIfStale(); // An in-process transport may have responded synchronously, before the waiter was registered.
+    });
+  }
+
+  get #timeoutCause(): EraftError | undefined {
+    return this.#deps.channel.isUp ? this.#lastError : this.#deps.channel.lastDownReason;
+  }
+
+  /** Fetches the map if a shard is stale. The fetch is repeated while a shard is stale and calls are pending. */
+  refreshIfStale(): void {
+    if (this.#staleShards.length > 0) this.refresh();
+  }
+
+  /** Fetches the map once, even if no shard is known to be stale. */
+  refresh(): void {
+    const { channel, timeoutMs } = this.#deps;
+    if (this.#isFetching || this.#backoff.isWaiting || !channel.isUp) return;
+    this.#isFetching = true;
+    channel.send(encodeShardsRequest(0, 0), FRAME.shards, META_GROUP, timeoutMs, this);
+  }
+
+  onResponse(body: Uint8Array): void {
+    const map = mergeShardMaps(this.#map, decodeShardMap(body));
+    this.#lastError = undefined;
+    if (map !== this.#map) this.#install(map);
+    this.#retryIfStale();
+  }
+
+  onRejected(error: EraftError): void {
+    this.#lastError = error;
+    this.#retryIfStale();
+  }
+
+  onLost(): void {
+    this.#isFetching = false;
+  }
+
+  #install(map: ShardMap): void {
+    this.#map = map;
+    this.#onlyShard = map.shards.length === 1 ? shardAt(map, 0) : undefined;
+    this.#staleShards = this.#staleShards.filter((shard) => this.isCurrent(shard));
+    this.#backoff.reset();
+    for (const listener of this.#listeners) listener();
+    for (const waiter of this.#waiters) {
+      if (this.isStale(waiter.callbacks.shard)) continue;
+      this.#waiters.delete(waiter);
+      if (this.#deps.pending.settle(waiter)) waiter.callbacks.resolve();
+    }
+  }
+
+  /** Schedules another fetch if a shard is still stale. The responding node may not have learned of the split yet. */
+  #retryIfStale(): void {
+    this.#isFetching = false;
+    if (this.#staleShards.length > 0 && this.#deps.pending.count > 0) this.#backoff.wait(() => this.refreshIfStale());
+    else this.#backoff.reset();
+  }
+
+  onUp(): void {
+    this.#backoff.reset();
+    if (this.#deps.pending.count > 0) this.refreshIfStale();
+  }
+
+  onEnded(): void {
+    this.#backoff.cancel();
+  }
+}
+
+interface RefreshWaiterCallbacks {
+  readonly shard: Shard;
+  resolve(): void;
+  timeoutError(): EraftError;
+  unregister(): void;
+}
+
+/** A scan that hit a stale route and waits for a newer shard map. */
+class RefreshWaiter extends Call {
+  readonly callbacks: RefreshWaiterCallbacks;
+
+  constructor(deadline: number, reject: (error: unknown) => void, callbacks: RefreshWaiterCallbacks) {
+    super(deadline, reject);
+    this.callbacks = callbacks;
+  }
+
+  withdraw(): undefined {
+    this.callbacks.unregister();
+  }
+
+  timeoutError(): EraftError {
+    return this.callbacks.timeoutError();
+  }
+}
+
+function shardAt({ shards }: ShardMap, index: number): Shard {
+  const { start, group } = shards[index] ?? { start: UNBOUNDED, group: META_GROUP };
+  const next = shards[index + 1];
+  return { group, first: start, end: next?.start ?? UNBOUNDED, neighbour: next?.group ?? group };
+}

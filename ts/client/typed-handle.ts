@@ -1,0 +1,369 @@
+// Implements the KeyValue methods: validates the arguments of each call and submits it to the read or write router. See
+// key-value.ts for the documentation of the methods.
+
+import { type Bytes, assertBytes } from '../base/bytes.js';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { traced } from '../base/tracing.js';
+import { COMMAND, COMMAND_FLAG } from '../proto/command-batch.js';
+import { decodeStatusReply } from '../proto/connection-frames.js';
+import { META_GROUP, FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { CONSISTENCY, READ_FLAG } from '../proto/read-batch.js';
+import { parseClusterStatus } from '../proto/status.js';
+import { abortError, type PendingCalls } from './call.js';
+import { type Codec, createCodec } from './codec.js';
+import type {
+  CallOptions,
+  ClusterStatus,
+  Condition,
+  TransactionResult,
+  EncodingName,
+  Encoding,
+  Entry,
+  TtlOptions,
+  Lock,
+  KeyValue,
+  LockOptions,
+  Operation,
+  ReadOptions,
+  ScanOptions,
+  Watch,
+  WatchOptions,
+  WriteOptions,
+  WriteResult,
+} from './key-value.js';
+import { acquireLock } from './lock.js';
+import type { Command } from './options.js';
+import {
+  CALL_OPTION_NAMES,
+  conditionCommand,
+  validateInteger,
+  validateOptionNames,
+  assertOptionsObject,
+  validateWriteOptions,
+  parseFlag,
+  incrementCommand,
+  operationCommand,
+  READ_OPTION_NAMES,
+  type ReadMode,
+  parseReadMode,
+  parseSignal,
+  parseTimeout,
+  transactCommand,
+  parseTtl,
+} from './options.js';
+import { validateDeleteRange, parseRange } from './range.js';
+import { ReadCall, type ReadResultKind } from './reads/call.js';
+import type { CachedReads } from './reads/cached-reads.js';
+import type { ReadRouter } from './reads/router.js';
+import { createScan } from './reads/scan.js';
+import type { Turn } from './turn.js';
+import type { WatchDeps } from './watches/change-log.js';
+import { createWatch } from './watches/watch.js';
+import {
+  APPEND_DECODER,
+  BLIND_DECODER,
+  INCREMENT_DECODER,
+  deleteRangeDecoder,
+  TOUCH_DECODER,
+  TRANSACT_DECODER,
+  PREVIOUS_DECODER,
+  WriteCall,
+  type ResultDecoder,
+} from './writes/call.js';
+import { RangeDeletion } from './writes/range-deletion.js';
+
+/** The components that all typed handles of one store share. */
+export interface TypedHandleDeps extends WatchDeps {
+  readonly reads: ReadRouter;
+  readonly cachedReads: CachedReads | undefined;
+  readonly pending: PendingCalls;
+  readonly turn: Turn;
+  readonly clock: Clock;
+  close(timeoutMs: number): Promise<void>;
+}
+
+const NO_KEYS: readonly unknown[] = [];
+const NO_BYTES = new Uint8Array(0);
+
+type Resolve = (value: never) => void;
+type Reject = (error: unknown) => void;
+type Executor<T> = (resolve: (value: T) => void, reject: Reject) => void;
+
+const createPromise = <T>(executor: Executor<T>): Promise<T> => new Promise(executor);
+
+/** A store with a fixed choice of key and value encodings. `as()` creates further handles on the same store. */
+export class TypedHandle<K, V> implements KeyValue<K, V> {
+  readonly #deps: TypedHandleDeps;
+  readonly #codec: Codec<K, V>;
+
+  constructor(deps: TypedHandleDeps, codec: Codec<K, V>) {
+    this.#deps = deps;
+    this.#codec = codec;
+  }
+
+  /** Runs `executor` in a traced promise. Exceptions become rejections, so that no method throws synchronously. */
+  #call<T>(operation: string, key: Bytes | undefined, executor: Executor<T>): Promise<T> {
+    return traced(this.#deps.source, operation, key, createPromise<T>, executor);
+  }
+
+  // Reads.
+
+  get(key: Bytes, options?: ReadOptions): Promise<V | undefined> {
+    return this.#call('get', key, (resolve, reject) => this.#read(resolve, reject, 'value', key, options));
+  }
+
+  getEntry(key: Bytes, options?: ReadOptions): Promise<Entry<K, V> | undefined> {
+    return this.#call('getEntry', key, (resolve, reject) => this.#read(resolve, reject, 'entry', key, options));
+  }
+
+  has(key: Bytes, options?: ReadOptions): Promise<boolean> {
+    return this.#call('has', key, (resolve, reject) => this.#read(resolve, reject, 'existence', key, options));
+  }
+
+  getMany(keys: readonly Bytes[], options?: ReadOptions): Promise<(Entry<K, V> | undefined)[]> {
+    return this.#call('getMany', undefined, (resolve, reject) => {
+      if (!Array.isArray(keys)) throw new TypeError('keys must be an array');
+      for (const key of keys) assertBytes(key, 'key');
+      if (keys.length === 0) {
+        validateOptionNames('a read', options, READ_OPTION_NAMES);
+        this.#checkSignal(options);
+        parseReadMode(options);
+        this.#deps.assertOpen();
+        resolve([]);
+        return;
+      }
+      this.#readKeys(resolve, reject, 'entries', keys, keys.map(this.#codec.fromCallerKey), options);
+    });
+  }
+
+  scan(options?: ScanOptions): AsyncIterable<Entry<K, V>> & { pages(): AsyncIterable<readonly Entry<K, V>[]> } {
+    return createScan(this.#deps, this.#codec, options);
+  }
+
+  watch(options?: WatchOptions): Watch<K, V> {
+    return createWatch(this.#deps, this.#codec, options);
+  }
+
+  #read(resolve: Resolve, reject: Reject, resultKind: ReadResultKind, key: Bytes, options: ReadOptions | undefined): void {
+    assertBytes(key, 'key');
+    this.#readKeys(resolve, reject, resultKind, [key], resultKind === 'entry' ? [this.#codec.fromCallerKey(key)] : NO_KEYS, options);
+  }
+
+  #readKeys(
+    resolve: Resolve,
+    reject: Reject,
+    resultKind: ReadResultKind,
+    keys: readonly Bytes[],
+    resultKeys: readonly unknown[],
+    options: ReadOptions | undefined,
+  ): void {
+    validateOptionNames('a read', options, READ_OPTION_NAMES);
+    const signal = this.#checkSignal(options);
+    const mode = parseReadMode(options);
+    const deadline = this.#computeDeadline(options);
+    if (resultKind === 'value' && this.#tryCachedRead(resolve, keys[0] as Bytes, mode)) return;
+    const { consistency, minRevision } = mode;
+    const call = new ReadCall(deadline, resolve, reject, resultKind, this.#codec, resultKeys, keys.length);
+    const atomicFlag = keys.length > 1 && consistency === CONSISTENCY.stale ? READ_FLAG.pointInTime : 0;
+    const flags = resultKind === 'existence' ? READ_FLAG.noValues : atomicFlag;
+    this.#deps.reads.submit(call, keys, { consistency, minRevision, flags }, signal);
+  }
+
+  #tryCachedRead(resolve: Resolve, key: Bytes, mode: ReadMode): boolean {
+    const { cachedReads } = this.#deps;
+    const value = cachedReads === undefined ? null : cachedReads.get(key, mode);
+    if (value !== null) resolve((value && this.#codec.value(value)) as never);
+    return value !== null;
+  }
+
+  // Writes.
+
+  put(key: Bytes, value: Bytes, options?: WriteOptions & TtlOptions): Promise<WriteResult<Entry<K, V>>> {
+    return this.#call('put', key, (resolve, reject) => {
+      assertBytes(key, 'key');
+      assertBytes(value, 'value');
+      validateWriteOptions('put', options);
+      this.#putOrDelete(resolve, reject, COMMAND.put, key, value, parseTtl(options), options);
+    });
+  }
+
+  delete(key: Bytes, options?: WriteOptions): Promise<WriteResult<Entry<K, V>>> {
+    return this.#call('delete', key, (resolve, reject) => {
+      assertBytes(key, 'key');
+      validateWriteOptions('delete', options);
+      this.#putOrDelete(resolve, reject, COMMAND.delete, key, NO_BYTES, 0, options);
+    });
+  }
+
+  append(key: Bytes, suffix: Bytes, options?: CallOptions): Promise<{ revision: number; length: number }> {
+    return this.#call('append', key, (resolve, reject) => {
+      assertBytes(key, 'key');
+      assertBytes(suffix, 'suffix');
+      validateWriteOptions('append', options);
+      this.#write(resolve, reject, APPEND_DECODER, NO_KEYS, [buildCommand(COMMAND.append, 0, key, suffix, 0)], options);
+    });
+  }
+
+  increment(key: Bytes, by = 1, options?: CallOptions & TtlOptions): Promise<{ revision: number; value: number }> {
+    return this.#call('increment', key, (resolve, reject) => {
+      assertBytes(key, 'key');
+      if (typeof by === 'object') throw new TypeError('by must be a number: write increment(key, 1, options)');
+      validateInteger(by, 'by', -Number.MAX_SAFE_INTEGER);
+      validateWriteOptions('increment', options);
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [incrementCommand(key, by, parseTtl(options))], options);
+    });
+  }
+
+  touch(key: Bytes, ttlMs: number | null, options?: CallOptions): Promise<boolean> {
+    return this.#call('touch', key, (resolve, reject) => {
+      assertBytes(key, 'key');
+      if (ttlMs !== null) validateInteger(ttlMs, 'ttlMs', 1);
+      validateWriteOptions('touch', options);
+      this.#write(resolve, reject, TOUCH_DECODER, NO_KEYS, [buildCommand(COMMAND.touch, 0, key, NO_BYTES, ttlMs ?? 0)], options);
+    });
+  }
+
+  deleteRange(
+    options: Omit<ScanOptions, 'snapshot' | 'pageBytes' | 'keysOnly'>,
+    extraArgument?: never,
+  ): Promise<{ revision: number; count: number }> {
+    return this.#call('deleteRange', undefined, (resolve, reject) => {
+      validateDeleteRange(options, extraArgument);
+      const range = parseRange(options);
+      if (options.limit !== undefined) validateInteger(options.limit, 'limit', 0);
+      const deletion = new RangeDeletion(range, options.limit ?? Number.POSITIVE_INFINITY, parseFlag(options.reverse, 'reverse'));
+      this.#write(resolve, reject, deleteRangeDecoder(deletion), NO_KEYS, [], options);
+    });
+  }
+
+  compareAndSwap(when: Condition, value: Bytes, options?: CallOptions & TtlOptions): Promise<TransactionResult<Entry<K, V>>> {
+    return this.#call('compareAndSwap', when?.key, (resolve, reject) => {
+      const condition = conditionCommand(when);
+      assertBytes(value, 'value');
+      validateWriteOptions('compareAndSwap', options);
+      const put = buildCommand(COMMAND.put, 0, condition.key, value, parseTtl(options));
+      const keys = [this.#codec.fromCallerKey(condition.key)];
+      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(2), condition, put], options);
+    });
+  }
+
+  transact(
+    operations: readonly Operation[],
+    options?: CallOptions & { when?: readonly Condition[] },
+  ): Promise<TransactionResult<Entry<K, V>>> {
+    return this.#call('transact', undefined, (resolve, reject) => {
+      if (!Array.isArray(operations)) throw new TypeError('operations must be an array');
+      validateWriteOptions('transact', options);
+      if (options?.when !== undefined && !Array.isArray(options.when)) throw new TypeError('when must be an array of conditions');
+      const conditions = (options?.when ?? []).map(conditionCommand);
+      const commands = [...conditions, ...operations.map(operationCommand)];
+      if (commands.length === 0) throw new RangeError('a transaction needs at least one condition or operation');
+      const keys = conditions.map((condition) => this.#codec.fromCallerKey(condition.key));
+      // The header counts in 16 bits. Clamping is safe, because a larger transaction is rejected for having too many
+      // commands.
+      this.#write(resolve, reject, TRANSACT_DECODER, keys, [transactCommand(Math.min(commands.length, 0xffff)), ...commands], options);
+    });
+  }
+
+  /**
+   * Atomically increments the counter at `key`, and stores `value` under `key` followed by the new count.
+   * `ReplicatedStateMachine` uses this to append to its journal.
+   */
+  protected journal(key: Bytes, value: Bytes, options?: CallOptions): Promise<{ revision: number; value: number }> {
+    return new Promise((resolve, reject) =>
+      this.#write(resolve, reject, INCREMENT_DECODER, NO_KEYS, [buildCommand(COMMAND.journal, 0, key, value, 0)], options),
+    );
+  }
+
+  #putOrDelete(
+    resolve: Resolve,
+    reject: Reject,
+    kind: number,
+    key: Bytes,
+    value: Bytes,
+    ttlMs: number,
+    options: WriteOptions | undefined,
+  ): void {
+    const previous = parseFlag(options?.previous, 'previous');
+    const command = buildCommand(kind, previous ? COMMAND_FLAG.previous : 0, key, value, ttlMs);
+    if (previous) this.#write(resolve, reject, PREVIOUS_DECODER, [this.#codec.fromCallerKey(key)], [command], options);
+    else this.#write(resolve, reject, BLIND_DECODER, NO_KEYS, [command], options);
+  }
+
+  #write(
+    resolve: Resolve,
+    reject: Reject,
+    decoder: ResultDecoder,
+    keys: readonly unknown[],
+    commands: readonly Command[],
+    options: CallOptions | undefined,
+  ): void {
+    const signal = this.#checkSignal(options);
+    const call = new WriteCall(this.#computeDeadline(options), resolve, reject, decoder, this.#codec, keys);
+    this.#deps.writes.submit(call, commands, signal);
+  }
+
+  #checkSignal(options: CallOptions | undefined): AbortSignal | undefined {
+    assertOptionsObject(options);
+    const signal = parseSignal(options);
+    if (signal?.aborted) throw abortError(signal, 'not-applied');
+    return signal;
+  }
+
+  #computeDeadline(options: CallOptions | undefined): number {
+    this.#deps.assertOpen();
+    return this.#deps.turn.now() + parseTimeout(options?.timeoutMs, this.#deps.timeoutMs);
+  }
+
+  // Locks, status and closing.
+
+  lock(name: Bytes, options?: LockOptions): Promise<Lock> {
+    return traced(this.#deps.source, 'lock', name, () => acquireLock(this.#deps, name, options));
+  }
+
+  async holder(name: Bytes, options?: ReadOptions): Promise<{ value: V; token: number } | undefined> {
+    const entry = await this.getEntry(name, options);
+    return entry && { value: entry.value, token: entry.revision };
+  }
+
+  as<KeyEncoding extends EncodingName, ValueEncoding extends EncodingName>(key: KeyEncoding, value: ValueEncoding): KeyValue<Encoding[KeyEncoding], Encoding[ValueEncoding]> {
+    return new TypedHandle(this.#deps, createCodec(key, value));
+  }
+
+  async status(options?: CallOptions): Promise<ClusterStatus> {
+    validateOptionNames('status', options, CALL_OPTION_NAMES);
+    const signal = this.#checkSignal(options);
+    const deadline = this.#computeDeadline(options);
+    const frame = new Uint8Array(FRAME_HEADER_BYTES);
+    writeFrameHeader(frame, 0, FRAME.status, META_GROUP, 0, 0);
+    return await this.#deps.singleRequests.send({
+      frame,
+      kind: FRAME.status,
+      responseKind: FRAME.statusReply,
+      description: 'the status request',
+      deadline,
+      signal,
+      generation: undefined,
+      decode: (body) => parseClusterStatus(decodeStatusReply(body)),
+    });
+  }
+
+  async close(options?: { timeoutMs?: number | undefined }): Promise<void> {
+    assertOptionsObject(options);
+    await this.#deps.close(parseTimeout(options?.timeoutMs, this.#deps.timeoutMs));
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.close();
+  }
+}
+
+function buildCommand(kind: number, flags: number, key: Bytes, value: Bytes, number: number): Command {
+  return { kind, flags, parts: 0, key, value, number };
+}
+
+/** Creates the error for calls that are made after the store was closed. */
+export function closedError(): EraftError {
+  return new EraftError('ERAFT_CLOSED', 'the store is closed: open a new one', { outcome: 'not-applied' });
+}

@@ -1,0 +1,288 @@
+// Batches of writes that have not been sent yet, and the per-group queue in which they wait while the send window is
+// full or the transport is down.
+import type { EraftError, Outcome } from '../../base/errors.js';
+import {
+  BATCH_BYTES_EMPTY,
+  COMMAND_HEADER_BYTES,
+  CommandBuffer,
+  type DecodedCommand,
+  decodeCommands,
+  allocateWriteFrame,
+  WRITE_FRAME_HEADERS_OFFSET,
+  writeFrameDataOffset,
+} from '../../proto/command-batch.js';
+import { frameBody } from '../../proto/frame.js';
+import { BufferPool } from '../../proto/growable-buffers.js';
+import type { WriteCall, WriteLocation } from './call.js';
+
+/** A buffer that holds the encoded command headers and data of a batch. */
+interface CommandSource {
+  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number;
+  copyData(target: Uint8Array, offset: number, from: number, to: number): number;
+}
+
+/** Reads the commands from an already built frame. */
+class FrameSource implements CommandSource {
+  readonly frame: Buffer;
+  readonly #dataStart: number;
+
+  constructor(frame: Buffer, headerCount: number) {
+    this.frame = frame;
+    this.#dataStart = writeFrameDataOffset(headerCount);
+  }
+
+  copyHeaders(target: Uint8Array, offset: number, from: number, to: number): number {
+    const start = WRITE_FRAME_HEADERS_OFFSET;
+    return this.#copy(target, offset, start + from * COMMAND_HEADER_BYTES, start + to * COMMAND_HEADER_BYTES);
+  }
+
+  copyData(target: Uint8Array, offset: number, from: number, to: number): number {
+    return this.#copy(target, offset, this.#dataStart + from, this.#dataStart + to);
+  }
+
+  #copy(target: Uint8Array, offset: number, from: number, to: number): number {
+    this.frame.copy(target, offset, from, to);
+    return offset + to - from;
+  }
+}
+
+/** A write that was taken out of its batch in order to be routed again. */
+export interface UnbatchedWrite {
+  readonly call: WriteCall;
+  readonly commands: readonly DecodedCommand[];
+}
+
+/** Decodes a frame back into individual writes. `calls` must be the calls with which the frame was sealed. */
+export function unbatchWrites(frame: Buffer, calls: readonly WriteCall[]): UnbatchedWrite[] {
+  const commands = decodeCommands(frameBody(frame));
+  return calls.map((call) => ({ call, commands: commands.slice(call.firstHeader, call.firstHeader + call.headerCount) }));
+}
+
+/**
+ * The calls and encoded commands of one batch, independent of any session. The commands are in a scratch buffer while
+ * the batch is open, and in a frame once it is sealed.
+ */
+export class QueuedBatch implements WriteLocation {
+  readonly #queue: WriteQueue;
+  /** The batch's position in the queue. A requeued batch returns to this position. */
+  readonly order: number;
+  calls: WriteCall[] = [];
+  /** The number of deleteRange commands in the batch. */
+  deleteRangeCount = 0;
+  /** Undefined once the batch is sealed and accepts no more calls. */
+  scratch: CommandBuffer | undefined;
+  #frame: FrameSource | undefined;
+  /** True if the frame contains exactly the commands of `calls`. */
+  #isFrameCurrent = false;
+
+  constructor(queue: WriteQueue, order: number, scratch: CommandBuffer | undefined) {
+    this.#queue = queue;
+    this.order = order;
+    this.scratch = scratch;
+  }
+
+  get lastError(): EraftError | undefined {
+    return this.#queue.lastError();
+  }
+
+  /** Withdrawing a queued write is safe, because no copy of it can be applied. */
+  withdraw(call: WriteCall): Outcome {
+    this.#queue.uncountCall(call);
+    return 'not-applied';
+  }
+
+  /**
+   * Builds the frame for the calls that are still pending, or returns undefined if there are none. The caller fills in
+   * the session and the frame header.
+   *
+   * A requeued batch reuses its frame if all of its calls are still pending.
+   */
+  seal(): Buffer | undefined {
+    const source: CommandSource | undefined = this.scratch ?? this.#frame;
+    if (source === undefined) throw new Error('cannot seal a batch without commands');
+    let headerCount = 0;
+    let dataBytes = 0;
+    let liveCount = 0;
+    for (const call of this.calls) {
+      if (call.isSettled) continue;
+      headerCount += call.headerCount;
+      dataBytes += call.dataBytes;
+      liveCount++;
+    }
+    if (liveCount === 0) return undefined;
+    if (this.#frame !== undefined && this.#isFrameCurrent && liveCount === this.calls.length) return this.#frame.frame;
+    const frame = allocateWriteFrame(headerCount, dataBytes);
+    const dataStart = writeFrameDataOffset(headerCount);
+    if (this.scratch !== undefined && liveCount === this.calls.length) {
+      source.copyHeaders(frame, WRITE_FRAME_HEADERS_OFFSET, 0, headerCount);
+      source.copyData(frame, dataStart, 0, dataBytes);
+    } else {
+      this.#copyLiveCalls(source, frame, dataStart);
+    }
+    this.#frame = new FrameSource(frame, headerCount);
+    this.#isFrameCurrent = true;
+    return frame;
+  }
+
+  #copyLiveCalls(source: CommandSource, frame: Buffer, dataStart: number): void {
+    const liveCalls = this.calls.filter((call) => !call.isSettled);
+    let headerOffset = WRITE_FRAME_HEADERS_OFFSET;
+    let dataOffset = dataStart;
+    for (const call of liveCalls) {
+      const newFirstHeader = (headerOffset - WRITE_FRAME_HEADERS_OFFSET) / COMMAND_HEADER_BYTES;
+      const newDataOffset = dataOffset - dataStart;
+      headerOffset = source.copyHeaders(frame, headerOffset, call.firstHeader, call.firstHeader + call.headerCount);
+      dataOffset = source.copyData(frame, dataOffset, call.dataOffset, call.dataOffset + call.dataBytes);
+      call.firstHeader = newFirstHeader;
+      call.dataOffset = newDataOffset;
+    }
+    this.calls = liveCalls;
+  }
+
+  /** Returns the pending calls as individual writes. Their commands still point into this batch's frame. */
+  unbatch(): UnbatchedWrite[] {
+    const frame = this.seal();
+    return frame === undefined ? [] : unbatchWrites(frame, this.calls);
+  }
+
+  /** Returns a new batch with just one call of this sealed batch. */
+  extractCall(call: WriteCall): QueuedBatch {
+    const batch = new QueuedBatch(this.#queue, this.order, undefined);
+    batch.#frame = this.#frame;
+    batch.calls = [call];
+    return batch;
+  }
+}
+
+/**
+ * The size of the unsent writes of all groups, and a pool of encoding buffers. The router checks its limits against
+ * this before it accepts a write.
+ */
+export class WriteBacklog {
+  calls = 0;
+  /** The encoded size of the writes. */
+  bytes = 0;
+  readonly scratchPool = new BufferPool(() => new CommandBuffer());
+
+  add(call: WriteCall): void {
+    this.calls++;
+    this.bytes += encodedBytes(call);
+  }
+
+  remove(call: WriteCall): void {
+    this.calls--;
+    this.bytes -= encodedBytes(call);
+  }
+}
+
+/** A FIFO queue of unsent batches. New calls are added to the last batch. */
+export class WriteQueue {
+  readonly #batches: QueuedBatch[] = [];
+  readonly #backlog: WriteBacklog;
+  #nextOrder = 0;
+  #pendingCalls = 0;
+  /** Returns the most recent error that prevented sending. */
+  readonly lastError: () => EraftError | undefined;
+
+  constructor(backlog: WriteBacklog, lastError: () => EraftError | undefined) {
+    this.#backlog = backlog;
+    this.lastError = lastError;
+  }
+
+  get batches(): readonly QueuedBatch[] {
+    return this.#batches;
+  }
+
+  /** Returns the batch that accepts new calls, and starts one if necessary. */
+  currentBatch(): QueuedBatch {
+    const last = this.#batches.at(-1);
+    return last?.scratch === undefined ? this.startBatch() : last;
+  }
+
+  /** Starts a new batch, which receives all following calls. */
+  startBatch(): QueuedBatch {
+    const batch = new QueuedBatch(this, this.#nextOrder++, this.#backlog.scratchPool.acquire());
+    this.#batches.push(batch);
+    return batch;
+  }
+
+  /** Registers a call whose commands were encoded into `batch`. */
+  addCall(batch: QueuedBatch, call: WriteCall): void {
+    batch.calls.push(call);
+    this.#countCall(batch, call);
+  }
+
+  #countCall(batch: QueuedBatch, call: WriteCall): void {
+    call.location = batch;
+    this.#pendingCalls++;
+    this.#backlog.add(call);
+  }
+
+  uncountCall(call: WriteCall): void {
+    this.#pendingCalls--;
+    this.#backlog.remove(call);
+  }
+
+  /** True if the next batch contains a deleteRange command. */
+  get nextHasDeleteRange(): boolean {
+    return (this.#batches[0]?.deleteRangeCount ?? 0) > 0;
+  }
+
+  /** Removes and seals the first batch that still has a pending call. */
+  dequeue(): { batch: QueuedBatch; frame: Buffer } | undefined {
+    for (let batch = this.#batches.shift(); batch !== undefined; batch = this.#batches.shift()) {
+      const frame = batch.seal();
+      this.#releaseScratch(batch);
+      if (frame === undefined) continue;
+      for (const call of batch.calls) if (!call.isSettled) this.uncountCall(call);
+      return { batch, frame };
+    }
+    return undefined;
+  }
+
+  #releaseScratch(batch: QueuedBatch): void {
+    const { scratch } = batch;
+    if (scratch === undefined) return;
+    batch.scratch = undefined;
+    this.#backlog.scratchPool.release(scratch);
+  }
+
+  /** Empties the queue, and returns its pending calls as individual writes. */
+  drain(): UnbatchedWrite[] {
+    const writes: UnbatchedWrite[] = [];
+    for (let taken = this.dequeue(); taken !== undefined; taken = this.dequeue()) writes.push(...taken.batch.unbatch());
+    return writes;
+  }
+
+  /**
+   * Returns a dequeued batch to its original position. The caller must be sure that no copy that was sent can ever be
+   * applied.
+   */
+  requeue(batch: QueuedBatch): void {
+    let index = this.#batches.length;
+    while (index > 0 && (this.#batches[index - 1]?.order ?? 0) > batch.order) index--;
+    this.#batches.splice(index, 0, batch);
+    for (const call of batch.calls) if (!call.isSettled) this.#countCall(batch, call);
+  }
+
+  /** True if the queue holds no pending calls. */
+  get isEmpty(): boolean {
+    return this.#pendingCalls === 0;
+  }
+}
+
+/** Returns the lowest `order` among the calls that may still be applied, or Infinity if there are none. */
+export function earliestUnfinishedOrder(batches: readonly QueuedBatch[]): number {
+  let first = Number.POSITIVE_INFINITY;
+  for (const { calls } of batches) for (const { mayStillApply, order } of calls) if (mayStillApply && order < first) first = order;
+  return first;
+}
+
+function encodedBytes(call: WriteCall): number {
+  return call.headerCount * COMMAND_HEADER_BYTES + call.dataBytes;
+}
+
+/** Returns the size of a batch that contains only this call. */
+export function singleCallBatchBytes(call: WriteCall): number {
+  return BATCH_BYTES_EMPTY + encodedBytes(call);
+}

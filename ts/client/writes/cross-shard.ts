@@ -1,0 +1,277 @@
+// Routes cross-shard writes, and keeps them ordered with all other writes to the same keys.
+//
+// A cross-shard write is sent whole to its coordinator shard. A shard can therefore have these write pipelines:
+//
+// - The *plain* pipeline carries ordinary single-shard writes.
+// - The *cross-shard* pipeline carries the writes that the shard coordinates.
+// - The *blocked* pipeline carries writes that ran into a long-held transaction lock, so that they delay only each
+//   other.
+// - A *detached* pipeline accepts no new writes, and only finishes those that it has.
+//
+// SAFETY: writes to one key are applied in call order, even if they use different pipelines.
+// Claim:   a write enters a pipeline only if every earlier write to one of its keys has received a response or is in
+//          the same pipeline. A timeout or abort does not count as a response.
+// Why:     all writes outside the plain pipelines, including waiting ones, are tracked by key. Plain writes are too
+//          numerous to track, so a write enters another pipeline only after all earlier plain writes to its shards have
+//          received a response. Keys with equal hashes are treated as one key, which only adds ordering.
+// Tested:  test/scenarios/shards/transaction-order.test.ts
+import type { Bytes } from '../../base/bytes.js';
+import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
+import type { Command } from '../options.js';
+import { PipelinePool } from '../pipeline-pool.js';
+import { contains, overlaps, type Range } from '../range.js';
+import type { Shard, ClientShardMap } from '../shard-map.js';
+import type { WriteCall } from './call.js';
+import type { UnbatchedWrite } from './batch-queue.js';
+import type { WritePipeline } from './pipeline.js';
+
+/**
+ * After a shard has blocked a cross-shard pipeline, all writes that involve it use it as their coordinator for this
+ * long. They then delay only each other.
+ */
+const ISOLATION_MS = 10_000;
+
+const { put, append, increment, transact, touch, redis } = COMMAND;
+const CROSS_SHARD_KINDS: ReadonlySet<number> = new Set([put, append, COMMAND.delete, increment, transact, touch, redis]);
+
+/** The key hashes and the shards that a write touches. */
+export interface Footprint {
+  readonly hashes: readonly number[];
+  readonly shards: readonly Shard[];
+  /**
+   * The default coordinator. All clients choose it in the same way, so that writes to the same keys reach one
+   * coordinator and share its transaction locks.
+   */
+  readonly coordinator: Shard;
+}
+
+export function computeFootprint(shardMap: ClientShardMap, commands: readonly Command[]): Footprint {
+  const hashes: number[] = [];
+  const shards: Shard[] = [];
+  for (const { key } of commands) {
+    if (key.length === 0) continue;
+    const shard = shardMap.shardForKey(key);
+    hashes.push(hashKey(key));
+    if (!shards.some(({ group }) => group === shard.group)) shards.push(shard);
+  }
+  const [first = shardMap.shardForKey('')] = shards;
+  const usesFirstKey = commands[0]?.kind !== COMMAND.transact;
+  return { hashes, shards, coordinator: usesFirstKey ? first : shards.reduce((a, b) => (a.group > b.group ? a : b), first) };
+}
+
+/** Returns the FNV-1a hash of the key's bytes, reduced to 30 bits so that V8 stores it as a small integer. */
+function hashKey(key: Bytes): number {
+  let hash = 0x811c9dc5;
+  for (let i = 0; i < key.length; i++) {
+    const byte = typeof key === 'string' ? key.charCodeAt(i) : (key[i] ?? 0);
+    if (byte > 0x7f && typeof key === 'string') return hashKey(Buffer.from(key));
+    hash = Math.imul(hash ^ byte, 0x01000193);
+  }
+  return hash >>> 2;
+}
+
+interface TrackedWrite extends Footprint {
+  readonly call: WriteCall;
+  readonly pipeline: WritePipeline;
+}
+
+export class CrossShardWrites {
+  readonly #crossShardPipelines: PipelinePool<WritePipeline>;
+  /** The blocked pipelines; see the file header. */
+  readonly #blockedPipelines: PipelinePool<WritePipeline>;
+  /** The writes outside the plain pipelines, in the order of their submission. `prune` removes finished ones. */
+  #tracked: TrackedWrite[] = [];
+  readonly #byKey = new Map<number, TrackedWrite[]>();
+  /**
+   * The key hashes of writes that wait in the router. The next two fields hold their shards, and the ranges of waiting
+   * deletions.
+   */
+  readonly #waitingKeys = new Set<number>();
+  readonly #waitingShards = new Map<number, Shard>();
+  #waitingRanges: Range[] = [];
+  /** The ranges of the deletions in detached pipelines. */
+  readonly #detachedDeletions = new Map<WriteCall, Range>();
+  /** For each isolated group, the time at which its isolation ends. See `ISOLATION_MS`. */
+  readonly #isolatedUntil = new Map<number, number>();
+
+  constructor(createPipeline: (shard: Shard) => WritePipeline) {
+    // A coordinator stays valid after it splits, so disable the stale-route check.
+    const createForCoordinator = (shard: Shard): WritePipeline => createPipeline({ ...shard, neighbour: 0 });
+    this.#crossShardPipelines = new PipelinePool(createForCoordinator);
+    this.#blockedPipelines = new PipelinePool(createForCoordinator);
+  }
+
+  /** True if any write is tracked, so that single-shard writes must also go through `chooseRoute`. */
+  get isInUse(): boolean {
+    return this.#tracked.length + this.#detachedDeletions.size > 0 || this.hasWaiting;
+  }
+
+  get hasWaiting(): boolean {
+    return this.#waitingKeys.size + this.#waitingRanges.length > 0;
+  }
+
+  /**
+   * Chooses how to send a write without reordering it.
+   *
+   * @returns A cross-shard or blocked pipeline; 'plain' for the shard's plain pipeline; 'alone' for a new detached
+   *   pipeline; or 'wait' if earlier writes must finish first.
+   */
+  chooseRoute(
+    call: WriteCall,
+    commands: readonly Command[],
+    { hashes, shards, coordinator }: Footprint,
+    now: number,
+  ): WritePipeline | 'plain' | 'alone' | 'wait' {
+    const kind = commands[0]?.kind ?? 0;
+    const hasKeyIn = (range: Range) => commands.some(({ key }) => key.length > 0 && contains(range, Buffer.from(key)));
+    if (this.#conflictsWithDeletion(hasKeyIn)) return 'wait';
+    const pipeline = this.#pipelineOfEarlierWrites(hashes);
+    if (pipeline === 'wait') return pipeline;
+    const isolatedShard =
+      this.#isolatedUntil.size === 0 ? undefined : shards.find(({ group }) => now < (this.#isolatedUntil.get(group) ?? now));
+    if (call.isBlocked && CROSS_SHARD_KINDS.has(kind)) {
+      const blockedPipeline = this.#blockedPipelines.getOrCreate(isolatedShard ?? coordinator);
+      return (pipeline ?? blockedPipeline) === blockedPipeline ? blockedPipeline : 'wait';
+    }
+    if (call.isBlocked) return pipeline === undefined ? 'alone' : 'wait';
+    if (pipeline === undefined) return shards.length > 1 ? this.#crossShardPipelines.getOrCreate(isolatedShard ?? coordinator) : 'plain';
+    if (pipeline.stallDetector.isStalled(now) || (isolatedShard !== undefined && isolatedShard.group !== pipeline.group)) return 'wait';
+    return shards.length > 1 || this.#canFollowCrossShardWrite(hashes, kind) ? pipeline : 'wait';
+  }
+
+  /** Returns true if `conflicts` holds for the range of a waiting or detached deletion. */
+  #conflictsWithDeletion(conflicts: (range: Range) => boolean): boolean {
+    for (const range of this.#detachedDeletions.values()) if (conflicts(range)) return true;
+    return this.#waitingRanges.some(conflicts);
+  }
+
+  /**
+   * Returns the pipeline that holds the unfinished earlier writes to these keys, undefined if there are none, or 'wait'
+   * if a new write cannot be queued after them.
+   */
+  #pipelineOfEarlierWrites(hashes: readonly number[]): WritePipeline | undefined | 'wait' {
+    let pipeline: WritePipeline | undefined;
+    for (const hash of hashes) {
+      if (this.#waitingKeys.has(hash)) return 'wait';
+      const earlier = this.#unfinishedWrites(hash)?.at(-1);
+      if (earlier === undefined) continue;
+      if (earlier.call.isSettled || earlier.pipeline.isDetached || earlier.pipeline !== (pipeline ?? earlier.pipeline)) return 'wait';
+      pipeline = earlier.pipeline;
+    }
+    return pipeline;
+  }
+
+  /**
+   * Returns true if a single-shard write may join the pipeline of a pending cross-shard write to its key. It may not
+   * follow only other single-shard writes there, or the key would never return to the plain pipeline. Appends are
+   * excluded, because their whole value would be copied to the coordinator.
+   */
+  #canFollowCrossShardWrite(hashes: readonly number[], kind: number): boolean {
+    const isPendingCrossShard = ({ shards, call }: TrackedWrite): boolean => shards.length > 1 && !call.isSettled;
+    return CROSS_SHARD_KINDS.has(kind) && kind !== append && hashes.some((hash) => this.#byKey.get(hash)?.some(isPendingCrossShard));
+  }
+
+  get all(): WritePipeline[] {
+    return [...this.#crossShardPipelines.all(), ...this.#blockedPipelines.all()];
+  }
+
+  flush(canSend: () => boolean): void {
+    this.#crossShardPipelines.flush(canSend);
+    this.#blockedPipelines.flush(canSend);
+  }
+
+  #unfinishedWrites(hash: number): TrackedWrite[] | undefined {
+    const tracked = this.#byKey.get(hash);
+    while (tracked?.at(-1)?.call.mayStillApply === false) tracked.pop();
+    return tracked;
+  }
+
+  /** Adds a write to a cross-shard or blocked pipeline, and tracks it. If this throws, the write was not added. */
+  enqueue(pipeline: WritePipeline, call: WriteCall, commands: readonly Command[], { hashes, shards, coordinator }: Footprint): void {
+    pipeline.enqueue(call, withCrossShardFlag(commands, COMMAND_FLAG.crossShard));
+    this.#track({ hashes, shards, coordinator, call, pipeline });
+  }
+
+  /** Tracks a write in a detached pipeline, so that later writes to its keys wait for its response. */
+  trackDetached(pipeline: WritePipeline, call: WriteCall, footprint: Footprint): void {
+    const { deletion } = call.decoder;
+    if (deletion === undefined) this.#track({ ...footprint, call, pipeline });
+    else this.#detachedDeletions.set(call, deletion.remaining);
+  }
+
+  /**
+   * Stops routing to a cross-shard or blocked pipeline, whose writes stay tracked. Returns false for any other
+   * pipeline.
+   */
+  removePipeline(pipeline: WritePipeline): boolean {
+    const pool = [this.#crossShardPipelines, this.#blockedPipelines].find((candidate) => candidate.find(pipeline.group) === pipeline);
+    pool?.remove(pipeline);
+    return pool !== undefined;
+  }
+
+  #track(tracked: TrackedWrite): void {
+    this.#tracked.push(tracked);
+    for (const hash of tracked.hashes) if (!this.#byKey.get(hash)?.push(tracked)) this.#byKey.set(hash, [tracked]);
+  }
+
+  /** Tracks a waiting write, so that later writes to its keys wait too. */
+  trackWaiting({ hashes, shards }: Footprint): void {
+    for (const hash of hashes) this.#waitingKeys.add(hash);
+    for (const shard of shards) this.#waitingShards.set(shard.group, shard);
+  }
+
+  /**
+   * Returns true if a deletion of `range` must wait for earlier writes. Only the hashes of their keys are known, so the
+   * check uses their shards.
+   */
+  blocksDeletion(part: Range, order: number): boolean {
+    const conflicts = (range: Range): boolean => overlaps(range, part);
+    return (
+      this.#tracked.some(({ call, shards }) => call.order < order && call.mayStillApply && shards.some(conflicts)) ||
+      [...this.#waitingShards.values()].some(conflicts) ||
+      this.#conflictsWithDeletion(conflicts)
+    );
+  }
+
+  /** Tracks a waiting deletion, so that later writes to its range wait too. */
+  trackWaitingDeletion(range: Range): void {
+    this.#waitingRanges.push(range);
+  }
+
+  /** Forgets all waiting writes. The router calls this before it routes them again, in order. */
+  clearWaiting(): void {
+    this.#waitingKeys.clear();
+    this.#waitingShards.clear();
+    this.#waitingRanges = [];
+  }
+
+  /**
+   * Stops tracking writes that a pipeline has returned, and isolates `group` unless it is 0 (see
+   * `PipelineOwner.onBlocked`). Returns the writes without their cross-shard flag.
+   */
+  untrack(writes: readonly UnbatchedWrite[], group: number, now: number): UnbatchedWrite[] {
+    const calls = new Set(writes.map(({ call }) => call));
+    this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply && !calls.has(call)));
+    for (const call of calls) this.#detachedDeletions.delete(call);
+    if (group !== 0) this.#isolatedUntil.set(group, now + ISOLATION_MS);
+    return writes.map(({ call, commands }) => ({ call, commands: withCrossShardFlag(commands, 0) }));
+  }
+
+  /** Removes finished writes. The index is rebuilt only when about half of the tracked writes are settled. */
+  prune(): void {
+    for (const call of this.#detachedDeletions.keys()) if (!call.mayStillApply) this.#detachedDeletions.delete(call);
+    if (this.#tracked[this.#tracked.length >> 1]?.call.isSettled) this.#rebuildIndex(this.#tracked.filter(({ call }) => call.mayStillApply));
+  }
+
+  #rebuildIndex(kept: readonly TrackedWrite[]): void {
+    this.#tracked = [];
+    this.#byKey.clear();
+    for (const tracked of kept) this.#track(tracked);
+  }
+}
+
+function withCrossShardFlag<C extends Command>(commands: readonly C[], flag: number): C[] {
+  return commands.map((command, i) =>
+    i > 0 ? command : { ...command, flags: (command.flags & ~COMMAND_FLAG.crossShard) | flag },
+  );
+}

@@ -1,0 +1,64 @@
+// Tracks the progress of one deleteRange call, which runs as one command per shard, one shard at a time.
+import { EraftError } from '../../base/errors.js';
+import { COMMAND, COMMAND_FLAG } from '../../proto/command-batch.js';
+import type { Command } from '../options.js';
+import { EMPTY_RANGE, clampToShard, type Range, rangeAfterShard } from '../range.js';
+import type { Shard } from '../shard-map.js';
+
+export class RangeDeletion {
+  readonly reverse: boolean;
+  /** The part of the range whose deletion has not been confirmed yet. */
+  remaining: Range;
+  /** The part of `remaining` beyond the current shard. Later writes to it wait for this deletion. */
+  afterCurrentShard: Range = EMPTY_RANGE;
+  /** The number of keys deleted so far. */
+  count = 0;
+  /** The number of keys that may still be deleted. Infinity if there is no limit. */
+  #limitLeft: number;
+
+  constructor(range: Range, limit: number, reverse: boolean) {
+    this.remaining = range;
+    this.#limitLeft = limit;
+    this.reverse = reverse;
+  }
+
+  /** Makes `shard` the current shard. It must be the first shard of `remaining`, or the last if `reverse` is set. */
+  startShard(shard: Shard): void {
+    this.afterCurrentShard = rangeAfterShard(this.remaining, shard, this.reverse);
+  }
+
+  commandFor(shard: Shard): Command {
+    const { first, end } = clampToShard(this.remaining, shard);
+    const isLimited = this.#limitLeft < Number.POSITIVE_INFINITY;
+    return {
+      kind: COMMAND.deleteRange,
+      flags: this.reverse && isLimited ? COMMAND_FLAG.fromEnd : 0,
+      parts: 0,
+      key: first,
+      value: end,
+      number: isLimited ? this.#limitLeft : -1,
+    };
+  }
+
+  /** Records that the current shard has deleted `count` keys. */
+  finishShard(count: number): void {
+    this.count += count;
+    this.#limitLeft -= count;
+    this.remaining = this.#limitLeft > 0 ? this.afterCurrentShard : EMPTY_RANGE;
+  }
+
+  get isComplete(): boolean {
+    return this.remaining === EMPTY_RANGE;
+  }
+
+  /**
+   * Adjusts the error from one shard if earlier shards have already deleted keys, so that the call is not reported as
+   * not applied.
+   */
+  withPartialOutcome(error: unknown): unknown {
+    if (this.count === 0 || !EraftError.is(error)) return error;
+    const message = `the range was only partially deleted (${this.count} keys); call again to delete the remainder. The next shard failed: ${error.message}`;
+    if (error.code === 'ERAFT_TIMEOUT') return new EraftError(error.code, message, { cause: error.cause });
+    return error.outcome === 'not-applied' ? new EraftError('ERAFT_OUTCOME_UNKNOWN', message, { cause: error }) : error;
+  }
+}

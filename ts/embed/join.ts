@@ -1,0 +1,152 @@
+// Sends the request with which a new node joins a running cluster.
+import { EraftError } from '../base/errors.js';
+import { Client } from '../client/client.js';
+import { parseEndpoints } from '../client/network/endpoints.js';
+import type { JoinResult, JoinRequest } from '../kv/kv-node.js';
+import { decodeError } from '../proto/connection-frames.js';
+import { META_GROUP, FRAME, frameBody, readFrameHeader, writeFrameHeader } from '../proto/frame.js';
+import { type Member, ROLE } from '../proto/group-conf.js';
+import { decodeMembersReply, encodeMembersRequest, type MembersReply } from '../proto/members.js';
+import type { TlsContext } from '../tls/tls.js';
+import { sendJoinRequest } from '../transport/join-client.js';
+import { isLoopbackAddress, isRemoteAddress, LoopbackJoinError } from './loopback.js';
+
+const ROLES = { voter: ROLE.voter, learner: ROLE.learner, leaving: ROLE.outgoing } as const;
+/** Long enough for an election, a membership change that is already in progress, and this join. */
+const JOIN_TIMEOUT_MS = 30_000;
+/**
+ * The timeouts of successive attempts to connect as a client. After each one the endpoints are also tried as peer
+ * addresses, because embedded stores may have no client listener.
+ */
+const CONNECT_TIMEOUTS_MS = [1_000, 5_000, 24_000];
+
+type RemoteAddressCheck = (address: string) => Promise<boolean>;
+
+/**
+ * Asks a running cluster to add this node. `endpoints` may be client addresses or peer addresses.
+ *
+ * @throws LoopbackJoinError if this node's address is unreachable for a member; otherwise the cluster's error.
+ */
+export async function joinCluster(
+  endpoints: string | readonly string[],
+  request: JoinRequest,
+  tls?: TlsContext,
+  token?: string,
+  isRemote: RemoteAddressCheck = isRemoteAddress,
+): Promise<JoinResult> {
+  const joinRequest = tls === undefined ? request : { ...request, id: tls.credentials.nodeId };
+  let lastError: unknown;
+  for (const timeoutMs of CONNECT_TIMEOUTS_MS) {
+    try {
+      return toJoinResult(await joinViaClientPort(endpoints, joinRequest, timeoutMs, isRemote, tls, token), joinRequest);
+    } catch (error) {
+      if (!(error instanceof NoClientListenerError)) throw error;
+      lastError = error.cause;
+    }
+    for (const address of parseEndpoints(endpoints)) {
+      try {
+        const reply = await joinViaPeerPort(address, joinRequest, isRemote, tls, token);
+        if (reply !== null) return toJoinResult(reply, joinRequest);
+      } catch (error) {
+        if (!EraftError.is(error) || !error.retryable) throw error;
+        lastError = error; // for example, during an election
+      }
+    }
+  }
+  throw lastError;
+}
+
+/** No endpoint accepted a client connection. */
+class NoClientListenerError extends Error {}
+
+async function joinViaClientPort(
+  endpoints: string | readonly string[],
+  joinRequest: JoinRequest,
+  timeoutMs: number,
+  isRemote: RemoteAddressCheck,
+  tls?: TlsContext,
+  token?: string,
+): Promise<MembersReply> {
+  const client = await Client.connect(endpoints, {
+    timeoutMs,
+    tls: tls?.credentials.pems,
+    token,
+    name: 'joining node',
+  }).catch((cause: unknown) => {
+    throw EraftError.is(cause) && cause.code === 'ERAFT_UNAVAILABLE' ? new NoClientListenerError('', { cause }) : cause;
+  });
+  try {
+    if (requiresSameMachine(joinRequest)) {
+      for (const { peerAddress } of await client.cluster.nodes({ timeoutMs: JOIN_TIMEOUT_MS }))
+        if (await isRemote(peerAddress)) throw new LoopbackJoinError(joinRequest.address, peerAddress);
+    }
+    return await client.cluster.join(joinRequest, { timeoutMs: JOIN_TIMEOUT_MS });
+  } finally {
+    await client.close({ timeoutMs: 1 });
+  }
+}
+
+/**
+ * Returns true if the node has a loopback address and is not yet a member, so that all members must be on this machine.
+ */
+function requiresSameMachine({ address, isRetry = false }: JoinRequest): boolean {
+  return !isRetry && isLoopbackAddress(address);
+}
+
+/**
+ * Joins through a peer port. The member list is not available there before joining, so only `address` is checked for
+ * being remote.
+ */
+async function joinViaPeerPort(
+  address: string,
+  joinRequest: JoinRequest,
+  isRemote: RemoteAddressCheck,
+  tls?: TlsContext,
+  token?: string,
+): Promise<MembersReply | null> {
+  if (!requiresSameMachine(joinRequest) || !(await isRemote(address))) return await sendPeerJoinRequest(address, joinRequest, tls, token);
+  // A loopback node must not join this remote one. Send a rejoin request, which never adds a member, to find out
+  // whether `address` is an eraft node at all.
+  return await sendPeerJoinRequest(address, { ...joinRequest, isRetry: true }, tls, token).catch((error: unknown) => {
+    const isUnknownNode = EraftError.is(error) && error.code === 'ERAFT_REPLICA_UNKNOWN';
+    throw isUnknownNode ? new LoopbackJoinError(joinRequest.address, address) : error;
+  });
+}
+
+/** Returns null if no node responds at `address`. @throws EraftError if the node rejects the request. */
+async function sendPeerJoinRequest(
+  address: string,
+  joinRequest: JoinRequest,
+  tls?: TlsContext,
+  token?: string,
+): Promise<MembersReply | null> {
+  const frame = encodeMembersRequest({ type: 'join', ...joinRequest }, token);
+  writeFrameHeader(frame, 0, FRAME.members, META_GROUP, 1, JOIN_TIMEOUT_MS);
+  const response = await sendJoinRequest(address, frame, JOIN_TIMEOUT_MS, tls).catch((error: unknown) => {
+    if (EraftError.is(error) && error.code === 'ERAFT_TLS') throw error;
+    return null;
+  });
+  if (response === null) return null;
+  const { kind } = readFrameHeader(response);
+  if (kind === FRAME.error) throw decodeError(frameBody(response));
+  return decodeMembersReply(frameBody(response));
+}
+
+/** Converts the cluster's reply to the id and configuration with which the new node starts. */
+export function toJoinResult(
+  { bootstrapId, index, nextId, voters, level, splitLimits, nodes }: MembersReply,
+  { uid }: JoinRequest,
+): JoinResult {
+  const self = nodes.find((node) => node.uid === uid);
+  if (self === undefined) throw new EraftError('ERAFT_BAD_REQUEST', 'the join failed: this node is missing from the member list that the cluster returned');
+  const members = nodes.map((node): readonly [number, Member] => [
+    node.id,
+    { uid: node.uid, role: ROLES[node.role], address: node.peerAddress },
+  ]);
+  return {
+    id: self.id,
+    bootstrapId,
+    index,
+    conf: { members: new Map(members), nextId, voters, level, splitLimits, parent: 0 },
+  };
+}

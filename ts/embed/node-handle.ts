@@ -1,0 +1,41 @@
+// A Store's handle on its node. The node runs either in this process, or in the owner of a shared directory
+// (shared/shared-directory.ts).
+import { EventEmitter } from 'node:events';
+import { LocalTransport } from '../client/local-transport.js';
+import type { KvNodeEvents, KvNode } from '../kv/kv-node.js';
+import type { KvService } from '../kv/service.js';
+import type { MetricsSnapshot } from '../kv/status/metrics.js';
+
+export interface NodeHandleEvents extends KvNodeEvents {
+  takeover: [node: KvNode];
+}
+
+/** The node's properties that a Store exposes synchronously. */
+export type NodeState = Pick<KvService, 'nodeId' | 'clusterId' | 'leader' | 'role'>;
+
+export interface NodeHandle {
+  readonly transport: LocalTransport;
+  readonly events: EventEmitter<NodeHandleEvents>;
+  readonly state: NodeState;
+  /** Undefined if the node runs in another process or thread. */
+  readonly node: KvNode | undefined;
+  ready(timeoutMs: number | undefined): Promise<void>;
+  metrics(): Promise<MetricsSnapshot>;
+  close(): Promise<void>;
+}
+
+export function localNodeHandle(node: KvNode): NodeHandle {
+  const events = new EventEmitter<NodeHandleEvents>();
+  node.events.on('leader', (leader) => events.emit('leader', leader));
+  node.events.on('state', (role, term) => events.emit('state', role, term));
+  node.events.on('failed', (error) => events.emit('failed', error));
+  return {
+    transport: new LocalTransport(node.service),
+    events,
+    state: node.service,
+    node,
+    ready: (timeoutMs) => node.ready(timeoutMs),
+    metrics: async () => node.metrics(),
+    close: () => node.close(),
+  };
+}

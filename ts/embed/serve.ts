@@ -1,0 +1,208 @@
+// Implements `Store.serve`. ts/server and its dependencies are imported lazily, so programs that do not serve never
+// load them.
+import { systemClock, type Timer } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { assertKnownOptions } from '../base/known-options.js';
+import type { Logger } from '../base/logger.js';
+import type { KvNode } from '../kv/kv-node.js';
+import { validateServerLimits, DEFAULT_SERVER_LIMITS, type ServerLimits } from '../server/limits.js';
+import type { BackendChoice, Server } from '../server/server.js';
+import { loadTls } from '../tls/load.js';
+import { validateTlsOptions, type TlsOptions } from '../tls/options.js';
+import type { TlsContext } from '../tls/tls.js';
+import { isWildcard, parseHostPort } from '../transport/address.js';
+import { validateExposure, type Protection } from '../transport/exposure.js';
+import { keepAlive } from './keep-alive.js';
+
+/** Options for {@link Store.serve}. */
+export interface ServeOptions {
+  /**
+   * The address to listen on for WebSocket and HTTP clients, as `host:port`. Port 0 lets the system choose a port,
+   * except in a `shared` store. An address other than loopback requires TLS and access control, or `insecure`.
+   */
+  readonly listen: string;
+  /**
+   * The address that other nodes give to clients for this node, as `host:port`. Required if `listen` is a wildcard such
+   * as `0.0.0.0`. Default: the store's `advertise` option, or else the listening address.
+   */
+  readonly advertise?: string | undefined;
+  /** The address to listen on for Redis clients, as `host:port`. See docs/redis.md. Default: no Redis listener. */
+  readonly redis?: string | undefined;
+  /** The Redis address that SENTINEL commands report for this node, as `host:port`. Default: derived from `redis`. */
+  readonly redisAdvertise?: string | undefined;
+  /**
+   * The certificate that the listeners present to clients. See docs/encryption.md. Default: the store's `tls` option.
+   */
+  readonly tls?: TlsOptions | undefined;
+  /**
+   * Allows listening on an address other than loopback without TLS and access control. Default: the store's `insecure`
+   * option.
+   */
+  readonly insecure?: boolean | undefined;
+  /**
+   * The HTTP backend: `'uws'` for uWebSockets.js, or `'ws'` for `node:http` with `ws`. The default, `'auto'`, uses
+   * uWebSockets.js if it is installed, except with TLS or in a worker thread.
+   */
+  readonly server?: BackendChoice | undefined;
+  /** Overrides the limits on connections, requests in flight and unread responses. See docs/configuration.md. */
+  readonly limits?: Partial<ServerLimits> | undefined;
+}
+
+/** A running server, as returned by {@link Store.serve}. It keeps the process alive until it or its store is closed. */
+export interface ServerHandle extends AsyncDisposable {
+  /** The address of the WebSocket and HTTP listener as `host:port`, with the actual port if port 0 was requested. */
+  readonly address: string;
+  /** The address of the Redis listener as `host:port`, or undefined if the `redis` option was not set. */
+  readonly redisAddress: string | undefined;
+  /**
+   * Stops listening, waits at most `limits.drainMs` (default: 5,000 ms) for requests in flight, and closes all client
+   * connections. The store stays open and can serve again. Idempotent.
+   *
+   * @example
+   * const server = await store.serve({ listen: '127.0.0.1:0' });
+   * await server.close();
+   */
+  close(): Promise<void>;
+}
+
+/** The store's options that affect its server. */
+export interface ServeDefaults {
+  readonly advertise: string | undefined;
+  readonly logger: Logger;
+  readonly shared: boolean;
+  readonly protection: Protection;
+}
+
+const RETRY_MS = 100;
+const loadServer = () => import('../server/server.js');
+
+/** The server of a Store. With a shared directory, it listens only while this process is the owner. */
+export class EmbeddedServer implements ServerHandle {
+  address: string;
+  redisAddress: string | undefined;
+  readonly #options: ServeOptions;
+  readonly #defaults: ServeDefaults;
+  readonly #releaseKeepAlive: () => void;
+  #opening: Promise<unknown> | undefined;
+  #listening: { readonly server: Server; readonly node: KvNode } | undefined;
+  /** Set only if the server has its own certificate instead of the node's. */
+  #tls: TlsContext | undefined;
+  #retryTimer: Timer | undefined;
+  #closing: Promise<void> | undefined;
+
+  /** @throws TypeError or EraftError ERAFT_CONFIG if the options are invalid. */
+  constructor(options: ServeOptions, defaults: ServeDefaults) {
+    validateServeOptions(options, defaults);
+    this.address = options.listen;
+    this.redisAddress = options.redis;
+    this.#options = { ...options };
+    this.#defaults = defaults;
+    this.#releaseKeepAlive = keepAlive();
+  }
+
+  get isClosed(): boolean {
+    return this.#closing !== undefined;
+  }
+
+  /**
+   * Starts listening. If `node` is undefined, another process owns the directory, and this only preloads the server's
+   * code.
+   */
+  async open(node: KvNode | undefined): Promise<void> {
+    const opening = node === undefined ? loadServer() : this.#listen(node);
+    this.#opening = opening.catch(() => undefined);
+    await opening;
+  }
+
+  /**
+   * Starts listening after this process has become the owner. Retries until it succeeds, because the previous owner may
+   * not have released the port yet.
+   */
+  takeOver(node: KvNode): void {
+    if (this.isClosed) return;
+    this.open(node).catch((error: unknown) => {
+      if (this.#retryTimer === undefined) this.#defaults.logger.warn('cannot listen for clients yet; retrying', { error });
+      this.#retryTimer = systemClock({ keepAlive: false }).after(RETRY_MS, () => this.takeOver(node));
+    });
+  }
+
+  /** Transfers leadership and then closes the server. Called before the node closes. */
+  async transferAndClose(): Promise<void> {
+    await this.#listening?.server.transferAndClose(this.#listening.node);
+    await this.close();
+  }
+
+  close(): Promise<void> {
+    this.#closing ??= this.#close().finally(this.#releaseKeepAlive);
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #listen(node: KvNode): Promise<void> {
+    const { listen, advertise = this.#defaults.advertise, server: backend = 'auto', limits = {} } = this.#options;
+    const { logger } = this.#defaults;
+    const { Server } = await loadServer();
+    const { redis: redisListen, redisAdvertise } = this.#options;
+    const redis = redisListen === undefined ? undefined : { listen: parseHostPort(redisListen), advertise: redisAdvertise };
+    this.#tls = this.#options.tls && (await loadTls(this.#options.tls, { logger }));
+    const tls = this.#tls ?? node.tls;
+    const server = await Server.listen({ ...parseHostPort(listen), redis, server: backend, limits, logger, tls });
+    if (tls !== undefined) node.certificates.add(tls);
+    this.#listening = { server, node };
+    this.address = server.address;
+    this.redisAddress = server.redisAddress;
+    node.service.advertise(advertise ?? server.address);
+    server.serve(node);
+  }
+
+  async #close(): Promise<void> {
+    await this.#opening;
+    this.#listening?.node.service.advertise(this.#defaults.advertise ?? '');
+    await this.#listening?.server.close();
+    if (this.#tls !== undefined) this.#listening?.node.certificates.delete(this.#tls);
+  }
+}
+
+const OPTION_NAMES = {
+  listen: true,
+  advertise: true,
+  redis: true,
+  redisAdvertise: true,
+  tls: true,
+  insecure: true,
+  server: true,
+  limits: true,
+} satisfies Record<keyof ServeOptions, true>;
+
+const KNOWN_OPTIONS = { '': Object.keys(OPTION_NAMES), limits: Object.keys(DEFAULT_SERVER_LIMITS) };
+
+function validateServeOptions(options: ServeOptions, defaults: ServeDefaults): void {
+  if (typeof options?.listen !== 'string')
+    throw new TypeError('serve requires an options object with a listen address, such as { listen: "127.0.0.1:2460" }');
+  assertKnownOptions('serve', options, '', KNOWN_OPTIONS);
+  assertKnownOptions('serve', options.limits, 'limits', KNOWN_OPTIONS);
+  validateServerLimits({ ...DEFAULT_SERVER_LIMITS, ...options.limits });
+  const { listen, advertise = defaults.advertise, server = 'auto' } = options;
+  if (!['auto', 'uws', 'ws'].includes(server)) throwConfigError(`server must be 'auto', 'uws' or 'ws', not ${server}`);
+  if (options.tls !== undefined) validateTlsOptions('serve', options.tls, false);
+  validateListenAddress(listen, options, defaults);
+  if (options.redis !== undefined) validateListenAddress(options.redis, options, defaults);
+  if (options.redisAdvertise !== undefined) parseHostPort(options.redisAdvertise);
+  if (advertise !== undefined) parseHostPort(advertise);
+  else if (isWildcard(parseHostPort(listen).host))
+    throwConfigError(`the wildcard address ${listen} cannot be advertised to clients; set advertise to an address that they can reach`);
+}
+
+function validateListenAddress(address: string, options: ServeOptions, { shared, protection }: ServeDefaults): void {
+  const { tls = protection.tls, insecure = protection.insecure } = options;
+  validateExposure(address, 'clients', { ...protection, tls, insecure });
+  if (shared && parseHostPort(address).port === 0)
+    throwConfigError('a shared store cannot listen on port 0, because the port would change at each takeover; choose a fixed port');
+}
+
+function throwConfigError(message: string): never {
+  throw new EraftError('ERAFT_CONFIG', message);
+}

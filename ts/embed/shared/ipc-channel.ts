@@ -1,0 +1,113 @@
+// The protocol between the processes that share a directory. It carries client frames and JSON control messages.
+//
+// ```text
+// | length u32 | client frame (its first byte is never 0) |
+// | length u32 | 0 | IpcMessage as JSON |
+// ```
+import type { Socket } from 'node:net';
+import { EraftError, type ErrorCode } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { nextTick } from '../../base/timers.js';
+import type { MetricsSnapshot } from '../../kv/status/metrics.js';
+import { malformed } from '../../proto/table-reader.js';
+import type { NodeState } from '../node-handle.js';
+
+export interface OwnerStatus extends NodeState {
+  readonly term: number;
+  readonly isReady: boolean;
+}
+
+export type IpcMessage =
+  /**
+   * Sent by the owner on connect and after each change. `versions` is the range of client protocol versions that it
+   * supports.
+   */
+  | { readonly kind: 'news'; readonly status: OwnerStatus; readonly versions: readonly [min: number, max: number] }
+  /** The owner's last message: the node has failed or rejected this client, and the client must not take over. */
+  | { readonly kind: 'end'; readonly error: SerializedError }
+  /** Sent to the owner, which responds with the metrics or with an error. */
+  | { readonly kind: 'measure' }
+  | { readonly kind: 'metrics'; readonly metrics: MetricsSnapshot }
+  | { readonly kind: 'refused'; readonly error: SerializedError };
+
+export interface SerializedError {
+  readonly code: ErrorCode;
+  readonly message: string;
+}
+
+export interface IpcChannelEvents {
+  /** `frame` is valid only during the call. Throwing an EraftError closes the channel. */
+  onFrame(onFrame: Uint8Array): void;
+  onControlMessage(onControlMessage: IpcMessage): void;
+  /** Always the last event. */
+  onClose(): void;
+}
+
+const LENGTH_BYTES = 4;
+const CONTROL_MESSAGE_TAG = 0;
+
+/** One end of an IPC connection. It never keeps the process alive. */
+export class IpcChannel {
+  readonly #socket: Socket;
+  readonly #events: IpcChannelEvents;
+  /** Received bytes that do not yet form a message. Parsing resumes once there are `#neededBytes` of them. */
+  #chunks: Buffer[] = [];
+  #bufferedBytes = 0;
+  #neededBytes = LENGTH_BYTES;
+
+  constructor(socket: Socket, events: IpcChannelEvents) {
+    this.#socket = socket.unref();
+    this.#events = events;
+    socket.on('error', () => undefined); // 'close' follows
+    socket.on('end', () => socket.destroy());
+    socket.on('close', () => events.onClose());
+    socket.on('data', (chunk) => {
+      try {
+        this.#receive(chunk);
+      } catch (error) {
+        socket.destroy();
+        if (!EraftError.is(error) && !(error instanceof SyntaxError)) throw error;
+      }
+    });
+  }
+
+  /** Sends a copy of `message`. Messages of the same tick are combined into one write. */
+  send(message: Uint8Array): void {
+    const socket = this.#socket;
+    if (!socket.writable) return;
+    const bytes = Buffer.allocUnsafe(LENGTH_BYTES + message.length);
+    bytes.set(message, bytes.writeUInt32LE(message.length));
+    if (socket.writableCorked === 0) {
+      socket.cork();
+      nextTick(() => socket.uncork());
+    }
+    socket.write(bytes);
+  }
+
+  sendControl(message: IpcMessage): void {
+    this.send(Buffer.from(String.fromCharCode(CONTROL_MESSAGE_TAG) + JSON.stringify(message)));
+  }
+
+  close(): void {
+    this.#socket.destroy();
+  }
+
+  #receive(chunk: Buffer): void {
+    this.#chunks.push(chunk);
+    this.#bufferedBytes += chunk.length;
+    if (this.#bufferedBytes < this.#neededBytes) return;
+    let remaining = this.#chunks.length === 1 ? chunk : Buffer.concat(this.#chunks);
+    while (!this.#socket.destroyed) {
+      const length = remaining.length < LENGTH_BYTES ? 0 : remaining.readUInt32LE();
+      if (length > LIMITS.clientFrameBytesMax) throw malformed(`an IPC message of ${length} bytes exceeds the frame size limit`);
+      this.#neededBytes = LENGTH_BYTES + length;
+      if (remaining.length < this.#neededBytes) break;
+      const message = remaining.subarray(LENGTH_BYTES, this.#neededBytes);
+      remaining = remaining.subarray(this.#neededBytes);
+      if (message[0] === CONTROL_MESSAGE_TAG) this.#events.onControlMessage({ ...JSON.parse(message.toString('utf8', 1)) });
+      else this.#events.onFrame(message);
+    }
+    this.#chunks = remaining.length === 0 ? [] : [remaining];
+    this.#bufferedBytes = remaining.length;
+  }
+}

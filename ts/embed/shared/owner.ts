@@ -1,0 +1,159 @@
+// The owner of a shared directory. It serves the requests of the IPC clients, and sends them the node's status.
+import type { Socket } from 'node:net';
+import { isDeepStrictEqual } from 'node:util';
+import { EraftError } from '../../base/errors.js';
+import { MiB } from '../../base/limits.js';
+import type { SendCapacity } from '../../base/send-capacity.js';
+import { type Caller, OBSERVE } from '../../kv/access/access-control.js';
+import { framePermissions } from '../../kv/access/frame-permissions.js';
+import type { KvNode } from '../../kv/kv-node.js';
+import type { Requester } from '../../kv/requester.js';
+import { encodeError } from '../../proto/connection-frames.js';
+import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN, readFrameHeader } from '../../proto/frame.js';
+import { type OwnerStatus, type IpcMessage, IpcChannel, type SerializedError } from './ipc-channel.js';
+import { listenOnSocketFile } from './socket-file.js';
+
+/**
+ * Limits on a client's unread responses. Above the first its requests are paused, and above the second it is
+ * disconnected.
+ */
+const PAUSE_BYTES = 4 * MiB;
+const UNREAD_BYTES_MAX = 64 * MiB;
+const CONNECTIONS_MAX = 4_096;
+
+export class DirectoryOwner {
+  readonly node: KvNode;
+  readonly #onMessage: (controlMessage: IpcMessage) => void;
+  readonly #connections = new Set<IpcConnection>();
+  #lastMessage: IpcMessage;
+  #term: number;
+  #stopListening: (() => Promise<void>) | undefined;
+
+  /** @param onMessage - Receives the same status messages as the IPC clients, for the Store in this process. */
+  constructor(node: KvNode, onMessage: (controlMessage: IpcMessage) => void) {
+    this.node = node;
+    this.#onMessage = onMessage;
+    this.#term = node.service.status().term ?? 0;
+    this.#lastMessage = this.#statusMessage();
+    const broadcastStatus = (): void => this.#broadcast(this.#statusMessage());
+    node.events.on('state', (_role, term) => {
+      this.#term = term;
+      broadcastStatus();
+    });
+    node.events.on('failed', (error) => {
+      broadcastStatus();
+      this.#broadcast({ kind: 'end', error: serializeError(error) });
+    });
+    node.service.onLeaderReachability(broadcastStatus);
+    node.service.whenFormed(broadcastStatus);
+  }
+
+  /** Starts accepting IPC clients. @throws EraftError ERAFT_IO */
+  async listen(dir: string): Promise<void> {
+    this.#stopListening = await listenOnSocketFile(dir, (socket) => this.#accept(socket));
+    this.#onMessage(this.#lastMessage);
+  }
+
+  /**
+   * Closes the node without sending its shutdown errors to the IPC clients. They are disconnected once the directory is
+   * unlocked, and resend their requests to the next owner.
+   */
+  async close(): Promise<void> {
+    await this.node.transferLeadership();
+    await this.#stopListening?.();
+    for (const connection of this.#connections) connection.alive = false;
+    try {
+      await this.node.close({ transferLeadership: false });
+    } finally {
+      for (const connection of this.#connections) connection.channel.close();
+    }
+  }
+
+  #accept(socket: Socket): void {
+    const connection = new IpcConnection(socket, this.node, () => this.#connections.delete(connection));
+    if (this.#connections.add(connection).size > CONNECTIONS_MAX) connection.channel.close();
+    else connection.sendControl(this.#lastMessage);
+  }
+
+  #statusMessage(): IpcMessage {
+    const { nodeId, clusterId, leader, role, canReachLeader } = this.node.service;
+    const status: OwnerStatus = { nodeId, clusterId, leader, role, term: this.#term, isReady: canReachLeader && clusterId !== '' };
+    return { kind: 'news', status, versions: [PROTOCOL_VERSION_MIN, PROTOCOL_VERSION_MAX] };
+  }
+
+  #broadcast(controlMessage: IpcMessage): void {
+    if (this.#lastMessage.kind === 'end' || isDeepStrictEqual(controlMessage, this.#lastMessage)) return;
+    this.#lastMessage = controlMessage;
+    for (const connection of this.#connections) connection.sendControl(controlMessage);
+    if (this.#stopListening !== undefined) this.#onMessage(controlMessage);
+  }
+}
+
+/** The owner's side of the connection to one IPC client. */
+class IpcConnection implements Requester {
+  alive = true;
+  readonly channel: IpcChannel;
+  readonly #socket: Socket;
+  readonly #node: KvNode;
+  readonly #caller: Caller | undefined;
+
+  constructor(socket: Socket, node: KvNode, onClosed: () => void) {
+    this.#socket = socket;
+    this.#node = node;
+    this.channel = new IpcChannel(socket, {
+      onFrame: (frame) => this.#onFrame(frame),
+      onControlMessage: (controlMessage) => this.#onControlMessage(controlMessage),
+      onClose: () => {
+        this.alive = false;
+        onClosed();
+      },
+    });
+    socket.on('drain', () => {
+      socket.resume();
+      if (this.alive) node.service.resumeReads();
+    });
+    const caller = node.service.access.authenticate({ protocol: 'shared', socket: {} });
+    if (EraftError.is(caller)) {
+      this.sendControl({ kind: 'end', error: serializeError(caller) });
+      socket.end();
+    } else this.#caller = caller;
+  }
+
+  get sendCapacity(): SendCapacity {
+    return this.#socket.writableLength < PAUSE_BYTES ? 'any' : 'none';
+  }
+
+  reply(frame: Uint8Array): void {
+    if (this.alive) this.channel.send(frame);
+    this.#applyBackpressure();
+  }
+
+  sendControl(controlMessage: IpcMessage): void {
+    if (this.alive) this.channel.sendControl(controlMessage);
+    this.#applyBackpressure();
+  }
+
+  #applyBackpressure(): void {
+    if (this.#socket.writableLength > UNREAD_BYTES_MAX) this.channel.close();
+    else if (this.sendCapacity === 'none') this.#socket.pause();
+  }
+
+  #onFrame(frame: Uint8Array): void {
+    if (!this.alive || this.#caller === undefined) return;
+    const { group, request } = readFrameHeader(frame);
+    const rejection = this.#caller.authorize(framePermissions, frame);
+    if (rejection === undefined) this.#node.service.handle(frame, this);
+    else this.reply(encodeError(rejection, group, request));
+  }
+
+  #onControlMessage(controlMessage: IpcMessage): void {
+    if (controlMessage.kind !== 'measure' || this.#caller === undefined) return;
+    const rejection = this.#caller.authorize(() => [OBSERVE], controlMessage);
+    if (rejection === undefined) this.sendControl({ kind: 'metrics', metrics: this.#node.metrics() });
+    else this.sendControl({ kind: 'refused', error: serializeError(rejection) });
+  }
+}
+
+function serializeError({ code, message }: EraftError): SerializedError {
+  return { code, message };
+}

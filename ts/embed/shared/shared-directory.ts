@@ -1,0 +1,309 @@
+// A data directory that several processes have open. The process that gets its lock is the owner and runs the node
+// (owner.ts). The others are IPC clients (ipc-client.ts): they send their frames to the owner, and compete for the lock
+// when it disconnects.
+//
+// SAFETY: another process can take over the directory.
+// Claim:   no write is lost or applied twice, and watches and locks continue.
+// Why:     for the node, a takeover is a restart. For each Store it is a reconnect, after which unanswered requests are
+//          resent in their session. Sessions, the change log and locks are all in the Raft log. Ownership is decided by
+//          the directory lock, never by a timeout.
+// Assumes: the directory still contains the same store. So a new owner never creates one, and a changed cluster id
+//          fails the Store.
+// Tested:  test/embed/shared.test.ts, test/embed/shared-processes.test.ts
+import { EventEmitter } from 'node:events';
+import { resolve } from 'node:path';
+import { isDeepStrictEqual } from 'node:util';
+import { systemClock } from '../../base/clock.js';
+import { emitSafely } from '../../base/user-callbacks.js';
+import { EraftError, isErrorCode } from '../../base/errors.js';
+import { KiB, MiB } from '../../base/limits.js';
+import { CALL_DEFAULTS } from '../../client/key-value-client.js';
+import { type FrameService, LocalTransport } from '../../client/local-transport.js';
+import { closedError } from '../../client/typed-handle.js';
+import { SEGMENT_BYTES_MIN } from '../../host/options.js';
+import { KvNode, type KvNodeOptions } from '../../kv/kv-node.js';
+import type { MetricsSnapshot } from '../../kv/status/metrics.js';
+import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
+import type { NodeHandle, NodeHandleEvents } from '../node-handle.js';
+import { keepAlive } from '../keep-alive.js';
+import { DirectoryOwner } from './owner.js';
+import type { OwnerStatus, IpcMessage, SerializedError } from './ipc-channel.js';
+import { startWarmUp } from './warm-up.js';
+import { connectToSocketFile } from './socket-file.js';
+import { IpcClient } from './ipc-client.js';
+
+/**
+ * Smaller defaults for fast takeovers. A new owner reads the whole WAL, and reapplies the entries that RocksDB had not
+ * flushed.
+ */
+export const SHARED_STORAGE_DEFAULTS = { segmentBytes: SEGMENT_BYTES_MIN, flushLogBytes: 1 * MiB };
+/** Also smaller, because a flush covers only the entries that were already applied to RocksDB. */
+export const SHARED_LIMIT_DEFAULTS = { applyLagBytesMax: 256 * KiB };
+
+/** How long `open` waits by default for an owner that is still recovering. */
+const OPEN_TIMEOUT_MS = 30_000;
+/** The delay between connection attempts is a twentieth of the elapsed time, clamped to this range. */
+const RETRY_DELAY_MS = { min: 4, max: 250 };
+/** How long to retry a port conflict. An exiting owner may release the lock before its ports. */
+const PORT_RELEASE_MS = 1_000;
+
+const clock = systemClock({ keepAlive: false });
+
+export class SharedDirectory implements NodeHandle {
+  readonly transport = new LocalTransport(undefined);
+  readonly events = new EventEmitter<NodeHandleEvents>();
+  state: OwnerStatus = {
+    nodeId: 0,
+    clusterId: '',
+    leader: { id: 0, address: '' },
+    role: 'follower',
+    term: 0,
+    isReady: false,
+  };
+  readonly #options: KvNodeOptions;
+  readonly #timeoutMs: number;
+  readonly #releaseKeepAlive: (() => void) | undefined;
+  readonly #ownershipLoop: Promise<void>;
+  readonly #stopWarmUp: () => void;
+  /** The pending `#waitFor` checks, which run after each state change. */
+  readonly #waiters = new Set<() => void>();
+  #owner: DirectoryOwner | undefined;
+  #ipcClient: IpcClient | undefined;
+  #isConnected = false;
+  /** The error of the latest attempt to take the lock, if another process held it. */
+  #lockError: EraftError | undefined;
+  /** The pending metrics request to the owner. Concurrent callers share it. */
+  #metricsRequest: { result?: MetricsSnapshot | EraftError } | undefined;
+  #endReason: EraftError | undefined;
+  #closing: Promise<void> | undefined;
+
+  private constructor(options: KvNodeOptions, timeoutMs: number) {
+    this.#options = { ...options, dir: resolve(options.dir) };
+    this.#timeoutMs = timeoutMs;
+    this.#releaseKeepAlive = options.keepAlive === true ? keepAlive() : undefined;
+    this.#stopWarmUp = startWarmUp(this.#options.dir, clock, () => this.#ipcClient !== undefined);
+    this.#ownershipLoop = this.#runOwnershipLoop().catch((error: EraftError) => this.#fail(error));
+  }
+
+  /**
+   * Resolves when this process owns the directory, or has received the owner's status. Throws the errors of
+   * `KvNode.open`.
+   */
+  static async open(options: KvNodeOptions, timeoutMs: number | undefined): Promise<SharedDirectory> {
+    const directory = new SharedDirectory(options, timeoutMs ?? CALL_DEFAULTS.timeoutMs);
+    try {
+      await directory.#waitUntilOpen(timeoutMs ?? OPEN_TIMEOUT_MS);
+      // Throw, because no listener for the 'failed' event exists yet.
+      if (directory.#endReason !== undefined) throw directory.#endReason;
+      return directory;
+    } catch (error) {
+      await directory.close();
+      throw error;
+    }
+  }
+
+  get node(): KvNode | undefined {
+    return this.#isConnected ? this.#owner?.node : undefined;
+  }
+
+  async ready(timeoutMs: number | undefined): Promise<void> {
+    if (await this.#waitFor(() => this.#isConnected && this.state.isReady, timeoutMs)) return;
+    const reason = this.node?.service.noLeaderReason ?? (this.#isConnected ? 'no leader is known' : this.#ownerUnavailableError().message);
+    throw new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${reason}`);
+  }
+
+  async metrics(): Promise<MetricsSnapshot> {
+    if (this.node !== undefined) return this.node.metrics();
+    if (this.#metricsRequest === undefined) this.#ipcClient?.channel.sendControl({ kind: 'measure' });
+    this.#metricsRequest ??= {};
+    const request = this.#metricsRequest;
+    await this.#waitFor(() => request.result !== undefined, this.#timeoutMs);
+    const { result = this.#ownerUnavailableError() } = request;
+    if (EraftError.is(result)) throw result;
+    return result;
+  }
+
+  close(): Promise<void> {
+    this.#end(closedError());
+    this.#closing ??= this.#ownershipLoop.then(() => this.#owner?.close());
+    return this.#closing;
+  }
+
+  /**
+   * Waits at most `timeoutMs` for another owner. If this process has the lock, waits for its own recovery without a
+   * limit.
+   */
+  async #waitUntilOpen(timeoutMs: number): Promise<void> {
+    if (await this.#waitFor(() => this.#isConnected, timeoutMs)) return;
+    await this.#waitFor(() => this.#isConnected || this.#lockError !== undefined, undefined);
+    if (this.#isConnected) return;
+    const reason = `Its owner did not respond within ${timeoutMs} ms: that process was opened without shared: true, or it is busy or suspended`;
+    throw new EraftError('ERAFT_DATA_LOCKED', `${this.#lockError?.message.split('\n')[0]}. ${reason}`, {
+      cause: this.#lockError,
+    });
+  }
+
+  /**
+   * Alternates between trying the lock and acting as an IPC client, until this process is the owner or the store has
+   * closed or failed.
+   */
+  async #runOwnershipLoop(): Promise<void> {
+    let startedAt = clock.now();
+    let nextLockAttemptAt = startedAt;
+    while (this.#endReason === undefined) {
+      const elapsedMs = clock.now() - startedAt;
+      if (clock.now() >= nextLockAttemptAt) {
+        if (await this.#tryBecomeOwner(elapsedMs)) return;
+        // Back off, to leave the CPU to the new owner while it recovers.
+        nextLockAttemptAt = clock.now() + Math.min(RETRY_DELAY_MS.max, elapsedMs);
+      }
+      if (await this.#runAsIpcClient()) {
+        startedAt = clock.now();
+        nextLockAttemptAt = startedAt;
+      } else await this.#waitFor(() => false, Math.min(RETRY_DELAY_MS.max, Math.max(RETRY_DELAY_MS.min, elapsedMs / 20)));
+    }
+  }
+
+  /** Tries to lock the directory and open the node. Returns false if the lock or a port is still in use. */
+  async #tryBecomeOwner(elapsedMs: number): Promise<boolean> {
+    const isTakeover = this.state.nodeId !== 0;
+    const { dir, mustExist, logger } = this.#options;
+    this.#lockError = undefined;
+    const node = await KvNode.open({ ...this.#options, mustExist: isTakeover || mustExist }).catch(
+      (error: EraftError) => {
+        if (error.code === 'ERAFT_DATA_LOCKED') this.#lockError = error;
+        else if (error.code !== 'ERAFT_PORT_IN_USE' || elapsedMs > PORT_RELEASE_MS) throw error;
+        this.#notifyWaiters();
+      },
+    );
+    if (node === undefined) return false;
+    const owner = new DirectoryOwner(node, (message) => this.#onMessage(message, node.service));
+    this.#owner = owner;
+    try {
+      await owner.listen(dir);
+      if (this.#endReason !== undefined) throw this.#endReason;
+    } catch (error) {
+      this.#owner = undefined;
+      await owner.close();
+      throw error;
+    }
+    logger?.info('this process is now the owner of the shared directory', { dir });
+    return true;
+  }
+
+  /** Connects to the owner, and resolves when the connection ends. Returns false if no owner responded. */
+  async #runAsIpcClient(): Promise<boolean> {
+    const ipcClient = await connectToSocketFile(this.#options.dir, (socket) => {
+      this.#ipcClient = new IpcClient(socket, (message, service) => this.#onMessage(message, service));
+      if (this.#endReason !== undefined) this.#ipcClient.channel.close();
+      else if (this.#metricsRequest !== undefined) this.#ipcClient.channel.sendControl({ kind: 'measure' });
+      return this.#ipcClient;
+    });
+    const ownerResponded = (await ipcClient?.closed) === true;
+    this.#ipcClient = undefined;
+    this.#isConnected = false;
+    this.transport.detach(this.#ownerUnavailableError());
+    return ownerResponded;
+  }
+
+  #onMessage(message: IpcMessage, service: FrameService): void {
+    if (this.#endReason !== undefined) return;
+    if (message.kind === 'end') this.#fail(deserializeError(message.error));
+    else if (message.kind === 'metrics') this.#resolveMetrics(message.metrics);
+    else if (message.kind === 'refused') this.#resolveMetrics(deserializeError(message.error));
+    else if (message.kind === 'news') {
+      const ownerError = this.#validateOwner(message);
+      if (ownerError === undefined) this.#applyStatus(message.status, service);
+      else this.#fail(ownerError);
+    }
+    this.#notifyWaiters();
+  }
+
+  #validateOwner({ status, versions: [min, max] }: IpcMessage & { kind: 'news' }): EraftError | undefined {
+    const { dir, id = status.nodeId } = this.#options;
+    if (min > PROTOCOL_VERSION_MAX || max < PROTOCOL_VERSION_MIN)
+      return new EraftError(
+        'ERAFT_VERSION',
+        `the owner of ${dir} uses an incompatible protocol version; upgrade the process with the older eraft`,
+      );
+    if (id !== status.nodeId)
+      return new EraftError(
+        'ERAFT_DATA_MISMATCH',
+        `${dir} belongs to node ${status.nodeId}, not ${id}; correct the id or dir option`,
+      );
+    if (this.state.clusterId === '' || [this.state.clusterId, ''].includes(status.clusterId)) return undefined;
+    return new EraftError(
+      'ERAFT_WRONG_CLUSTER',
+      `${dir} now contains a different store, which was recreated or restored; open it again`,
+    );
+  }
+
+  #applyStatus(status: OwnerStatus, service: FrameService): void {
+    const previous = this.state;
+    // Send no requests until the new owner has confirmed the cluster id.
+    if (status.clusterId === '' && previous.clusterId !== '') return;
+    this.state = status;
+    if (!this.#isConnected) {
+      this.#isConnected = true;
+      this.transport.attach(service);
+      const { node } = this;
+      if (node !== undefined && this.#metricsRequest !== undefined) this.#resolveMetrics(node.metrics());
+      if (node !== undefined) emitSafely(this.events, 'takeover', node);
+    }
+    if (!isDeepStrictEqual(status.leader, previous.leader)) emitSafely(this.events, 'leader', status.leader);
+    if (status.role !== previous.role || status.term !== previous.term) emitSafely(this.events, 'state', status.role, status.term);
+  }
+
+  #resolveMetrics(result: MetricsSnapshot | EraftError): void {
+    if (this.#metricsRequest !== undefined) this.#metricsRequest.result = result;
+    this.#metricsRequest = undefined;
+  }
+
+  #fail(error: EraftError): void {
+    if (this.#endReason !== undefined) return;
+    this.#end(error);
+    this.state = { ...this.state, role: 'failed' };
+    emitSafely(this.events, 'failed', error);
+  }
+
+  #end(reason: EraftError): void {
+    this.#endReason ??= reason;
+    this.#ipcClient?.channel.close();
+    this.#stopWarmUp();
+    this.#releaseKeepAlive?.();
+    this.#notifyWaiters();
+  }
+
+  #ownerUnavailableError(): EraftError {
+    return new EraftError('ERAFT_UNAVAILABLE', `the owner of ${this.#options.dir} is not responding`, { cause: this.#lockError });
+  }
+
+  /**
+   * Waits until `condition` holds, and returns false after `timeoutMs`. Rejects with `#endReason` if the store closes
+   * or fails.
+   */
+  #waitFor(condition: () => boolean, timeoutMs: number | undefined): Promise<boolean> {
+    return new Promise((resolveWait, reject) => {
+      const settle = (): void => {
+        timer?.cancel();
+        this.#waiters.delete(check);
+        if (this.#endReason === undefined) resolveWait(condition());
+        else reject(this.#endReason);
+      };
+      const check = (): void => {
+        if (this.#endReason !== undefined || condition()) settle();
+      };
+      const timer = timeoutMs === undefined ? undefined : clock.after(timeoutMs, settle);
+      this.#waiters.add(check);
+      check();
+    });
+  }
+
+  #notifyWaiters(): void {
+    for (const check of this.#waiters) check();
+  }
+}
+
+function deserializeError({ code, message }: SerializedError): EraftError {
+  return new EraftError(isErrorCode(code) ? code : 'ERAFT_FAILED', message, { outcome: 'unknown' });
+}

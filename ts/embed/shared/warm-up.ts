@@ -1,0 +1,46 @@
+// JIT warm-up. A standby process periodically runs an in-memory node for a moment. Otherwise much of a takeover would
+// be spent compiling code that has never run, or that V8 has discarded as unused.
+import { randomUUID } from 'node:crypto';
+import { join } from 'node:path';
+import type { Clock } from '../../base/clock.js';
+import { MiB } from '../../base/limits.js';
+import { KeyValueClient } from '../../client/key-value-client.js';
+import { LocalTransport } from '../../client/local-transport.js';
+import { KvNode } from '../../kv/kv-node.js';
+import { deleteMemoryDisk, openStorage } from '../../storage/index.js';
+import { SOCKET_DIR } from './socket-file.js';
+
+/** Short-lived programs exit before the first warm-up. */
+const INITIAL_DELAY_MS = 500;
+const INTERVAL_MS = 60_000;
+
+/** Runs a warm-up periodically while `isStandby` returns true. Returns a function that stops it. */
+export function startWarmUp(dir: string, clock: Clock, isStandby: () => boolean): () => void {
+  const run = (): void => {
+    if (isStandby()) warmUp(dir).catch(() => undefined); // best effort: a takeover works without it
+    timer = clock.after(INTERVAL_MS, run);
+  };
+  let timer = clock.after(INITIAL_DELAY_MS, run);
+  return () => timer.cancel();
+}
+
+/**
+ * Runs one warm-up. It writes no files, but RocksDB still creates an empty directory, which is placed next to the
+ * socket.
+ */
+export async function warmUp(dir: string): Promise<void> {
+  const memoryStorageId = randomUUID();
+  try {
+    await using node = await KvNode.open({
+      dir: join(dir, SOCKET_DIR, 'rehearsal'),
+      storage: { cacheBytes: MiB, memtableBytes: MiB },
+      environment: { openStorage: (options) => openStorage({ ...options, memoryDisk: memoryStorageId }) },
+    });
+    await using kv = new KeyValueClient({ transport: new LocalTransport(node.service) });
+    await kv.put('key', '');
+    await kv.get('key');
+    node.service.status();
+  } finally {
+    deleteMemoryDisk(memoryStorageId);
+  }
+}

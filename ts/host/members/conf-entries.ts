@@ -1,0 +1,152 @@
+import type { FeatureLevel } from '../../base/feature-level.js';
+import { confStateOf, decodeGroupConf, encodeGroupConf, type GroupConf, withRoles } from '../../proto/group-conf.js';
+import type { Configuration } from '../../raft/configuration.js';
+import type { ConfState, ReplicaId } from '../../raft/messages.js';
+import type { RaftNode } from '../../raft/raft-node.js';
+import type { GroupRecovery } from '../../storage/index.js';
+import { isJoint } from '../shards/splits.js';
+import type { MembershipChanges, MemberView } from './changes.js';
+import type { GroupMembers } from './group-members.js';
+import type { KnownMembers } from './recovery-quorum.js';
+
+export interface ConfEntriesOptions {
+  readonly membership: GroupMembers;
+  readonly changes: MembershipChanges;
+  readonly isConnected: (id: ReplicaId) => boolean;
+  /** Returns the highest feature level that a member supports, or zero if it is disconnected. */
+  readonly levelMaxOf: (id: ReplicaId) => number;
+  /** Called when a configuration commits. `corrected` lists the members whose recorded directory id it has changed. */
+  readonly onConfCommitted: (corrected: readonly ReplicaId[]) => void;
+}
+
+/** A configuration entry to propose, in the Raft core's form and encoded. */
+interface ConfProposal {
+  readonly configuration: Configuration;
+  readonly payload: Uint8Array;
+}
+
+/**
+ * Tracks the configuration entries in a replica's log. The leader creates them, and each replica adopts them on commit.
+ */
+export class ConfEntries {
+  readonly #options: ConfEntriesOptions;
+  readonly #view: MemberView;
+  /** Configurations that are in the log but not adopted yet. */
+  #pending: { readonly index: number; readonly conf: GroupConf }[];
+  /** The leader's no-op entry or last configuration entry. It must commit before another configuration is proposed. */
+  #barrierIndex = 0;
+
+  constructor(
+    options: ConfEntriesOptions,
+    { confRecords }: Pick<GroupRecovery, 'confRecords'>,
+    isCaughtUp: MemberView['isCaughtUp'],
+  ) {
+    this.#options = options;
+    const { membership, isConnected } = options;
+    this.#view = { isConnected: (id) => id === membership.id || isConnected(id), isCaughtUp };
+    const recovered = confRecords.map(({ index, conf }) => ({ index, conf: decodeGroupConf(conf) }));
+    this.#pending = recovered.filter(({ index }) => index > options.membership.index);
+  }
+
+  /**
+   * Returns the configurations with which the Raft core starts. A node that has just joined knows a configuration
+   * beyond the end of its log, so that index is capped at `lastIndex`.
+   */
+  initialConfs(lastIndex: number): readonly (readonly [index: number, conf: ConfState])[] {
+    const { index, conf } = this.#options.membership;
+    const adopted = [Math.min(index, lastIndex), confStateOf(conf)] as const;
+    return [adopted, ...this.#pending.map((entry) => [entry.index, confStateOf(entry.conf)] as const)];
+  }
+
+  /** The members of the adopted configuration and of all later ones in the log. */
+  get knownMembers(): KnownMembers {
+    const { members, nextId } = this.#options.membership.knownMembers;
+    const later = this.#pending.flatMap(({ conf }) => [...conf.members.keys()]);
+    return { members: [...new Set([...members, ...later])], nextId };
+  }
+
+  /** The feature level at the end of the log, committed or not. A node must support it to receive this log. */
+  get level(): FeatureLevel {
+    return (this.#pending.at(-1)?.conf ?? this.#options.membership.conf).level;
+  }
+
+  /** Called after a snapshot has replaced the log. */
+  clear(): void {
+    this.#pending = [];
+  }
+
+  /**
+   * Called when the entry at `index` has become the end of the log.
+   * @param payload - The encoded configuration, or null for other kinds of entry.
+   */
+  onAppended(index: number, payload: Uint8Array | null): void {
+    while ((this.#pending.at(-1)?.index ?? 0) >= index) this.#pending.pop();
+    if (payload !== null) this.#pending.push({ index, conf: decodeGroupConf(payload) });
+  }
+
+  /** Adopts the configurations up to `index`, which must be committed. */
+  adoptUpTo(index: number): void {
+    for (;;) {
+      const [first] = this.#pending;
+      if (first === undefined || first.index > index) return;
+      this.#pending.shift();
+      const { membership, changes, onConfCommitted } = this.#options;
+      onConfCommitted(membership.adopt(first.conf, first.index));
+      changes.completeCommitted(membership.conf, this.#view);
+    }
+  }
+
+  /** @param index - The index of the leader's no-op entry. */
+  onBecomeLeader(index: number): void {
+    this.#options.membership.onBecomeLeader();
+    this.#barrierIndex = index;
+  }
+
+  /**
+   * Returns the configuration that the leader should propose now, or null if there is none or it has to wait. In order
+   * of priority, it leaves a joint configuration, publishes new directory ids, addresses or a feature level, or starts
+   * a requested change.
+   *
+   * @param mayChange - False while a split is in progress, which freezes the membership.
+   */
+  nextProposal(raft: RaftNode, mayChange: boolean): ConfProposal | null {
+    if (!mayChange || this.#mustWait(raft)) return null;
+    const { membership, changes, levelMaxOf } = this.#options;
+    const leaveJoint = raft.endConfChange();
+    if (leaveJoint !== null) return buildProposal(membership.conf, membership.conf, leaveJoint);
+    const mayBegin = (conf: GroupConf) => typeof raft.beginConfChange(confStateOf(conf)) !== 'string';
+    // Publishing comes first, because no node can join until the directory ids of the initial cluster are recorded.
+    const wanted = membership.pendingUpdate(levelMaxOf) ?? changes.next(membership.conf, this.#view, mayBegin);
+    if (wanted === null) return null;
+    const configuration = raft.beginConfChange(confStateOf(wanted));
+    return typeof configuration === 'string' ? null : buildProposal(membership.conf, wanted, configuration);
+  }
+
+  /**
+   * Returns the reason why the group cannot split now, or an empty string. The child inherits the members, so they must
+   * not be changing.
+   */
+  splitBlocker(raft: RaftNode): string {
+    if (raft.role !== 'leader') return 'this replica is not the leader';
+    return this.#mustWait(raft) || isJoint(this.#options.membership.conf) ? 'a membership change is in progress' : '';
+  }
+
+  /**
+   * Returns true unless this replica is the leader, is not transferring leadership, and has no uncommitted no-op or
+   * configuration.
+   */
+  #mustWait({ role, transferee, commit }: RaftNode): boolean {
+    return role !== 'leader' || transferee !== 0 || commit < this.#barrierIndex || this.#pending.length > 0;
+  }
+
+  onProposed(index: number): void {
+    this.#barrierIndex = index;
+    this.#options.membership.onConfProposed();
+  }
+}
+
+/** Members that are leaving stay listed while the configuration is joint. */
+function buildProposal(current: GroupConf, wanted: GroupConf, configuration: Configuration): ConfProposal {
+  const merged = { ...wanted, parent: 0, members: new Map([...current.members, ...wanted.members]) };
+  return { configuration, payload: encodeGroupConf(withRoles(merged, configuration)) };
+}

@@ -1,0 +1,45 @@
+import type { Storage } from '../storage/index.js';
+import type { RequestTags } from './request-tags.js';
+
+const INITIAL_BYTES = 256 * 1024;
+const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
+const PREFIX_BYTES = 16; // u32 length, u32 tag, u32 status, u32 zero
+
+/**
+ * Collects responses from the storage engine's background threads, and passes each to the handler of its request tag.
+ */
+export class StorageResponses {
+  readonly #storage: Storage;
+  readonly #tags: RequestTags;
+  #buffer = new Uint8Array(INITIAL_BYTES);
+
+  constructor(storage: Storage, tags: RequestTags) {
+    this.#storage = storage;
+    this.#tags = tags;
+  }
+
+  /** Dispatches all pending responses. The storage returns a negative size if the next one does not fit the buffer. */
+  drain(): void {
+    for (;;) {
+      const written = this.#storage.takeResponses(this.#buffer, 0);
+      if (written === 0) break;
+      if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
+      else this.#dispatch(written);
+    }
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BYTES);
+  }
+
+  #dispatch(written: number): void {
+    const buffer = this.#buffer;
+    const view = new DataView(buffer.buffer);
+    let offset = 0;
+    while (offset < written) {
+      const length = view.getUint32(offset, true);
+      const tag = view.getUint32(offset + 4, true);
+      const status = view.getUint32(offset + 8, true);
+      const start = offset + PREFIX_BYTES;
+      this.#tags.release(tag)?.(status, buffer, start, start + length);
+      offset = start + Math.ceil(length / 8) * 8;
+    }
+  }
+}

@@ -1,0 +1,82 @@
+// Reads and writes the system key that holds the user table (see native/core/src/store/users.rs).
+import { EraftError } from '../../base/errors.js';
+import { FRAME, FRAME_HEADER_BYTES } from '../../proto/frame.js';
+import { ResultReader } from '../../proto/result-batch.js';
+import { decodeScanPage } from '../../proto/scan-frames.js';
+import { encodeUsersScan, encodeUsersWrite } from '../../proto/system-frames.js';
+import { copySlice } from '../../proto/table-reader.js';
+import { requestBody } from '../admin/system-keys.js';
+import type { KvContext } from '../context.js';
+import { decodeUserTable, NO_USERS, type UserTable } from './user-table.js';
+
+export interface VersionedUserTable {
+  /** Zero if the table has never been written. */
+  readonly revision: number;
+  readonly table: UserTable;
+}
+
+export class UserStore {
+  readonly #context: KvContext;
+
+  constructor(context: KvContext) {
+    this.#context = context;
+  }
+
+  /** Reads the table linearizably, which requires a quorum of the meta group. */
+  async readLatest(): Promise<VersionedUserTable> {
+    return this.#decodeTable(await requestBody(this.#context.submit, encodeUsersScan(false), FRAME.scanPage));
+  }
+
+  /** Reads the table as this node has applied it. */
+  async readLocal(): Promise<VersionedUserTable> {
+    return this.#decodeTable(await this.#scanLocal(false));
+  }
+
+  async localRevision(): Promise<number> {
+    return revisionOf(await this.#scanLocal(true));
+  }
+
+  async latestRevision(): Promise<number> {
+    return revisionOf(await requestBody(this.#context.submit, encodeUsersScan(true), FRAME.scanPage));
+  }
+
+  /** Replaces the table if its revision is still `revision`. Otherwise changes nothing and returns false. */
+  async compareAndSwap(revision: number, table: UserTable): Promise<boolean> {
+    const frame = encodeUsersWrite(revision, JSON.stringify(table));
+    const results = new ResultReader(await requestBody(this.#context.submit, frame, FRAME.writeReply));
+    return results.next() && results.number === 1;
+  }
+
+  /** Bypasses the client read queues, so that a user cannot delay its own revocation by filling them. */
+  #scanLocal(keysOnly: boolean): Promise<Uint8Array> {
+    const { multiRaft, stateMachine } = this.#context;
+    return new Promise((resolve, reject) => {
+      const tag = multiRaft.tags.register((status, bytes, start, end) => {
+        if (status === 0) resolve(copySlice(bytes, start, end - start));
+        else reject(new EraftError('ERAFT_UNAVAILABLE', 'this node cannot read the user table at the moment'));
+      });
+      const body = encodeUsersScan(keysOnly).slice(FRAME_HEADER_BYTES);
+      try {
+        stateMachine.scan(multiRaft.group.id, tag, body, 0, body.length);
+        multiRaft.requestTurn();
+      } catch (error) {
+        multiRaft.tags.release(tag);
+        throw error;
+      }
+    });
+  }
+
+  #decodeTable(page: Uint8Array): VersionedUserTable {
+    const { entries } = decodeScanPage(page);
+    if (!entries.next()) return { revision: 0, table: NO_USERS };
+    const table = decodeUserTable(entries.copyValue());
+    if (table === undefined)
+      this.#context.logger.error('the stored user table cannot be decoded. Use a root token to add the users again');
+    return { revision: entries.revision, table: table ?? NO_USERS };
+  }
+}
+
+function revisionOf(page: Uint8Array): number {
+  const { entries } = decodeScanPage(page);
+  return entries.next() ? entries.revision : 0;
+}

@@ -1,0 +1,162 @@
+import { EraftError } from '../../base/errors.js';
+import { type GroupConf, ROLE } from '../../proto/group-conf.js';
+import {
+  type MembershipChange,
+  decodeMembersRequest,
+  encodeMembersReply,
+  type MembersReply,
+  type NodeInfo,
+} from '../../proto/members.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { KvContext } from '../context.js';
+import { CLUSTER_KIND_NAMES, clusterKindOf } from '../bootstrap-id.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { PlacementHandler } from './placement-handler.js';
+
+/** How often to check whether all shards have moved off a node that is being removed. */
+const DRAIN_POLL_MS = 100;
+const TIMEOUT_PREFIX = 'the membership change timed out';
+
+/** Handles requests to list or change the cluster's members. Runs on the meta group's leader. */
+export class MembershipHandler {
+  readonly #context: KvContext;
+  readonly #placement: PlacementHandler;
+  readonly #bootstrapId: string;
+
+  /** @param bootstrapId - The bootstrap id stored in this node's data directory. */
+  constructor(context: KvContext, placement: PlacementHandler, bootstrapId: string) {
+    this.#context = context;
+    this.#placement = placement;
+    this.#bootstrapId = bootstrapId;
+  }
+
+  /**
+   * Handles a membership request. Returns false if it started a leadership transfer, in which case the next leader must
+   * respond.
+   *
+   * @throws EraftError ERAFT_BAD_REQUEST, ERAFT_UNAVAILABLE
+   */
+  handle(body: Uint8Array, pending: PendingRequest): boolean {
+    const request = decodeMembersRequest(body);
+    const { multiRaft } = this.#context;
+    if (request.type === 'lead' && request.id !== multiRaft.membership.id) {
+      this.#transferLeadershipTo(request.id);
+      return false;
+    }
+    if (request.type === 'list' || request.type === 'lead') {
+      // Respond at the end of the turn, so that an in-process client that polls in a loop cannot starve the event loop.
+      this.#context.clock.endOfTurn(() => this.#reply(pending, multiRaft.membership.conf));
+      return true;
+    }
+    const kind = clusterKindOf(this.#bootstrapId);
+    if (request.type === 'join' && (request.kind ?? 'store') !== kind)
+      throw new EraftError(
+        'ERAFT_WRONG_CLUSTER',
+        `cannot join: the cluster at this address runs ${CLUSTER_KIND_NAMES[kind]}. Check the address`,
+      );
+    if (request.type === 'join' && multiRaft.membership.addressOf(multiRaft.membership.id) === '') {
+      const reason = `peers cannot reach node ${multiRaft.membership.id}, because it was started without --peer-listen (option: listen)`;
+      throw new EraftError('ERAFT_BAD_REQUEST', `cannot join: ${reason}. Restart that node with the option`);
+    }
+    if (request.type === 'join' && request.id === undefined && this.#context.tls?.isOptional === false)
+      throw new EraftError('ERAFT_TLS', 'cannot join without a node certificate. Create one with `eraft cert node`');
+    pending.timeoutReason = this.#changeTimeoutReason(this.#removesNode(request) ? request.id : 0);
+    pending.dispatchState = 'in-doubt';
+    const isWanted = (): boolean => !pending.releaseIfAbandoned();
+    const finish = (outcome: EraftError | GroupConf): void => {
+      if (EraftError.is(outcome)) this.#context.reject(pending, outcome);
+      else this.#reply(pending, outcome);
+    };
+    const proposeChange = (): void => {
+      const hostsShards = (node: number): boolean => this.#placement.hostsShards(node);
+      const membershipChange = request.type === 'join' ? { ...request, hostsShards } : request;
+      // The change may be queued for a long time behind a joining node. During that time the first split can place
+      // shards on the drained node, so the last argument checks again that the node is empty.
+      multiRaft.changes.request(membershipChange, isWanted, finish, () => !this.#removesNode(request) || !hostsShards(request.id));
+      multiRaft.group.schedule();
+    };
+    if (this.#removesNode(request)) {
+      // Validate first, so that a node is not drained for a change that is invalid or would lack a quorum.
+      multiRaft.changes.dryRun(request, isWanted, (outcome) => {
+        if (EraftError.is(outcome)) finish(outcome);
+        else this.#context.clock.endOfTurn(() => this.#drainNode(request.id, isWanted, pending, proposeChange));
+      });
+      multiRaft.group.schedule();
+    } else proposeChange();
+    return true;
+  }
+
+  #removesNode(request: MembershipChange): request is MembershipChange & { type: 'remove' | 'replace' } {
+    const { members } = this.#context.multiRaft.membership.conf;
+    return (request.type === 'remove' || request.type === 'replace') && members.has(request.id);
+  }
+
+  #drainNode(node: number, isWanted: () => boolean, pending: PendingRequest, onDrained: () => void): void {
+    this.#placement.startDraining(node, isWanted);
+    this.#waitUntilDrained(node, pending, onDrained);
+  }
+
+  /** Calls `onDrained` once all shards have moved off `node`. */
+  #waitUntilDrained(node: number, pending: PendingRequest, onDrained: () => void): void {
+    if (!this.#placement.hostsShards(node)) {
+      pending.timeoutReason = this.#changeTimeoutReason(node);
+      onDrained();
+      return;
+    }
+    pending.timeoutReason = this.#drainTimeoutReason(node);
+    this.#context.clock.after(DRAIN_POLL_MS, () => {
+      if (!pending.releaseIfAbandoned()) this.#waitUntilDrained(node, pending, onDrained);
+    });
+  }
+
+  #drainTimeoutReason(node: number): string {
+    const { shards } = this.#context.multiRaft.shardMap;
+    const leaderlessShards = shards.filter(({ nodes, leader }) => leader === 0 && nodes.includes(node)).map(({ group }) => group);
+    if (leaderlessShards.length === 0) return `${TIMEOUT_PREFIX}: shards are still moving off node ${node}. Retry`;
+    const reason = `shard ${leaderlessShards.join(', ')} has a replica on node ${node} and cannot move while most of its nodes are unreachable`;
+    return `${TIMEOUT_PREFIX}: ${reason}. Start those nodes. If they are permanently lost, use eraft recover; data that only they held is lost`;
+  }
+
+  /** @param leavingNode - The node being removed, which does not have to be reachable. Zero if there is none. */
+  #changeTimeoutReason(leavingNode: number): string {
+    const { multiRaft, network } = this.#context;
+    const unreachable = multiRaft.membership.ids.filter(
+      (id) => id !== multiRaft.membership.id && id !== leavingNode && !network.connected(id),
+    );
+    if (unreachable.length === 0) return `${TIMEOUT_PREFIX}: a new voter must catch up with the leader first. Retry`;
+    const reason = `a quorum of the new voters must be running, but node ${unreachable.join(', ')} is unreachable`;
+    return `${TIMEOUT_PREFIX}: ${reason}. If it is permanently lost, remove it first (eraft node remove ${unreachable[0]})`;
+  }
+
+  #transferLeadershipTo(id: ReplicaId): void {
+    const { multiRaft } = this.#context;
+    if (multiRaft.membership.conf.members.get(id)?.role !== ROLE.voter)
+      throw new EraftError('ERAFT_BAD_REQUEST', `cannot transfer leadership to node ${id}: it is not a voter in this cluster`);
+    if (!multiRaft.group.transferLeadership(id))
+      throw new EraftError('ERAFT_UNAVAILABLE', `cannot transfer leadership to node ${id}: it is unreachable or lagging`);
+    multiRaft.group.schedule();
+  }
+
+  #reply(pending: PendingRequest, conf: GroupConf): void {
+    const { clusterId, index } = this.#context.multiRaft.membership;
+    const nodes = [...conf.members.keys()].sort((a, b) => a - b).map((id) => this.#nodeInfo(conf, id));
+    const { nextId, voters, level, splitLimits } = conf;
+    const reply: MembersReply = { cluster: clusterId, bootstrapId: this.#bootstrapId, index, nextId, voters, level, splitLimits, nodes };
+    pending.reply(encodeMembersReply(reply, pending.group, pending.requestId));
+  }
+
+  #nodeInfo({ members }: GroupConf, id: ReplicaId): NodeInfo {
+    const { multiRaft, network } = this.#context;
+    const isLocalNode = id === multiRaft.membership.id;
+    const role = members.get(id)?.role ?? 0;
+    return {
+      id,
+      uid: multiRaft.membership.uidOf(id) ?? null,
+      role: (role & ROLE.voter) !== 0 ? 'voter' : role === ROLE.learner ? 'learner' : 'leaving',
+      address: multiRaft.clientAddressOf(id),
+      peerAddress: multiRaft.membership.addressOf(id),
+      connected: isLocalNode || network.connected(id),
+      leader: id === multiRaft.group.raft.leader,
+    };
+  }
+}

@@ -1,0 +1,135 @@
+import type { EraftError } from '../../base/errors.js';
+import { PlacementController } from '../../cluster/controller.js';
+import type { PlanNode } from '../../cluster/plan-input.js';
+import { decodePlacementRequest, encodeConfiguration, type PlacementRequest } from '../../proto/placement.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+import { SystemKeyClient } from './system-keys.js';
+
+const SHARDS_PER_NODE_MAX = 5_000;
+/**
+ * The WAL space budgeted per group. Each WAL segment starts with the state of all groups on the node, which may fill at
+ * most one eighth of the segment.
+ */
+const GROUP_STATE_BYTES = 512;
+const TIMEOUT_PREFIX = 'the placement request timed out, but may still complete';
+const DISK_ADVICE = {
+  full: 'is full. Free some disk space',
+  stalled: 'is not responding. Check the disk',
+  doubtful: 'was recently full or stalled. Wait ten minutes',
+} as const;
+
+/** A node that is being drained for removal. Draining stops when the removal request is abandoned. */
+interface DrainingNode {
+  readonly node: number;
+  readonly isWanted: () => boolean;
+}
+
+/** Handles shard placement requests by passing them to the placement controller. Runs on the meta group's leader. */
+export class PlacementHandler {
+  readonly #context: KvContext;
+  readonly #controller: PlacementController;
+  #drainingNodes: readonly DrainingNode[] = [];
+
+  constructor(context: KvContext, segmentBytes: number) {
+    const { multiRaft, logger, stateMachine, submit } = context;
+    this.#context = context;
+    this.#controller = new PlacementController({
+      shardMap: multiRaft.shardMap,
+      systemKeys: new SystemKeyClient(submit),
+      metaGroup: multiRaft.group.id,
+      conf: () => multiRaft.membership.conf,
+      shardsPerNodeMax: Math.min(SHARDS_PER_NODE_MAX, Math.floor(segmentBytes / 8 / GROUP_STATE_BYTES)),
+      isSharded: () => stateMachine.keyRange(multiRaft.group.id)?.system === true,
+      isLeader: () => multiRaft.group.isEstablishedLeader,
+      nodes: () => this.#planNodes(),
+      sendCommand: (command) => multiRaft.sendPlacementCommand(command),
+      scheduleTick: () => multiRaft.requestTurn(),
+      logger,
+    });
+  }
+
+  /** @throws EraftError ERAFT_BAD_REQUEST */
+  handle(body: Uint8Array, pending: PendingRequest): void {
+    const request = decodePlacementRequest(body);
+    const { group, requestId } = pending;
+    pending.dispatchState = 'in-doubt';
+    pending.timeoutReason = () => this.#timeoutReason(request);
+    const isWanted = (): boolean => !pending.releaseIfAbandoned();
+    this.#controller.submit(request, isWanted, (outcome) => {
+      if ('shards' in outcome) pending.reply(encodeConfiguration(outcome, group, requestId));
+      else if (request.type === 'outgrown')
+        pending.fail(outcome); // an internal split request: the rejection metric counts only client requests
+      else this.#context.reject(pending, outcome);
+    });
+  }
+
+  #timeoutReason(request: PlacementRequest): string {
+    if (request.type !== 'move' && request.type !== 'lead') return `${TIMEOUT_PREFIX}. Retry`;
+    const { shard } = request;
+    if (this.#context.multiRaft.shardMap.find(shard)?.leader === 0)
+      return `${TIMEOUT_PREFIX}: shard ${shard} has no leader and cannot move while most of its nodes are unreachable. Start those nodes`;
+    if (request.type === 'lead' && this.#context.multiRaft.hasBrokenLink(request.node))
+      return `${TIMEOUT_PREFIX}: node ${request.node} has, or recently had, a broken link to a peer. Run eraft doctor to find the link`;
+    const nodes = request.type === 'move' ? request.nodes : [request.node];
+    const obstacle = nodes.map((id) => this.#ineligibilityReason(id)).find((reason) => reason !== '');
+    return obstacle === undefined ? `${TIMEOUT_PREFIX}. Retry` : `${TIMEOUT_PREFIX}: ${obstacle}, or choose another node`;
+  }
+
+  /** Returns why the node cannot receive replicas or leaders now, with advice. Empty if the node is eligible. */
+  #ineligibilityReason(id: number): string {
+    const { multiRaft } = this.#context;
+    if (!this.#isReachable(id)) return `node ${id} is unreachable. Start it`;
+    if (this.#isDraining(id)) return `node ${id} is being removed. Cancel the removal`;
+    if (multiRaft.peers.get(id)?.isRepairing === true) return `node ${id} is repairing its log. Wait for the repair to finish`;
+    const localHealth = multiRaft.progress.diskFull ? 'full' : 'well';
+    const health = id === multiRaft.membership.id ? localHealth : multiRaft.group.raft.healthOf(id);
+    return health === 'well' ? '' : `the disk of node ${id} ${DISK_ADVICE[health]}`;
+  }
+
+  #isReachable(id: number): boolean {
+    return id === this.#context.multiRaft.membership.id || this.#context.network.connected(id);
+  }
+
+  #isDraining(id: number): boolean {
+    return this.#drainingNodes.some(({ node, isWanted }) => node === id && isWanted());
+  }
+
+  /** Returns whether any shard has a replica on `node`. */
+  hostsShards(node: number): boolean {
+    return this.#controller.isNodeInUse(node);
+  }
+
+  /** Moves all shards off `node`, and places no new ones on it, for as long as `isWanted` returns true. */
+  startDraining(node: number, isWanted: () => boolean): void {
+    this.#drainingNodes = [...this.#drainingNodes, { node, isWanted }];
+  }
+
+  tick(now: number): void {
+    this.#drainingNodes = this.#drainingNodes.filter(({ isWanted }) => isWanted());
+    this.#controller.tick(now);
+  }
+
+  /** Runs the controller if a request is waiting, so that the request is not delayed until the next tick. */
+  beforeTurn(): void {
+    if (this.#controller.hasPendingRequests) this.#controller.tick(this.#context.clock.now());
+  }
+
+  failAll(makeError: () => EraftError): void {
+    this.#controller.failAll(makeError);
+  }
+
+  #planNodes(): PlanNode[] {
+    const { multiRaft, limits } = this.#context;
+    const { ids } = multiRaft.membership;
+    const eligible = new Set(ids.filter((id) => this.#ineligibilityReason(id) === ''));
+    // Replace an unreachable node only if enough eligible nodes remain: a replica that may return is better than none.
+    const canReplace = eligible.size >= this.#controller.replicationFactor;
+    return ids.map((id) => {
+      const isReplaced = canReplace && !this.#isReachable(id) && multiRaft.disconnectedFor(id).ms >= limits.replaceAfterMs;
+      const { machine = '', zone = '' } = multiRaft.labelsOf(id);
+      const remainsInCluster = !isReplaced && !this.#isDraining(id);
+      return { id, machine, zone, remainsInCluster, isHealthy: eligible.has(id), isPartiallyPartitioned: multiRaft.hasBrokenLink(id) };
+    });
+  }
+}

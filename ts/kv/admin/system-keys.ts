@@ -1,0 +1,73 @@
+import { EraftError } from '../../base/errors.js';
+import type { SystemKeys } from '../../cluster/system-keys.js';
+import { decodeError } from '../../proto/connection-frames.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { BATCH_STATUS, COMMAND_STATUS, ResultReader } from '../../proto/result-batch.js';
+import { decodeScanPage } from '../../proto/scan-frames.js';
+import { encodeSystemScan, encodeSystemWrite, type SystemCommand } from '../../proto/system-frames.js';
+import type { Requester } from '../requester.js';
+
+const PAGE_KEYS_MAX = 1_000;
+
+/** Reads and writes system keys through the ordinary request path. Keys and values are strings. */
+export class SystemKeyClient implements SystemKeys {
+  readonly #submit: (frame: Uint8Array, requester: Requester) => void;
+
+  /** @param submit - Submits a request frame to this node, as a client would. */
+  constructor(submit: (frame: Uint8Array, requester: Requester) => void) {
+    this.#submit = submit;
+  }
+
+  async scan(prefix: string, limit = Number.POSITIVE_INFINITY, reverse = false): Promise<ReadonlyMap<string, string>> {
+    const entriesByKey = new Map<string, string>();
+    let [first, end] = [prefix, `${prefix}\x7f`];
+    for (;;) {
+      const count = Math.min(PAGE_KEYS_MAX, limit - entriesByKey.size);
+      const response = await requestBody(this.#submit, encodeSystemScan(first, end, count, reverse), FRAME.scanPage);
+      const { entries, more } = decodeScanPage(response);
+      let lastKey = '';
+      while (entries.next()) {
+        lastKey = Buffer.from(entries.copyKey()).toString();
+        entriesByKey.set(lastKey, Buffer.from(entries.copyValue()).toString());
+      }
+      if (!more || entriesByKey.size >= limit) return entriesByKey;
+      if (reverse) end = lastKey;
+      else first = `${lastKey}\0`;
+    }
+  }
+
+  async write(commands: readonly SystemCommand[], absent = ''): Promise<boolean> {
+    const { status } = await this.#write(commands, absent);
+    return status !== COMMAND_STATUS.conditionFailed;
+  }
+
+  async incrementCounter(counter: string): Promise<number> {
+    const { number } = await this.#write([{ increment: counter }], '');
+    return number;
+  }
+
+  async #write(commands: readonly SystemCommand[], absent: string): Promise<{ status: number; number: number }> {
+    const results = new ResultReader(await requestBody(this.#submit, encodeSystemWrite(commands, absent), FRAME.writeReply));
+    if (results.status !== BATCH_STATUS.applied) throw new EraftError('ERAFT_NOT_HERE', 'system keys are not available before the first split');
+    return results.next() ? { status: results.commandStatus, number: results.number } : { status: 0, number: 0 };
+  }
+}
+
+/**
+ * Submits `frame`, and resolves with a copy of the response body.
+ *
+ * @throws EraftError (rejects) The error in an error response.
+ */
+export function requestBody(
+  submit: (frame: Uint8Array, requester: Requester) => void,
+  frame: Uint8Array,
+  responseKind: number,
+): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => {
+    const reply = (response: Uint8Array): void => {
+      if (response[0] === responseKind) resolve(frameBody(new Uint8Array(response)));
+      else if (response[0] === FRAME.error) reject(decodeError(frameBody(response)));
+    };
+    submit(frame, { alive: true, reply });
+  });
+}

@@ -1,0 +1,190 @@
+import type { Random } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import { type Build, type BuildInfo, toBuildInfo, checkBuildSupportsLevel } from '../base/feature-level.js';
+import { randomId } from '../host/members/admission.js';
+import { confStateOf, decodeGroupConf, type GroupConf } from '../proto/group-conf.js';
+import type { ClusterKind } from '../proto/members.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { GroupRecovery, Storage, StorageOptions } from '../storage/index.js';
+import { CLUSTER_KIND_NAMES, clusterKindOf } from './bootstrap-id.js';
+
+/** A node's request to join a cluster. */
+export interface JoinRequest extends BuildInfo {
+  /** The directory id, as 16 hex digits. */
+  readonly uid: string;
+  /** The node's peer address, as `host:port`. */
+  readonly address: string;
+  /** The node id in its certificate, if it has one. */
+  readonly id?: number;
+  /** True if the cluster has already assigned a node id in an earlier attempt. */
+  readonly isRetry?: boolean;
+  readonly kind?: ClusterKind;
+}
+
+/** The cluster's response to a join request. */
+export interface JoinResult {
+  readonly id: ReplicaId;
+  readonly bootstrapId: string;
+  readonly conf: GroupConf;
+  /** The index of the log entry that adds the node. */
+  readonly index: number;
+}
+
+/** Describes a data directory, and how its node becomes a member of a cluster. */
+export interface DataDirOptions {
+  readonly id: ReplicaId;
+  readonly bootstrapId: string;
+  readonly mustExist: boolean | undefined;
+  /** Sends a join request to a running cluster. Undefined if the node belongs to the initial cluster. */
+  readonly join: ((request: JoinRequest) => Promise<JoinResult>) | undefined;
+  /** The node's peer address. Empty if none is configured. */
+  readonly address: string;
+  /** The number of other nodes in the configured peer list. */
+  readonly peerCount: number;
+  readonly random: Random;
+  readonly build: Build;
+  readonly open: (identity: Pick<StorageOptions, 'nodeId' | 'bootstrapId' | 'uid' | 'mustExist'>) => Promise<Storage>;
+}
+
+interface OpenedDataDir {
+  readonly storage: Storage;
+  /** The response to the join request. Undefined if the node joined earlier, or belongs to the initial cluster. */
+  readonly joined: JoinResult | undefined;
+}
+
+/**
+ * Opens a data directory. If `join` is set and the directory does not belong to a cluster yet, the node joins first.
+ *
+ * @throws EraftError (rejects) ERAFT_VERSION if this build does not support the feature level of the directory or the
+ *   cluster. Errors from `open` and `join` are passed on.
+ */
+export async function openDataDir(dataDir: DataDirOptions): Promise<OpenedDataDir> {
+  const opened = await openOrJoin(dataDir);
+  const error = validateDataDir(opened.storage, dataDir);
+  if (error === null) return opened;
+  await opened.storage.close();
+  throw error;
+}
+
+function validateDataDir(storage: Storage, { build, join, peerCount, address }: DataDirOptions): EraftError | null {
+  const groups = storage.recoveredGroups(); // read only once, because this is slow with many groups
+  const versionProblem = featureLevelProblem(groups, toBuildInfo(build));
+  if (versionProblem !== '') return new EraftError('ERAFT_VERSION', versionProblem);
+  const { replica } = storage.identity;
+  const [group] = groups;
+  const saved = group?.confRecords.at(-1)?.conf ?? group?.conf;
+  const conf = saved === undefined ? null : decodeGroupConf(saved);
+  const voters = conf === null ? [] : confStateOf(conf).voters.filter((id) => id !== replica);
+  if (voters.length > 0 && peerCount === 0 && address === '') {
+    const ownAddress = conf?.members.get(replica)?.address || 'host:port';
+    const reason = `it belongs to a cluster with nodes ${voters.join(', ')}, which must be able to reach this node`;
+    return new EraftError('ERAFT_CONFIG', `cannot open the data directory: ${reason}. Add --peer-listen ${ownAddress} (option: listen)`);
+  }
+  const isOnlyVoter = conf === null ? join === undefined && peerCount === 0 : voters.length === 0;
+  const corruption = groups.find((candidate) => candidate.damaged !== undefined)?.damaged;
+  if (corruption === undefined || !isOnlyVoter) return null;
+  const learners = conf === null ? [] : confStateOf(conf).learners;
+  const [reason, advice] =
+    learners.length === 0
+      ? ['no other node has the missing entries', 'Restore a backup, or continue with the remaining data']
+      : [
+          'there is no other voter that could repair it',
+          `Node ${learners.join(', ')} has a copy: continue with its data directory (eraft recover), or with the data that remains here`,
+        ];
+  const problem = `the log of node ${replica} is corrupt: ${corruption.description}, and ${reason}`;
+  return new EraftError('ERAFT_DATA_DAMAGED', `${problem}. ${advice} (eraft recover --force)`);
+}
+
+/**
+ * Returns why this build cannot run at the directory's feature level, or an empty string if it can. Uncommitted
+ * configurations in the log count too, because this node may have acknowledged them.
+ */
+function featureLevelProblem(groups: readonly GroupRecovery[], build: BuildInfo): string {
+  const confs = groups.flatMap(({ conf, confRecords }) => {
+    const recorded = confRecords.map((record) => record.conf);
+    return conf === undefined ? recorded : [conf, ...recorded];
+  });
+  const [highest] = confs.map((conf) => decodeGroupConf(conf).level).sort((a, b) => b.number - a.number);
+  return highest === undefined ? '' : checkBuildSupportsLevel(highest, build);
+}
+
+async function openOrJoin({ join, ...dataDir }: DataDirOptions): Promise<OpenedDataDir> {
+  const { id, bootstrapId, mustExist, address, random, build, open } = dataDir;
+  if (join === undefined) {
+    const opening = open({ nodeId: id, bootstrapId, mustExist });
+    return { storage: await opening.catch((error: unknown) => openWithStoredIdentity(dataDir, error)), joined: undefined };
+  }
+  let storage: Storage;
+  try {
+    storage = await openExisting(dataDir);
+  } catch (error) {
+    if (mustExist === true || !EraftError.is(error) || error.code !== 'ERAFT_DATA_MISSING') throw error;
+    const uid = randomId(random);
+    const joined = await join({ uid, address, ...toBuildInfo(build) });
+    return { storage: await open({ nodeId: joined.id, bootstrapId: joined.bootstrapId, uid }), joined };
+  }
+  try {
+    return { storage, joined: await resumeJoin(storage, join, { address, ...toBuildInfo(build) }) };
+  } catch (error) {
+    await storage.close();
+    throw error;
+  }
+}
+
+/**
+ * Handles an identity mismatch on open. After a membership change the identity in the directory is authoritative, so
+ * the options may list the current members, or none.
+ *
+ * @param mismatch - The error from opening with the configured identity. It is rethrown if this case does not apply.
+ */
+async function openWithStoredIdentity(dataDir: Omit<DataDirOptions, 'join'>, mismatch: unknown): Promise<Storage> {
+  if (!EraftError.is(mismatch) || mismatch.code !== 'ERAFT_DATA_MISMATCH') throw mismatch;
+  const { id, peerCount } = dataDir;
+  const storage = await openExisting(dataDir);
+  const { replica } = storage.identity;
+  const idMatches = id === replica || (id === 1 && peerCount === 0); // without peers, the id may be left at its default of 1
+  if (idMatches && storage.recoveredGroups().some(({ conf }) => hasMembershipChanged(conf))) return storage;
+  await storage.close();
+  throw mismatch;
+}
+
+/** Opens an existing directory with whatever node id and cluster it holds. Only the cluster kind must match. */
+async function openExisting({ open, bootstrapId }: Omit<DataDirOptions, 'join'>): Promise<Storage> {
+  const storage = await open({ nodeId: 0, bootstrapId: '', mustExist: true });
+  const [actualKind, expectedKind] = [clusterKindOf(storage.identity.founders), clusterKindOf(bootstrapId)];
+  if (actualKind === expectedKind) return storage;
+  await storage.close();
+  const reason = `it belongs to ${CLUSTER_KIND_NAMES[actualKind]}, not to ${CLUSTER_KIND_NAMES[expectedKind]}`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `cannot open the data directory: ${reason}. Use another directory`);
+}
+
+function hasMembershipChanged(conf: Uint8Array | undefined): boolean {
+  return conf !== undefined && decodeGroupConf(conf).nextId !== 0;
+}
+
+/**
+ * Repeats the join request if the node stopped before it had persisted the response. The cluster sends the same
+ * response again.
+ */
+async function resumeJoin(
+  storage: Storage,
+  join: NonNullable<DataDirOptions['join']>,
+  request: Omit<JoinRequest, 'uid'>,
+): Promise<JoinResult | undefined> {
+  const { uid, replica } = storage.identity;
+  const confs = storage.recoveredGroups().flatMap(({ conf }) => conf ?? []);
+  if (confs.some(hasMembershipChanged)) return undefined;
+  if (confs.length > 0) {
+    const reason = 'the data directory holds a store that has never joined a cluster';
+    throw new EraftError(
+      'ERAFT_DATA_MISMATCH',
+      `${reason}. To join, use an empty directory. To keep using this store, omit --join`,
+    );
+  }
+  const joined = await join({ uid, ...request, isRetry: true }).catch((error: unknown) => {
+    if (!EraftError.is(error) || error.code !== 'ERAFT_REPLICA_UNKNOWN') throw error;
+  });
+  if (joined?.id === replica) return joined;
+  const reason = `the data directory belongs to node ${replica}, which is not a member of the cluster`;
+  throw new EraftError('ERAFT_DATA_MISMATCH', `${reason}. Delete the directory, and start again with --join`);
+}

@@ -1,0 +1,309 @@
+import { EventEmitter } from 'node:events';
+import type { Clock } from '../base/clock.js';
+import { emitSafely } from '../base/user-callbacks.js';
+import { EraftError } from '../base/errors.js';
+import { SILENT_LOGGER } from '../base/logger.js';
+import { clearInterval, setInterval } from '../base/timers.js';
+import { MultiRaft } from '../host/multi-raft.js';
+import { StorageSnapshotFiles } from '../host/snapshots/storage-files.js';
+import type { BusyPoller } from '../host/busy-poll.js';
+import { META_GROUP } from '../proto/frame.js';
+import type { ReplicaId } from '../raft/messages.js';
+import { STORAGE_DEFAULTS, type Storage } from '../storage/index.js';
+import { mergeTlsStatus } from '../tls/status.js';
+import type { TlsContext } from '../tls/tls.js';
+import type { Network } from '../transport/network.js';
+import { openDataDir } from './data-dir.js';
+import { prepareShutdown } from './shutdown.js';
+import type { PendingRequest } from './pending-request.js';
+import { resolveSettings, dataDirOptionsOf, type KvNodeOptions, resolveTls, createBusyPoller } from './node-options.js';
+import { KvService, type LeaderHint } from './service.js';
+import { Counters, type MetricsSnapshot } from './status/metrics.js';
+import { countLocalShards } from './status/shard-list.js';
+import type { NodeRole } from './status/status.js';
+import { VitalSigns } from './status/vital-signs.js';
+
+export type { JoinResult, JoinRequest } from './data-dir.js';
+export type { Environment, KvNodeOptions } from './node-options.js';
+
+export interface KvNodeEvents {
+  leader: [leader: LeaderHint];
+  state: [role: NodeRole, term: number];
+  failed: [error: EraftError];
+}
+
+const INFLIGHT_BATCHES_MAX = 256;
+const KEEP_ALIVE_INTERVAL_MS = 1_000_000;
+
+/**
+ * A key-value node. Owns the storage engine, the peer network, `MultiRaft` and the service, from recovery to shutdown.
+ */
+export class KvNode {
+  readonly id: ReplicaId;
+  readonly service: KvService;
+  readonly events: EventEmitter<KvNodeEvents>;
+  readonly tls: TlsContext | undefined;
+  /** The TLS configurations that status and metrics report on: `tls`, and those of listeners that have their own. */
+  readonly certificates: Set<TlsContext>;
+  readonly #multiRaft: MultiRaft<PendingRequest>;
+  readonly #storage: Storage;
+  readonly #network: Network;
+  readonly #clock: Clock;
+  readonly #counters: Counters;
+  readonly #vitals: VitalSigns | undefined;
+  readonly #busyPoller: BusyPoller | undefined;
+  #closing: Promise<void> | null = null;
+  /** The callbacks of pending `ready` calls. */
+  readonly #readyWaiters = new Set<(error: EraftError | null) => void>();
+
+  private constructor(deps: KvNodeDeps, events: EventEmitter<KvNodeEvents>) {
+    this.id = deps.id;
+    this.service = deps.service;
+    this.events = events;
+    this.tls = deps.tls;
+    this.certificates = deps.certificates;
+    this.#multiRaft = deps.multiRaft;
+    this.#storage = deps.storage;
+    this.#network = deps.network;
+    this.#clock = deps.clock;
+    this.#counters = deps.counters;
+    this.#vitals = deps.vitals;
+    this.#busyPoller = deps.busyPoller;
+    let lastLeader: LeaderHint = deps.service.leader;
+    deps.service.onLeaderChange((leader) => {
+      if (leader === lastLeader) return;
+      lastLeader = leader;
+      emitSafely(events, 'leader', leader);
+    });
+  }
+
+  /**
+   * Recovers the node from its data directory, listens for peers, and starts Raft. Resolves before a leader is known;
+   * use `ready` to wait for one.
+   *
+   * @throws EraftError (rejects) ERAFT_CONFIG, ERAFT_DATA_LOCKED, ERAFT_DATA_MISMATCH, ERAFT_DATA_DAMAGED,
+   *   ERAFT_DATA_VERSION, ERAFT_VERSION, ERAFT_IO, ERAFT_PORT_IN_USE
+   */
+  static async open(options: KvNodeOptions): Promise<KvNode> {
+    const settings = resolveSettings(options, options.tls && (await resolveTls(options.tls, options)));
+    const { clock, random, tls } = settings;
+    let wake = (): void => undefined;
+    const logger = options.logger ?? SILENT_LOGGER;
+    if (options.join !== undefined) logger.info('opening the data directory to join a running cluster');
+    const { storage, joined } = await openDataDir(dataDirOptionsOf(options, settings, () => wake()));
+    try {
+      const id = storage.identity.replica;
+      if (joined !== undefined) logger.info('joined the cluster', { replica: id });
+      else if (options.join !== undefined)
+        logger.info('ignoring the join option: the data directory already belongs to a cluster');
+      const network = settings.network(id);
+      const { limits, times, clientAddress, labels, build } = settings;
+      const initialCluster = settings.peers.size > 0 ? settings.peers : new Map([[id, settings.listen]]);
+      const busyPoller = createBusyPoller(options, clock);
+      const multiRaft = new MultiRaft<PendingRequest>({
+        id,
+        initialCluster,
+        joined,
+        metaGroupId: META_GROUP,
+        storage,
+        snapshotFiles: (group, tags) => new StorageSnapshotFiles(storage.snapshots, group, tags),
+        network,
+        clock,
+        busyPoller,
+        random,
+        logger,
+        limits,
+        times,
+        clientAddress,
+        labels,
+        build,
+      });
+      wake = () => multiRaft.requestTurn();
+      const events = new EventEmitter<KvNodeEvents>();
+      const counters = new Counters();
+      const certificates = new Set(tls && [tls]);
+      const vitals = options.environment?.clock
+        ? undefined
+        : new VitalSigns({ multiRaft, clock, counters, storage, dir: options.dir });
+      const service = new KvService({
+        multiRaft,
+        log: storage.log,
+        stateMachine: storage.stateMachine,
+        network,
+        clock,
+        random,
+        logger,
+        limits,
+        counters,
+        tls,
+        certificates,
+        nodeId: id,
+        users: settings.users,
+        bootstrapId: storage.identity.founders,
+        version: build.version,
+        vitals,
+        segmentBytes: options.storage?.segmentBytes ?? STORAGE_DEFAULTS.segmentBytes,
+        readSnapshotsMax: options.storage?.viewsMax ?? STORAGE_DEFAULTS.viewsMax,
+        readSnapshotIdleMs: options.storage?.viewIdleMs ?? STORAGE_DEFAULTS.viewIdleMs,
+        inflightBatchesMax: options.inflightBatchesMax ?? INFLIGHT_BATCHES_MAX,
+        onRoleChange: (role, term) => emitSafely(events, 'state', role, term),
+        onFailed: (error) => emitSafely(events, 'failed', error),
+      });
+      const node = new KvNode(
+        { id, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
+        events,
+      );
+      await multiRaft.start(service.desks);
+      return node;
+    } catch (error) {
+      await storage.close();
+      throw error;
+    }
+  }
+
+  /** The cluster id, as 32 hex digits. Empty until the cluster has formed. */
+  get clusterId(): string {
+    return this.service.clusterId;
+  }
+
+  /**
+   * Resolves when the cluster has formed, and the leader of the meta group or of any shard is known.
+   *
+   * @param timeoutMs - Default: no timeout.
+   */
+  ready(timeoutMs?: number): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const keepAlive = setInterval(() => undefined, KEEP_ALIVE_INTERVAL_MS); // a pending call keeps the process running
+      const settle = (error: EraftError | null): void => {
+        clearInterval(keepAlive);
+        this.#readyWaiters.delete(settle);
+        unsubscribe();
+        this.events.off('failed', settle);
+        timer?.cancel();
+        if (error === null) resolve();
+        else reject(error);
+      };
+      const onTimeout = (): void =>
+        settle(new EraftError('ERAFT_UNAVAILABLE', `not ready after ${timeoutMs} ms: ${this.service.noLeaderReason}`));
+      const timer = timeoutMs === undefined ? null : this.#clock.after(timeoutMs, onTimeout);
+      const checkReady = (): void => {
+        if (this.service.canReachLeader && this.clusterId !== '') settle(null);
+      };
+      const unsubscribe = this.service.onLeaderReachability(checkReady);
+      this.events.once('failed', settle);
+      this.#readyWaiters.add(settle);
+      if (this.#multiRaft.failure !== null) settle(this.#multiRaft.failure);
+      else if (this.#closing !== null) settle(closedError(false));
+      else this.service.whenFormed(checkReady);
+    });
+  }
+
+  /**
+   * Makes the meta group apply committed entries immediately. Calls `onApplied`, in the same turn, whenever stale reads
+   * can see new data.
+   */
+  applyEagerly(onApplied: () => void): void {
+    let notifiedIndex = -1;
+    this.#multiRaft.group.appliedObserver = (applied) => {
+      if (applied !== notifiedIndex) onApplied();
+      notifiedIndex = applied;
+    };
+  }
+
+  metrics(): MetricsSnapshot {
+    const { entryCounts, groups } = this.#multiRaft;
+    const { raft, applier } = this.#multiRaft.group;
+    const { logBytes, storeBytes, queuedBytes, diskFull, syncPendingMicros } = this.#multiRaft.progress;
+    const { commitSeconds, batchCommands, rejected, ...counts } = this.#counters;
+    const isDown = this.#closing !== null || this.#multiRaft.failure !== null;
+    return {
+      role: this.service.role,
+      term: raft.term,
+      leader: raft.leader,
+      commitIndex: raft.commit,
+      appliedIndex: applier.applied,
+      lastIndex: raft.lastIndex,
+      revision: isDown ? 0 : this.#storage.stateMachine.revision(META_GROUP),
+      ...(isDown ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(this.#multiRaft, this.#storage.stateMachine)),
+      shardsLeaderless: groups.filter(
+        (replica) => replica.id !== META_GROUP && replica.applier.applied > 0 && replica.raft.leader === 0,
+      ).length,
+      logBytes,
+      storeBytes,
+      queuedBytes,
+      diskFull: diskFull ? 1 : 0,
+      logDamaged: this.#multiRaft.isRepairingLog ? 1 : 0,
+      syncPendingSeconds: syncPendingMicros / 1e6,
+      busyPollSeconds: (this.#busyPoller?.polledMs ?? 0) / 1e3,
+      ...mergeTlsStatus(this.certificates),
+      ...counts,
+      ...this.#vitals?.resourceUsage(),
+      committedEntries: entryCounts.committed,
+      appliedEntries: entryCounts.applied,
+      rejected: { ...rejected },
+      ...this.service.gauges,
+      commitSeconds: commitSeconds.snapshot(),
+      batchCommands: batchCommands.snapshot(),
+      peers: this.#network
+        .counters()
+        .map(({ dropped, queuedBytes: _, ...peer }) => ({ ...peer, droppedMessages: dropped })),
+      ...this.#multiRaft.snapshots.counts(isDown ? null : this.#multiRaft.snapshots.latest),
+      snapshotInstalling: groups.some((group) => group.raft.installing) ? 1 : 0,
+      storage: isDown ? undefined : this.#storage.stats(),
+    };
+  }
+
+  /**
+   * Transfers this node's leaderships in preparation for closing it. Clients follow the new leaders automatically.
+   *
+   * Resolves when no request is pending on this node, or after two election timeouts at most.
+   *
+   * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
+   */
+  transferLeadership(): Promise<boolean> {
+    return prepareShutdown(this.#multiRaft, this.service, this.#clock);
+  }
+
+  /**
+   * Fails pending requests with ERAFT_CLOSED and their outcome (not applied or unknown), then closes peer connections
+   * and storage. Idempotent.
+   *
+   * @param handOver - Whether to transfer leadership first, which takes at most two election timeouts. Default: true.
+   */
+  close({ transferLeadership = true }: { readonly transferLeadership?: boolean } = {}): Promise<void> {
+    this.#closing ??= this.#close(transferLeadership);
+    return this.#closing;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #close(transferLeadership: boolean): Promise<void> {
+    for (const settle of this.#readyWaiters) settle(closedError(false));
+    if (transferLeadership) await this.transferLeadership();
+    this.#multiRaft.stop();
+    this.service.desks.close(closedError);
+    this.#network.flush();
+    await this.#network.close();
+    await this.#storage.close();
+  }
+}
+
+function closedError(inDoubt: boolean): EraftError {
+  return new EraftError('ERAFT_CLOSED', 'the node is closed', { outcome: inDoubt ? 'unknown' : 'not-applied' });
+}
+
+interface KvNodeDeps {
+  readonly id: ReplicaId;
+  readonly service: KvService;
+  readonly multiRaft: MultiRaft<PendingRequest>;
+  readonly storage: Storage;
+  readonly network: Network;
+  readonly clock: Clock;
+  readonly counters: Counters;
+  readonly vitals: VitalSigns | undefined;
+  readonly busyPoller: BusyPoller | undefined;
+  readonly tls: TlsContext | undefined;
+  readonly certificates: Set<TlsContext>;
+}

@@ -1,0 +1,238 @@
+// The options of a node, their validation, and the settings derived from them.
+import { type Clock, type Random, systemClock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import type { Build } from '../base/feature-level.js';
+import { assertValidLabels, type Labels } from '../base/labels.js';
+import { UINT32_MAX } from '../base/limits.js';
+import { type Logger, SILENT_LOGGER } from '../base/logger.js';
+import { validateToken, ROOT_TOKEN_LENGTH_MIN } from '../base/token.js';
+import { BUILD } from '../base/version.js';
+import { validateNodeOptions, DEFAULT_RAFT_TIMEOUTS, type RaftTimeouts, DEFAULT_NODE_LIMITS, type NodeLimits } from '../host/options.js';
+import { BusyPoller } from '../host/busy-poll.js';
+import type { ClusterKind } from '../proto/members.js';
+import type { ReplicaId } from '../raft/messages.js';
+import {
+  loadOsScheduler,
+  openStorage,
+  STORAGE_DEFAULTS,
+  type Storage,
+  type StorageOptions,
+  type StorageTuning,
+} from '../storage/index.js';
+import { checkNodeIdentity } from '../tls/identity.js';
+import { loadTls } from '../tls/load.js';
+import type { TlsOptions } from '../tls/options.js';
+import type { TlsContext } from '../tls/tls.js';
+import { isWildcard, parseHostPort } from '../transport/address.js';
+import type { Network } from '../transport/network.js';
+import { NoNetwork } from '../transport/no-network.js';
+import { TcpNetwork } from '../transport/tcp-network.js';
+import type { AccessPolicy } from './access/access-control.js';
+import type { UserOptions } from './access/user-handler.js';
+import type { DataDirOptions, JoinResult, JoinRequest } from './data-dir.js';
+import { computeBootstrapId } from './bootstrap-id.js';
+
+/** The node's external dependencies. Tests replace them to run in virtual time. */
+export interface Environment {
+  readonly clock: Clock;
+  readonly random: Random;
+  /** The wall clock that decides token expiry. */
+  readonly unixMs: () => number;
+  readonly openStorage: (options: StorageOptions) => Promise<Storage>;
+  readonly network: (id: ReplicaId) => Network;
+  readonly build: Build;
+}
+
+export interface KvNodeOptions {
+  /** The data directory. Only one node can have it open at a time. */
+  readonly dir: string;
+  /** If true, opening fails when the directory holds no store, instead of creating one. Default: false. */
+  readonly mustExist?: boolean | undefined;
+  /** The node id, from 1 to 2^32 - 1. Default: 1 for a standalone store. */
+  readonly id?: ReplicaId | undefined;
+  /** The peer address (`host:port`) of every node in the cluster, including this one. Empty for a standalone store. */
+  readonly peers?: Readonly<Record<ReplicaId, string>> | undefined;
+  /**
+   * Sends a join request to a running cluster. Called only if the data directory does not record a completed join.
+   * Replaces `id` and `peers`, and requires `peerListen`.
+   */
+  readonly join?: ((request: JoinRequest, tls?: TlsContext) => Promise<JoinResult>) | undefined;
+  /** Distinguishes clusters that have the same node ids. Must never change. Default: 'eraft'. */
+  readonly clusterName?: string | undefined;
+  /** The kind of cluster. Data directories and peers of another kind are rejected. Default: 'store'. */
+  readonly kind?: ClusterKind | undefined;
+  /** The address on which to listen for peers. Default: `peers[id]`. */
+  readonly peerListen?: string | undefined;
+  /** The certificate that the node presents to peers, and the authorities that it trusts. */
+  readonly tls?: TlsOptions | TlsContext | undefined;
+  /** The address at which clients reach this node. It is announced to clients and peers. */
+  readonly clientAddress?: string | undefined;
+  /**
+   * The node's location, such as `{ machine: 'm1', zone: 'a' }`. Placement uses it to spread the replicas of a shard.
+   */
+  readonly labels?: Labels | undefined;
+  /** If true, clients must authenticate. Default: false. */
+  readonly auth?: boolean | undefined;
+  /** A token that grants full access on this node. Requires `auth`. */
+  readonly rootToken?: string | undefined;
+  /** A custom access policy, used only without `auth`. Default: every caller may do everything. */
+  readonly access?: AccessPolicy | undefined;
+  readonly logger?: Logger | undefined;
+  /** If false, an idle node does not keep the process running. Default: true. */
+  readonly keepAlive?: boolean | undefined;
+  readonly storage?: Partial<StorageTuning> | undefined;
+  readonly limits?: Partial<NodeLimits> | undefined;
+  /** A follower campaigns after a random time between one and two election timeouts. Default: 1,000. */
+  readonly electionTimeoutMs?: number | undefined;
+  /** Default: 100. */
+  readonly heartbeatIntervalMs?: number | undefined;
+  /**
+   * The maximum number of outstanding write frames, and separately of read frames, per client connection. Sent to
+   * clients in the handshake. Default: 256.
+   */
+  readonly inflightBatchesMax?: number | undefined;
+  readonly environment?: Partial<Environment> | undefined;
+}
+
+/** The validated options, with defaults filled in. */
+export interface NodeSettings {
+  /** Zero for a joining node, whose id comes from the cluster or the data directory. */
+  readonly id: ReplicaId;
+  readonly bootstrapId: string;
+  /** The initial cluster. Empty for a standalone store or a joining node. */
+  readonly peers: ReadonlyMap<ReplicaId, string>;
+  /** The node's peer address. Empty if it accepts no peer connections. */
+  readonly listen: string;
+  readonly tls: TlsContext | undefined;
+  readonly limits: NodeLimits;
+  readonly times: RaftTimeouts;
+  readonly users: UserOptions;
+  readonly clientAddress: string;
+  readonly labels: Labels;
+  readonly clock: Clock;
+  readonly random: Random;
+  readonly network: (id: ReplicaId) => Network;
+  readonly build: Build;
+}
+
+/** @param onProgress - Called when the storage engine has completed some work. */
+export function dataDirOptionsOf(options: KvNodeOptions, settings: NodeSettings, onProgress: () => void): DataDirOptions {
+  const { id, bootstrapId, peers, listen: address, random, build, tls } = settings;
+  const open = options.environment?.openStorage ?? openStorage;
+  const { join, mustExist, kind } = options;
+  const storageOptions = {
+    ...options.storage,
+    dir: options.dir,
+    trackIncarnations: address !== '',
+    repair: address !== '', // log repair needs peers
+    onProgress,
+  };
+  return {
+    id,
+    bootstrapId,
+    mustExist,
+    join: join && ((request) => join(kind ? { ...request, kind } : request, tls)),
+    address,
+    peerCount: Math.max(0, peers.size - 1),
+    random,
+    build,
+    open: (identity) => open({ ...storageOptions, ...identity }),
+  };
+}
+
+/**
+ * Returns undefined if busy polling is disabled, or in virtual time, which does not advance while the event loop spins.
+ */
+export function createBusyPoller({ storage, environment }: KvNodeOptions, clock: Clock): BusyPoller | undefined {
+  const micros = storage?.pollMicros ?? STORAGE_DEFAULTS.pollMicros;
+  if (micros === 0 || environment?.clock !== undefined) return undefined;
+  return new BusyPoller({ clock, pollMsMax: micros / 1_000, yieldCpu: loadOsScheduler().giveWay });
+}
+
+/** @throws EraftError (rejects) ERAFT_TLS */
+export async function resolveTls(
+  tls: TlsOptions | TlsContext,
+  { peers = {}, peerListen, logger = SILENT_LOGGER }: KvNodeOptions,
+): Promise<TlsContext> {
+  const hasPeers = peerListen !== undefined || Object.keys(peers).length > 0;
+  return 'credentials' in tls ? tls : await loadTls(tls, { hasPeers, logger });
+}
+
+/** @throws EraftError ERAFT_CONFIG */
+export function resolveSettings(options: KvNodeOptions, tls?: TlsContext): NodeSettings {
+  const peers = new Map(Object.entries(options.peers ?? {}).map(([id, address]) => [Number(id), address]));
+  const hasNoPeers = peers.size === 0;
+  const id = options.join === undefined ? (options.id ?? (hasNoPeers ? 1 : 0)) : 0;
+  if (options.join === undefined) validateNodeIds(id, peers);
+  const limits = { ...DEFAULT_NODE_LIMITS, ...withoutUndefined(options.limits ?? {}) };
+  const { electionTimeoutMs = DEFAULT_RAFT_TIMEOUTS.electionTimeoutMs, heartbeatIntervalMs = DEFAULT_RAFT_TIMEOUTS.heartbeatIntervalMs } = options;
+  const times = { electionTimeoutMs, heartbeatIntervalMs };
+  validateNodeOptions(limits, times);
+  const keepAlive = options.keepAlive ?? true;
+  const clock = options.environment?.clock ?? systemClock({ keepAlive });
+  const random = options.environment?.random ?? Math.random;
+  const listen = options.peerListen ?? peers.get(id) ?? '';
+  if (listen !== '' || !hasNoPeers) for (const address of [listen, ...peers.values()]) parseHostPort(address);
+  if (hasNoPeers && listen !== '' && isWildcard(parseHostPort(listen).host)) {
+    const reason = `${listen} is a wildcard address, which other nodes cannot use to reach this node`;
+    throw new EraftError('ERAFT_CONFIG', `${reason}. Listen for peers on a specific address or host name of this machine`);
+  }
+  const tcpOptions = { listen, peers, clock, random, logger: options.logger ?? SILENT_LOGGER, keepAlive, tls };
+  const network = (nodeId: ReplicaId): Network => {
+    if (options.environment?.network !== undefined) return options.environment.network(nodeId);
+    if (listen === '') return new NoNetwork();
+    const certificateProblem = tls === undefined ? '' : checkNodeIdentity(tls.credentials.nodeId, nodeId);
+    if (certificateProblem !== '') throw new EraftError('ERAFT_TLS', `the certificate ${certificateProblem}. Give this node its own certificate`);
+    return new TcpNetwork({ ...tcpOptions, id: nodeId, queueBytesMax: limits.peerQueueBytesMax });
+  };
+  const bootstrapId = computeBootstrapId(options.clusterName ?? 'eraft', hasNoPeers ? [id] : [...peers.keys()], options.kind);
+  const build = options.environment?.build ?? BUILD;
+  const { clientAddress = '', labels = {} } = options;
+  assertValidLabels(labels);
+  return {
+    id,
+    bootstrapId,
+    peers,
+    listen,
+    tls,
+    limits,
+    times,
+    clientAddress,
+    labels,
+    clock,
+    random,
+    network,
+    build,
+    users: resolveUserOptions(options),
+  };
+}
+
+/** Rejects a root token without `auth`, because it would suggest protection that does not exist. */
+function resolveUserOptions({ auth = false, rootToken, access, environment }: Partial<KvNodeOptions>): UserOptions {
+  if (typeof auth !== 'boolean') throw new TypeError('auth must be true or false');
+  if (rootToken !== undefined) validateToken(rootToken, 'rootToken', ROOT_TOKEN_LENGTH_MIN);
+  if (rootToken !== undefined && !auth)
+    throw new EraftError('ERAFT_CONFIG', 'a root token is set, but access control is disabled. Add --auth (option: auth)');
+  return { auth, rootToken, policy: access, unixMs: environment?.unixMs ?? Date.now };
+}
+
+function validateNodeIds(id: ReplicaId, peers: ReadonlyMap<ReplicaId, string>): void {
+  for (const peer of [id, ...peers.keys()]) {
+    if (!(Number.isSafeInteger(peer) && peer >= 1 && peer <= UINT32_MAX)) {
+      throw new EraftError(
+        'ERAFT_CONFIG',
+        `a node id must be an integer from 1 to ${UINT32_MAX}, but is ${peer}`,
+      );
+    }
+  }
+  if (peers.size > 0 && !peers.has(id)) {
+    throw new EraftError(
+      'ERAFT_CONFIG',
+      `node ${id} is not in the list of peers (${[...peers.keys()].join(', ')}). Correct the id or peers option`,
+    );
+  }
+}
+
+function withoutUndefined<T extends object>(values: T): Partial<T> {
+  return Object.fromEntries(Object.entries(values).filter(([, value]) => value !== undefined)) as Partial<T>;
+}

@@ -1,0 +1,224 @@
+import { EraftError, type ErrorCode } from '../base/errors.js';
+import { encodeError } from '../proto/connection-frames.js';
+import { FRAME } from '../proto/frame.js';
+import type { ResponseSink, Requester } from './requester.js';
+
+/** Counts the frames and bytes of a class of pending requests, against limits on both. */
+export class RequestBudget {
+  readonly framesMax: number;
+  readonly bytesMax: number;
+  frames = 0;
+  bytes = 0;
+
+  constructor(framesMax: number, bytesMax: number) {
+    this.framesMax = framesMax;
+    this.bytesMax = bytesMax;
+  }
+
+  hasCapacityFor(bytes: number): boolean {
+    return this.frames < this.framesMax && this.bytes + bytes <= this.bytesMax;
+  }
+}
+
+/**
+ * `held` if the request has not left this node's queues. `in-doubt` if it may have reached a log, so that a failure has
+ * an unknown outcome.
+ */
+export type DispatchState = 'held' | 'in-doubt';
+
+/** A request that awaits its response. It receives exactly one response, or none if the requester has disconnected. */
+export class PendingRequest {
+  readonly kind: number;
+  readonly group: number;
+  readonly requestId: number;
+  /** In milliseconds, on the node's clock. */
+  readonly deadline: number;
+  readonly requester: Requester;
+  dispatchState: DispatchState = 'held';
+  /**
+   * True if a peer or a directly connected client sent the request to this node as the leader. If this node is not the
+   * leader, it rejects the request instead of forwarding it.
+   */
+  isLeaderOnly = false;
+  /**
+   * The error message to use if the request times out. A function is evaluated at that time. Null selects a default
+   * message.
+   */
+  timeoutReason: string | (() => string) | null = null;
+  /** Observes each response before it is sent, including a late response that is not delivered. */
+  onReply: ((frame: Uint8Array, isDelivered: boolean) => void) | null = null;
+  /**
+   * Intercepts the next response, once. If it returns true, the response is discarded and the request stays pending.
+   */
+  interceptReply: ((frame: Uint8Array) => boolean) | null = null;
+  /** True for a step of two-phase commit. Other requests wait for such steps, so they have their own budget. */
+  isTxnStep = false;
+  #hasReplied = false;
+  #budget: RequestBudget | null = null;
+  #chargedBytes = 0;
+
+  constructor(requester: Requester, kind: number, group: number, requestId: number, deadline: number) {
+    this.requester = requester;
+    this.kind = kind;
+    this.group = group;
+    this.requestId = requestId;
+    this.deadline = deadline;
+  }
+
+  /**
+   * Returns true if the request already has a response or its requester has disconnected. In that case it also releases
+   * the request's budget, and the caller should drop the request.
+   *
+   * There is no disconnect event, so disconnects are detected here, at the latest when the deadline passes.
+   */
+  releaseIfAbandoned(): boolean {
+    if (!this.#hasReplied && this.requester.alive) return false;
+    this.releaseBudget();
+    return true;
+  }
+
+  get sink(): ResponseSink {
+    return this.requester.sink ?? this.requester;
+  }
+
+  get isWrite(): boolean {
+    return this.kind === FRAME.write;
+  }
+
+  /** A watch can wait indefinitely, so it must not use up capacity that other requests need. */
+  get isWatch(): boolean {
+    return this.kind === FRAME.watch;
+  }
+
+  /** True for a request that changes membership, placement or users. */
+  isAdminChange = false;
+
+  /** True if the request may take effect even though it fails with an error. */
+  get mayBeApplied(): boolean {
+    return this.dispatchState === 'in-doubt' && (this.isWrite || this.isAdminChange);
+  }
+
+  /** Counts the request in `budget` until it has a response. Releases any previous budget. */
+  charge(budget: RequestBudget, bytes: number): void {
+    this.releaseBudget();
+    this.#budget = budget;
+    this.#chargedBytes = bytes;
+    budget.frames++;
+    budget.bytes += bytes;
+  }
+
+  /** Moves the request's charge to `budget`. Returns false and changes nothing if that budget is full. */
+  moveToBudget(budget: RequestBudget): boolean {
+    if (this.#budget === null || this.#budget === budget) return true;
+    if (!budget.hasCapacityFor(this.#chargedBytes)) return false;
+    this.charge(budget, this.#chargedBytes);
+    return true;
+  }
+
+  /** Sends the response. `frame` is a whole frame, valid only during the call. */
+  reply(frame: Uint8Array): void {
+    const { interceptReply } = this;
+    this.interceptReply = null;
+    if (interceptReply?.(frame) === true) return;
+    if (this.onReply !== null) this.onReply(frame, !this.#hasReplied && this.requester.alive);
+    if (this.#hasReplied) return;
+    this.#hasReplied = true;
+    this.releaseBudget();
+    if (this.requester.alive) this.requester.reply(frame);
+  }
+
+  fail(error: EraftError): void {
+    if (this.#hasReplied) return;
+    this.reply(encodeError(error, this.group, this.requestId));
+  }
+
+  /**
+   * Fails the request because its deadline has passed.
+   *
+   * @param noLeaderReason - Explains why the group has no leader, if that is the case.
+   * @returns The error code, or null if the request already had a response.
+   */
+  expire(noLeaderReason?: string): ErrorCode | null {
+    if (this.#hasReplied) return null;
+    const code = this.#timeoutCode();
+    const reason = typeof this.timeoutReason === 'function' ? this.timeoutReason() : this.timeoutReason;
+    this.fail(new EraftError(code, reason ?? noLeaderReason ?? TIMEOUT_MESSAGES[code]));
+    return code;
+  }
+
+  #timeoutCode(): keyof typeof TIMEOUT_MESSAGES {
+    if (!this.isWrite && !this.mayBeApplied && this.kind !== FRAME.members) return 'ERAFT_READ_TIMEOUT';
+    return this.dispatchState === 'in-doubt' ? 'ERAFT_TIMEOUT' : 'ERAFT_UNAVAILABLE';
+  }
+
+  releaseBudget(): void {
+    if (this.#budget === null) return;
+    this.#budget.frames--;
+    this.#budget.bytes -= this.#chargedBytes;
+    this.#budget = null;
+  }
+}
+
+const TIMEOUT_MESSAGES = {
+  ERAFT_TIMEOUT: 'the write timed out before it was confirmed. It may have been applied',
+  ERAFT_READ_TIMEOUT: 'the leader did not respond in time',
+  ERAFT_UNAVAILABLE: 'the write timed out before it reached the leader',
+} as const;
+
+const SLOT_MS = 32;
+const SLOTS = 256;
+
+/**
+ * A timer wheel with the deadlines of all pending requests. Adding a request costs one array push, and a request that
+ * completes in time needs no removal.
+ */
+export class DeadlineWheel {
+  readonly #slots: PendingRequest[][] = Array.from({ length: SLOTS }, () => []);
+  /**
+   * The requests added since the last tick. Most complete before the next tick, and the wheel would keep them in memory
+   * for seconds.
+   */
+  #recent: PendingRequest[] = [];
+  #currentSlot: number;
+
+  constructor(now: number) {
+    this.#currentSlot = Math.floor(now / SLOT_MS);
+  }
+
+  add(pending: PendingRequest): void {
+    this.#recent.push(pending);
+  }
+
+  #insert(pending: PendingRequest): void {
+    // Use the slot after the deadline's slot, so that all deadlines in a slot have passed when it is processed.
+    const slot = Math.floor(pending.deadline / SLOT_MS) + 1;
+    const clampedSlot = Math.min(Math.max(slot, this.#currentSlot + 1), this.#currentSlot + SLOTS - 1);
+    this.#slots[clampedSlot % SLOTS]?.push(pending);
+  }
+
+  /** Fails all requests that are still pending. */
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    const all = [...this.#slots, this.#recent].flatMap((slot) => slot.splice(0));
+    for (const pending of all) pending.fail(makeError(pending.mayBeApplied));
+  }
+
+  /** Calls `onExpired` for each pending request whose deadline has passed. */
+  advance(now: number, onExpired: (pending: PendingRequest) => void): void {
+    for (const pending of this.#recent) if (!pending.releaseIfAbandoned()) this.#insert(pending);
+    this.#recent = [];
+    const lastSlot = Math.floor(now / SLOT_MS);
+    const firstSlot = Math.max(this.#currentSlot + 1, lastSlot - SLOTS + 1);
+    this.#currentSlot = Math.max(this.#currentSlot, lastSlot);
+    for (let slot = firstSlot; slot <= lastSlot; slot++) {
+      const slotIndex = slot % SLOTS;
+      const due = this.#slots[slotIndex] ?? [];
+      if (due.length === 0) continue;
+      this.#slots[slotIndex] = [];
+      for (const pending of due) {
+        if (pending.releaseIfAbandoned()) continue;
+        if (pending.deadline <= now) onExpired(pending);
+        else this.#insert(pending);
+      }
+    }
+  }
+}

@@ -1,0 +1,100 @@
+// Synchronous reads of one value from memory, without a request frame or I/O. Available only in the node's own process.
+import type { Bytes, OwnedBytes } from '../../base/bytes.js';
+import { LIMITS } from '../../base/limits.js';
+import { CACHED_READ } from '../../storage/index.js';
+import type { KvContext } from '../context.js';
+import type { Shard } from '../shard.js';
+import { checkLocalReadsAllowed } from './read-executor.js';
+
+/** The value. Undefined if the key does not exist, and null on a cache miss, which requires an ordinary read. */
+export type CachedValue = OwnedBytes | undefined | null;
+
+export class CachedReads {
+  readonly #context: KvContext;
+  readonly #shards: ReadonlyMap<number, Shard>;
+  /** A UTF-16 unit takes at most three bytes of UTF-8. */
+  readonly #keyBuffer = Buffer.allocUnsafeSlow(3 * LIMITS.keyBytesMax);
+  #valueBuffer = new Uint8Array(256);
+
+  constructor(context: KvContext, shards: ReadonlyMap<number, Shard>) {
+    this.#context = context;
+    this.#shards = shards;
+  }
+
+  /**
+   * Returns the locally applied value, which reflects every write that this node has acknowledged.
+   *
+   * @throws EraftError if this node must not serve reads from its local data.
+   */
+  getCached(key: Bytes): CachedValue {
+    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (error !== null) throw error;
+    return this.#lookUp(key, false);
+  }
+
+  /**
+   * The fast path of an ordinary read, counted as a read in the metrics. Returns null instead of throwing, so that the
+   * ordinary read reports any error.
+   */
+  tryRead(key: Bytes, isLinearizable: boolean): CachedValue {
+    const { multiRaft, counters } = this.#context;
+    if (multiRaft.isStopped || checkLocalReadsAllowed(multiRaft) !== null) return null;
+    let value: CachedValue;
+    try {
+      value = this.#lookUp(key, isLinearizable);
+    } catch {
+      return null;
+    }
+    if (value === null) return null;
+    counters.reads++;
+    counters.readKeys++;
+    return value;
+  }
+
+  #lookUp(inputKey: Bytes, isLinearizable: boolean): CachedValue {
+    const key = this.#encodeKey(inputKey);
+    const shard = key === null ? undefined : this.#shardOf(key);
+    if (key === null || shard === undefined || (isLinearizable && !canSkipReadIndex(shard))) return null;
+    const { stateMachine } = this.#context;
+    let length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
+    if (length <= CACHED_READ.bufferTooSmall) {
+      this.#valueBuffer = new Uint8Array(CACHED_READ.bufferTooSmall - length);
+      length = stateMachine.getCached(shard.replica.id, key, this.#valueBuffer);
+    }
+    if (length === CACHED_READ.absent) return undefined;
+    return length < 0 ? null : this.#valueBuffer.slice(0, length);
+  }
+
+  /** Returns the key's bytes, which are valid until the next call. Returns null if the key is empty or too long. */
+  #encodeKey(key: Bytes): Uint8Array | null {
+    if (key.length === 0 || key.length > LIMITS.keyBytesMax) return null;
+    let { length } = key;
+    if (typeof key === 'string') length = this.#keyBuffer.write(key);
+    else this.#keyBuffer.set(key);
+    return length > LIMITS.keyBytesMax ? null : new Uint8Array(this.#keyBuffer.buffer, 0, length);
+  }
+
+  /** Finds the shard in the shard map. If the map is stale, the state machine reports a miss. */
+  #shardOf(key: Uint8Array): Shard | undefined {
+    const { shardMap, group } = this.#context.multiRaft;
+    const { shards } = shardMap;
+    const descriptor = shards.length > 1 ? shardMap.shardOf(this.#keyBuffer.toString('latin1', 0, key.length)) : shards[0];
+    return this.#shards.get(descriptor?.group ?? group.id);
+  }
+}
+
+// SAFETY: a linearizable read without a ReadIndex round.
+// Claim:   the read sees every write that any client has observed.
+// Why:     a group's only voter is a quorum by itself, so no other replica can be elected or commit entries. It has
+//          applied the entries of earlier terms. A write of its own term can be observed only through a response or a
+//          read from this node. The state machine's cached read either reflects all acknowledged writes or reports a
+//          miss. It also reports a miss for a locked key, and for a key that a split has moved.
+// Tested:  test/embed/cached-reads.test.ts
+function canSkipReadIndex({ replica, expiry }: Shard): boolean {
+  return (
+    replica.isEstablishedLeader &&
+    replica.raft.conf.allVoters.length === 1 &&
+    replica.raft.conf.isVoter(replica.raft.id) &&
+    !expiry.shouldDelayReads()
+  );
+}

@@ -1,0 +1,348 @@
+import { EraftError, errorCodeFromWire } from '../../base/errors.js';
+import { SMALL_RESPONSE_BYTES } from '../../base/send-capacity.js';
+import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../../proto/frame.js';
+import { u32At } from '../../proto/integers.js';
+import type { KvContext } from '../context.js';
+import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { ResponseSink } from '../requester.js';
+import { canAccept, type ParkedRead, ParkedReads } from './parked.js';
+import { READ_PREFIX_BYTES, ReadRound, paddedReadBytes, type PendingScan } from './read-round.js';
+
+const OUTPUT_BUFFER_BYTES = 256 * 1024;
+const OUTPUT_RETAINED_BYTES_MAX = 8 * 1024 * 1024;
+/**
+ * The offset of the first result in the output buffer. It leaves space to write the response's frame header in place,
+ * over the result's prefix.
+ */
+const OUTPUT_START_OFFSET = FRAME_HEADER_BYTES - READ_PREFIX_BYTES;
+
+/** The budget of response bytes per turn. Further reads wait for the next turn, so that other work is not starved. */
+const TURN_BYTES = 4 * 1024 * 1024;
+/** The per-turn budget for unparked reads, which are usually large. They are served after the other reads. */
+const LARGE_TURN_BYTES = 1024 * 1024;
+/** The maximum number of reads in one call to the storage engine. */
+const CALL_READS_MAX = 256;
+/** The maximum number of reads and scans in flight on the read threads. Each may produce a full-size frame. */
+const ASYNC_READS_MAX = 32;
+/** The part of `ASYNC_READS_MAX` that scans may use. The remainder is reserved for point reads. */
+const ASYNC_SCANS_MAX = ASYNC_READS_MAX / 2;
+
+/**
+ * Returns an error if this node must not serve reads from its local data. That is the case after an identity mismatch,
+ * such as a wiped data directory, where lost keys would appear never to have existed.
+ */
+export function checkLocalReadsAllowed(multiRaft: KvContext['multiRaft']): EraftError | null {
+  return multiRaft.membership.state === 'stranger' ? new EraftError('ERAFT_REPLICA_UNKNOWN', multiRaft.problem) : null;
+}
+
+/** A scan whose round has been confirmed and applied. */
+interface ReadyScan {
+  readonly round: ReadRound;
+  readonly scan: PendingScan;
+}
+
+/**
+ * Executes the confirmed reads of all groups. It works in bounded steps, because a small request can produce a large
+ * response. The reads of a client that is not consuming its responses are parked, so they do not delay other clients.
+ */
+export class ReadExecutor {
+  readonly #context: KvContext;
+  readonly #parked = new ParkedReads();
+  readonly #parkedBudget: RequestBudget;
+  /** Scans are served round-robin by sink, so that one client's scans cannot starve another's. */
+  readonly #scansBySink = new Map<ResponseSink, ReadyScan[]>();
+  #scansInFlight = 0; // on the read threads
+  /**
+   * The reads and scans in flight on the read threads. An array, because it is short and a Set would delay their
+   * garbage collection (see base/number-map.ts).
+   */
+  readonly #asyncReads: PendingRequest[] = [];
+  /**
+   * The request bodies of in-flight reads whose sink can accept only a small response. If the response turns out to be
+   * large, the read is parked and repeated.
+   */
+  readonly #smallOnlyBodies = new Map<PendingRequest, Uint8Array>();
+  readonly #largeResponseSinks = new WeakSet<ResponseSink>(); // sinks whose last response was large
+  #isRunSmallOnly = false; // the next run of reads may produce only small responses
+  #readyRounds: ReadRound[] = [];
+  #unparkedRounds: ReadRound[] = [];
+  #turnBytesLeft = TURN_BYTES;
+  #largeTurnBytesLeft = LARGE_TURN_BYTES;
+  #output = new Uint8Array(OUTPUT_BUFFER_BYTES);
+
+  /** @param parkedBudget - The budget for reads that wait for send capacity. */
+  constructor(context: KvContext, parkedBudget: RequestBudget) {
+    this.#context = context;
+    this.#parkedBudget = parkedBudget;
+  }
+
+  /** Queues a round whose reads may now be executed. */
+  add(round: ReadRound): void {
+    this.#readyRounds.push(round);
+  }
+
+  startTurn(): void {
+    this.#turnBytesLeft = TURN_BYTES;
+    this.#largeTurnBytesLeft = LARGE_TURN_BYTES;
+  }
+
+  /** Schedules a turn if reads are parked, because a sink may have regained send capacity. */
+  resume(): void {
+    if (!this.#parked.isEmpty) this.#context.multiRaft.requestTurn();
+  }
+
+  serve(): void {
+    if (this.#readyRounds.length > 0) this.#readyRounds = this.#serveRounds(this.#readyRounds, false);
+    if (!this.#parked.isEmpty && this.#unparkedRounds.length === 0) this.#unpark();
+    const isUnparked = this.#unparkedRounds.length > 0;
+    if (isUnparked) this.#unparkedRounds = this.#serveRounds(this.#unparkedRounds, true);
+    if (this.#scansBySink.size > 0) this.#serveScans();
+    // at the limit, the next completion schedules a turn instead
+    if ((isUnparked || this.#readyRounds.length > 0) && this.#asyncReads.length < ASYNC_READS_MAX) this.#context.multiRaft.requestTurn();
+  }
+
+  /**
+   * Drops the parked reads that have timed out, whose requester has disconnected, or whose round is no longer valid.
+   */
+  sweep(): void {
+    this.#parked.sweep(({ tag, pending }) => {
+      this.#context.multiRaft.tags.release(tag);
+      if (!pending.releaseIfAbandoned()) this.#context.rejectNotLeader(pending);
+    });
+  }
+
+  /** Registers the callback that receives the result of a read, and returns its tag. */
+  registerCompletion(pending: PendingRequest, round: ReadRound): number {
+    return this.#context.multiRaft.tags.register((status, bytes, start, end) => {
+      const body = this.#smallOnlyBodies.size === 0 ? undefined : this.#smallOnlyBodies.get(pending);
+      if (body !== undefined) this.#smallOnlyBodies.delete(pending);
+      const isLarge = end - start > SMALL_RESPONSE_BYTES;
+      const fits = status !== 0 || canAccept(pending.sink, isLarge);
+      if (body === undefined || fits) this.respond(pending, round, FRAME.readReply, status, bytes, start, end);
+      else {
+        this.#onAsyncDone(pending);
+        const tag = this.registerCompletion(pending, round);
+        this.#park({ round, pending, body, tag, scan: null, isLarge });
+      }
+    });
+  }
+
+  /** Serves rounds in order until a limit is reached. Returns the unfinished rounds. */
+  #serveRounds(rounds: ReadRound[], isUnparked: boolean): ReadRound[] {
+    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    let doneCount = 0;
+    for (const round of rounds) {
+      if (identityError !== null) this.failRound(round, (pending) => this.#context.reject(pending, identityError));
+      else if (round.isInvalid) this.rejectNotLeader(round);
+      else if (this.#serveRound(round, isUnparked)) round.slab.clear();
+      else break;
+      doneCount += 1;
+    }
+    return rounds.slice(doneCount);
+  }
+
+  /**
+   * Sends the storage engine's result for a read or scan. The frame header is written in place, over already consumed
+   * bytes before `start`.
+   */
+  respond(
+    pending: PendingRequest,
+    round: ReadRound,
+    kind: number,
+    status: number,
+    bytes: Uint8Array,
+    start: number,
+    end: number,
+  ): void {
+    this.#onAsyncDone(pending);
+    if (status !== 0) {
+      const message = Buffer.from(bytes.buffer, bytes.byteOffset + start, end - start).toString();
+      if (round.isInvalid)
+        this.#context.rejectNotLeader(pending); // the storage error is meaningless if the replica is gone
+      else this.#context.reject(pending, new EraftError(errorCodeFromWire(status) ?? 'ERAFT_FAILED', message));
+      return;
+    }
+    writeFrameHeader(bytes, start - FRAME_HEADER_BYTES, kind, pending.group, pending.requestId, 0);
+    const frame = bytes.subarray(start - FRAME_HEADER_BYTES, end);
+    if (!round.isInvalid) pending.reply(frame);
+    else {
+      pending.onReply?.(frame, false); // lets the observer close a read snapshot that this scan opened
+      this.#context.rejectNotLeader(pending);
+    }
+  }
+
+  #onAsyncDone(pending: PendingRequest): void {
+    const index = this.#asyncReads.indexOf(pending);
+    if (index >= 0) this.#asyncReads.splice(index, 1);
+  }
+
+  /** Rejects the remaining requests of a round whose replica or leadership is gone. */
+  rejectNotLeader(round: ReadRound): void {
+    this.failRound(round, (pending) => this.#context.rejectNotLeader(pending));
+  }
+
+  /** Fails the unserved requests of a round, and releases their tags. */
+  failRound(round: ReadRound, failRequest: (pending: PendingRequest) => void): void {
+    round.forEachUnserved((pending, tag) => {
+      this.#context.multiRaft.tags.release(tag);
+      failRequest(pending);
+    });
+    for (const { pending } of round.scans) failRequest(pending);
+    round.slab.clear();
+  }
+
+  /** Executes the round's reads and queues its scans. Returns false if it hit a limit before it finished. */
+  #serveRound(round: ReadRound, isUnparked: boolean): boolean {
+    while (round.nextRead < round.reads.length) {
+      const bytesLeft = isUnparked ? this.#largeTurnBytesLeft : this.#turnBytesLeft;
+      if (bytesLeft <= 0 || this.#asyncReads.length >= ASYNC_READS_MAX) return false;
+      const end = this.#nextRunEnd(round, isUnparked);
+      if (end > round.nextOffset) this.#readRun(round, end);
+    }
+    for (const scan of round.scans) {
+      const { sink } = scan.pending;
+      const queue = this.#scansBySink.get(sink);
+      if (queue === undefined) this.#scansBySink.set(sink, [{ round, scan }]);
+      else queue.push({ round, scan });
+    }
+    return true;
+  }
+
+  #serveScans(): void {
+    const identityError = checkLocalReadsAllowed(this.#context.multiRaft);
+    for (const [sink, scans] of this.#scansBySink) {
+      // the next completion resumes this loop
+      if (this.#scansInFlight >= ASYNC_SCANS_MAX || this.#asyncReads.length >= ASYNC_READS_MAX) return;
+      const next = scans.shift();
+      this.#scansBySink.delete(sink);
+      // move the sink to the end of the map, where this loop visits it again
+      if (scans.length > 0) this.#scansBySink.set(sink, scans);
+      if (next === undefined) continue;
+      const { round, scan } = next;
+      if (identityError !== null) this.#context.reject(scan.pending, identityError);
+      else if (round.isInvalid) this.#context.rejectNotLeader(scan.pending);
+      else this.#startScan(scan, round);
+    }
+  }
+
+  /**
+   * Skips leading reads that are abandoned or must be parked. Returns the slab offset at which the following run of
+   * executable reads ends.
+   */
+  #nextRunEnd(round: ReadRound, isUnparked: boolean): number {
+    const { reads, slab } = round;
+    const runLengthMax = isUnparked ? 1 : CALL_READS_MAX; // an unparked read is likely to be large
+    let end = round.nextOffset;
+    for (let i = round.nextRead; i < reads.length && i - round.nextRead < runLengthMax; i += 1) {
+      const pending = reads[i] as PendingRequest;
+      const { sendCapacity = 'any' } = pending.sink;
+      const length = u32At(slab.bytes, end);
+      const expectsLarge = this.#largeResponseSinks.has(pending.sink);
+      const mustSkip = pending.releaseIfAbandoned() || sendCapacity === 'none' || (expectsLarge && !isUnparked);
+      const isSmallOnly = sendCapacity === 'small';
+      if (end > round.nextOffset && (mustSkip || isSmallOnly !== this.#isRunSmallOnly)) return end;
+      this.#isRunSmallOnly = isSmallOnly;
+      if (mustSkip) this.#parkNextRead(round, false);
+      end += paddedReadBytes(length);
+    }
+    return end;
+  }
+
+  /** Parks the round's next read, or drops it if it is abandoned. */
+  #parkNextRead(round: ReadRound, isLarge: boolean): void {
+    const { slab } = round;
+    const pending = round.reads[round.nextRead] as PendingRequest;
+    const length = u32At(slab.bytes, round.nextOffset);
+    const tag = u32At(slab.bytes, round.nextOffset + 4);
+    const start = round.nextOffset + READ_PREFIX_BYTES;
+    if (pending.releaseIfAbandoned()) this.#context.multiRaft.tags.release(tag);
+    else this.#park({ round, pending, body: slab.bytes.slice(start, start + length), tag, scan: null, isLarge });
+    round.nextRead += 1;
+    round.nextOffset += paddedReadBytes(length);
+  }
+
+  #readRun(round: ReadRound, end: number): void {
+    const { stateMachine, multiRaft } = this.#context;
+    const { id: group } = round.replica;
+    const { bytes } = round.slab;
+    const buffer = this.#isRunSmallOnly ? this.#output.subarray(0, OUTPUT_START_OFFSET + SMALL_RESPONSE_BYTES) : this.#output;
+    let written = stateMachine.read(group, bytes, round.nextOffset, end, buffer, OUTPUT_START_OFFSET);
+    if (written < 0 && this.#isRunSmallOnly) {
+      this.#parkNextRead(round, true);
+      return;
+    }
+    while (written < 0) {
+      this.#output = new Uint8Array(Math.max(2 * this.#output.length, OUTPUT_START_OFFSET - written));
+      written = stateMachine.read(group, bytes, round.nextOffset, end, this.#output, OUTPUT_START_OFFSET);
+    }
+    this.#turnBytesLeft -= written;
+    this.#largeTurnBytesLeft -= written;
+    const output = this.#output;
+    let offset = OUTPUT_START_OFFSET;
+    while (offset < OUTPUT_START_OFFSET + written) {
+      const length = u32At(output, offset);
+      const start = offset + READ_PREFIX_BYTES;
+      const pending = round.reads[round.nextRead] as PendingRequest;
+      const requestBytes = u32At(bytes, round.nextOffset);
+      const bodyOffset = round.nextOffset + READ_PREFIX_BYTES;
+      round.nextRead += 1;
+      round.nextOffset += paddedReadBytes(requestBytes);
+      if (length >= SMALL_RESPONSE_BYTES) this.#largeResponseSinks.add(pending.sink);
+      else this.#largeResponseSinks.delete(pending.sink);
+      if (length === 0) {
+        this.#asyncReads.push(pending);
+        if (this.#isRunSmallOnly) this.#smallOnlyBodies.set(pending, bytes.slice(bodyOffset, bodyOffset + requestBytes));
+      } else multiRaft.tags.release(u32At(output, offset + 4))?.(0, output, start, start + length);
+      offset += paddedReadBytes(length);
+    }
+    if (this.#output.length > OUTPUT_RETAINED_BYTES_MAX) this.#output = new Uint8Array(OUTPUT_BUFFER_BYTES);
+  }
+
+  #startScan(scan: PendingScan, round: ReadRound): void {
+    const { pending, body, onSnapshotMissing } = scan;
+    if (pending.releaseIfAbandoned()) return;
+    if (!canAccept(pending.sink, true)) {
+      this.#park({ round, pending, body, tag: 0, scan, isLarge: true });
+      return;
+    }
+    const { stateMachine, multiRaft } = this.#context;
+    this.#asyncReads.push(pending);
+    this.#scansInFlight += 1;
+    const tag = multiRaft.tags.register((status, bytes, start, end) => {
+      this.#onAsyncDone(pending);
+      this.#scansInFlight -= 1;
+      const isSnapshotMissing = errorCodeFromWire(status) === 'ERAFT_SNAPSHOT_LOST';
+      if (isSnapshotMissing && onSnapshotMissing?.() === true) return;
+      this.respond(pending, round, pending.isWatch ? FRAME.changes : FRAME.scanPage, status, bytes, start, end);
+    });
+    if (pending.isWatch) stateMachine.readChanges(round.replica.id, tag, body);
+    else stateMachine.scan(round.replica.id, tag, body, 0, body.length);
+  }
+
+  #park(parked: ParkedRead): void {
+    const { pending, tag } = parked;
+    const { sink } = pending;
+    if (!canAccept(sink, parked.isLarge) && !pending.moveToBudget(this.#parkedBudget)) {
+      this.#context.multiRaft.tags.release(tag);
+      const message = 'too many reads are waiting for clients that are not consuming their responses. Retry later';
+      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      return;
+    }
+    this.#parked.add(parked);
+  }
+
+  #unpark(): void {
+    const rounds: ReadRound[] = [];
+    for (const { round: originalRound, scan, body, tag, pending } of this.#parked.takeReady()) {
+      const { replica, term } = originalRound;
+      let round = rounds.find((other) => other.replica === replica && other.term === term);
+      if (round === undefined) {
+        round = new ReadRound(replica, this.#context.multiRaft.bufferPool, term);
+        rounds.push(round);
+      }
+      if (scan !== null) round.scans.push(scan);
+      else round.addRead(body, tag, pending);
+    }
+    this.#unparkedRounds = rounds;
+  }
+}

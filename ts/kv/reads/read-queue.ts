@@ -1,0 +1,241 @@
+import { EraftError } from '../../base/errors.js';
+import { NumberMap } from '../../base/number-map.js';
+import type { RaftDriver } from '../../host/raft-driver.js';
+import type { ReadSummary } from '../../proto/read-batch.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { KvContext } from '../context.js';
+import type { KeyExpiry } from '../expiry.js';
+import { readKeyCoverage, scanKeyCoverage } from '../key-coverage.js';
+import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { LoadMeter } from '../splitting/load-meter.js';
+import { RevisionWaits } from './revision-waits.js';
+import { ReadRound } from './read-round.js';
+import { type ReadExecutor, checkLocalReadsAllowed } from './read-executor.js';
+
+/**
+ * The maximum number of ReadIndex rounds in flight, each of which holds a buffer. While the quorum is slow or
+ * unreachable, further reads accumulate in one open round.
+ */
+const ROUNDS_MAX = 64;
+
+// SAFETY: linearizable reads.
+// Claim:   a read sees every write that was acknowledged before the read was sent.
+// Why:     the reads of one turn share a ReadIndex request, which is issued after all of them have arrived. The Raft
+//          core returns an index once a quorum has confirmed this leader after the request (raft/leader.ts). The
+//          reads run when that index has been applied, not merely handed to the apply thread. If leadership is lost in
+//          between, the result would still be correct. The read is rejected anyway, so that the argument does not
+//          depend on a later leader (see etcd-io/etcd#20418 for a bug caused by a missing check here).
+// Tested:  test/kv/linearizable.test.ts
+/** The state that the read queues of all groups share. */
+export interface SharedReadState {
+  readonly executor: ReadExecutor;
+  readonly readBudget: RequestBudget;
+  /**
+   * The budget for reads that wait because of their client: for a requested revision, or for send capacity. It is
+   * separate, so that these reads cannot crowd out others.
+   */
+  readonly parkedBudget: RequestBudget;
+  /** Registers a read queue to be processed in every turn until it is idle. */
+  readonly markActive: (reads: ReadQueue) => void;
+}
+
+/**
+ * The point reads and scans of one group. They are batched per turn, confirmed by one ReadIndex round, and then
+ * executed (reads/read-executor.ts).
+ */
+export class ReadQueue {
+  readonly #shared: SharedReadState;
+  readonly #context: KvContext;
+  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
+  #openRound: ReadRound | null = null; // the linearizable reads of this turn
+  #openStaleRound: ReadRound | null = null; // the stale reads of this turn
+  #confirmed: ReadRound[] = []; // waiting for apply, in index order
+  readonly #revisionWaits: RevisionWaits;
+  readonly #expiry: KeyExpiry;
+  readonly #meter: LoadMeter;
+  #nextReadId = 1;
+
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
+    this.#meter = meter;
+    this.#expiry = expiry;
+    this.#context = context;
+    this.#replica = replica;
+    this.#shared = shared;
+    this.#revisionWaits = new RevisionWaits(context, replica, shared.parkedBudget);
+  }
+
+  /** True if no read is queued or waiting. */
+  get isIdle(): boolean {
+    const hasOpenRound = this.#openRound !== null || this.#openStaleRound !== null;
+    return !hasOpenRound && this.#awaitingReadIndex.size + this.#confirmed.length === 0 && this.#revisionWaits.isEmpty;
+  }
+
+  /**
+   * Queues a ReadBatch. `body` is valid only during the call. Linearizable reads ignore `minRevision`, because they see
+   * all committed writes.
+   */
+  addRead(body: Uint8Array, { linearizable, minRevision, keyCount }: ReadSummary, pending: PendingRequest): void {
+    if (!this.#admit(pending, body.length)) return;
+    if (linearizable) this.#meter.onRead(body, keyCount);
+    this.#context.counters.reads++;
+    this.#context.counters.readKeys += keyCount;
+    if (linearizable) this.#addToRound(this.#linearizableRound(), body, pending);
+    else if (this.#hasApplied(minRevision)) this.#addToRound(this.#staleRound(), body, pending);
+    else {
+      const copy = copySlice(body, 0, body.length);
+      const resume = (): void => this.#addToRound(this.#staleRound(), copy, pending);
+      this.#revisionWaits.add({ pending, minRevision, coversKeys: readKeyCoverage(copy), resume });
+    }
+    this.#markActive();
+  }
+
+  /**
+   * Queues a ScanRequest. `body` is valid only during the call.
+   *
+   * @param minRevision - Pass -1 for a scan of a read snapshot that is already open.
+   * @param onSnapshotMissing - Called if the read snapshot is not on this node. Returns true if it has handled the
+   *   request.
+   */
+  addScan(
+    body: Uint8Array,
+    linearizable: boolean,
+    minRevision: number,
+    pending: PendingRequest,
+    onSnapshotMissing: (() => boolean) | null,
+  ): void {
+    if (!this.#admit(pending, body.length)) return;
+    if (linearizable) this.#meter.onScan(body);
+    this.#context.counters.scans++;
+    const scan = { pending, body: copySlice(body, 0, body.length), onSnapshotMissing };
+    if (linearizable) this.#linearizableRound().scans.push(scan);
+    else if (this.#hasApplied(minRevision)) this.#staleRound().scans.push(scan);
+    else {
+      const resume = (): void => void this.#staleRound().scans.push(scan);
+      this.#revisionWaits.add({ pending, minRevision, coversKeys: scanKeyCoverage(scan.body), resume });
+    }
+    this.#markActive();
+  }
+
+  /** Issues one ReadIndex request for all linearizable reads of this turn. */
+  requestReadIndex(): void {
+    const round = this.#openRound;
+    if (round === null || this.#awaitingReadIndex.size >= ROUNDS_MAX || this.#expiry.shouldDelayReads()) return;
+    this.#openRound = null;
+    const { raft } = this.#replica;
+    const readId = this.#nextReadId++;
+    round.term = raft.term;
+    if (!raft.readIndex(readId)) {
+      this.#shared.executor.rejectNotLeader(round);
+      return;
+    }
+    this.#context.counters.readRounds++;
+    this.#awaitingReadIndex.add(readId, round);
+  }
+
+  onRead(readId: number, index: number): void {
+    const round = this.#awaitingReadIndex.remove(readId);
+    if (round === undefined) return;
+    if (this.#openRound !== null) this.#replica.schedule(); // the open round may have been waiting for a free slot
+    round.readIndex = index;
+    this.#confirmed.push(round);
+  }
+
+  onReadLost(readId: number): void {
+    const round = this.#awaitingReadIndex.remove(readId);
+    if (round !== undefined) this.#shared.executor.rejectNotLeader(round);
+    if (this.#openRound !== null) this.#replica.schedule();
+  }
+
+  /** Called once per tick. */
+  sweep(): void {
+    this.#revisionWaits.sweep();
+  }
+
+  /**
+   * Passes the rounds that are ready to the executor, and requests an apply if reads are waiting for one. Returns
+   * whether it requested an apply.
+   */
+  serve(): boolean {
+    const replica = this.#replica;
+    const { applier } = replica;
+    this.#serveStale();
+    // Reject an invalid round without waiting: a leader that stepped down because of its disk may never apply the
+    // round's index.
+    for (let round = this.#confirmed[0]; round !== undefined; round = this.#confirmed[0]) {
+      if (round.readIndex > applier.applied && !round.isInvalid) break;
+      this.#confirmed.shift();
+      this.#shared.executor.add(round);
+    }
+    // A wait for a revision that is not in the log yet must not force frequent small apply batches.
+    if (this.#confirmed.length === 0 && this.#revisionWaits.lowestAwaited > replica.lastRevision) return false;
+    if (applier.isIdle) return false;
+    replica.applyNow();
+    return true;
+  }
+
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    const unconfirmed = this.#awaitingReadIndex.entries().map(([, round]) => round);
+    const rounds = [...unconfirmed, ...this.#confirmed, this.#openRound, this.#openStaleRound];
+    const fail = (pending: PendingRequest): void => pending.fail(makeError(false));
+    for (const round of rounds) if (round !== null) this.#shared.executor.failRound(round, fail);
+    this.#revisionWaits.failAll(() => makeError(false));
+    this.#awaitingReadIndex.clear();
+    this.#openRound = null;
+    this.#openStaleRound = null;
+    this.#confirmed = [];
+  }
+
+  #hasApplied(revision: number): boolean {
+    return revision <= this.#revisionWaits.appliedRevision;
+  }
+
+  #admit(pending: PendingRequest, bytes: number): boolean {
+    const error = checkLocalReadsAllowed(this.#context.multiRaft);
+    if (error !== null) {
+      this.#context.reject(pending, error);
+      return false;
+    }
+    const { readBudget } = this.#shared;
+    if (readBudget.hasCapacityFor(bytes)) {
+      pending.charge(readBudget, bytes);
+      return true;
+    }
+    const { frames } = readBudget;
+    this.#context.reject(
+      pending,
+      new EraftError('ERAFT_OVERLOADED', `too many pending reads on this node (${frames}). Retry later`),
+    );
+    return false;
+  }
+
+  #addToRound(round: ReadRound, body: Uint8Array, pending: PendingRequest): void {
+    round.addRead(body, this.#shared.executor.registerCompletion(pending, round), pending);
+  }
+
+  #serveStale(): void {
+    this.#revisionWaits.resumeReady();
+    const round = this.#openStaleRound;
+    this.#openStaleRound = null;
+    if (round !== null) this.#shared.executor.add(round);
+  }
+
+  #linearizableRound(): ReadRound {
+    this.#openRound ??= this.#newRound();
+    return this.#openRound;
+  }
+
+  #staleRound(): ReadRound {
+    this.#openStaleRound ??= this.#newRound();
+    return this.#openStaleRound;
+  }
+
+  #newRound(): ReadRound {
+    return new ReadRound(this.#replica, this.#context.multiRaft.bufferPool, 0);
+  }
+
+  #markActive(): void {
+    this.#shared.markActive(this);
+    this.#replica.schedule();
+  }
+}

@@ -1,0 +1,69 @@
+import type { RaftDriver } from '../../host/raft-driver.js';
+import { type BufferPool, Slab } from '../../host/log/staging.js';
+import { putU32, u32At } from '../../proto/integers.js';
+import type { PendingRequest } from '../pending-request.js';
+
+/** The size of the prefix of each read in the slab: a u32 length and a u32 tag. */
+export const READ_PREFIX_BYTES = 8;
+
+/** A request for a page of keys, or for a page of the change log. */
+export interface PendingScan {
+  readonly pending: PendingRequest;
+  readonly body: Uint8Array;
+  /** Called if the scan's read snapshot is not on this node. Returns true if it has handled the request. */
+  readonly onSnapshotMissing: (() => boolean) | null;
+}
+
+/**
+ * The reads of one group that share a ReadIndex request, in arrival order. A round with `term` zero holds stale reads,
+ * which do not depend on leadership.
+ */
+export class ReadRound {
+  readonly replica: RaftDriver<PendingRequest>;
+  /** The reads in the storage engine's format: a sequence of { length u32, tag u32, ReadBatch, padding to 8 bytes }. */
+  readonly slab: Slab;
+  readonly reads: PendingRequest[] = [];
+  readonly scans: PendingScan[] = [];
+  term: number;
+  /** The log index that must be applied before the reads run. */
+  readIndex = 0;
+  /** The slab offset of the first unserved read. `nextRead` is its position in `reads`. */
+  nextOffset = 0;
+  nextRead = 0;
+
+  constructor(replica: RaftDriver<PendingRequest>, buffers: BufferPool, term: number) {
+    this.replica = replica;
+    this.slab = new Slab(buffers);
+    this.term = term;
+  }
+
+  /** True if the replica has stopped, or has lost the leadership on which the round relies. */
+  get isInvalid(): boolean {
+    const { raft, isStopped } = this.replica;
+    return isStopped || (this.term !== 0 && (raft.role !== 'leader' || raft.term !== this.term));
+  }
+
+  addRead(body: Uint8Array, tag: number, pending: PendingRequest): void {
+    const offset = this.slab.allocate(paddedReadBytes(body.length));
+    const { bytes } = this.slab;
+    putU32(bytes, offset, body.length);
+    putU32(bytes, offset + 4, tag);
+    bytes.set(body, offset + READ_PREFIX_BYTES);
+    this.reads.push(pending);
+  }
+
+  /** Calls `callback` for every read that has not been served yet. */
+  forEachUnserved(callback: (pending: PendingRequest, tag: number) => void): void {
+    const { bytes } = this.slab;
+    let offset = this.nextOffset;
+    for (const pending of this.reads.slice(this.nextRead)) {
+      callback(pending, u32At(bytes, offset + 4));
+      offset += paddedReadBytes(u32At(bytes, offset));
+    }
+  }
+}
+
+/** Returns the space that a read with a body of `bodyBytes` occupies in a slab. */
+export function paddedReadBytes(bodyBytes: number): number {
+  return READ_PREFIX_BYTES + Math.ceil(bodyBytes / 8) * 8;
+}

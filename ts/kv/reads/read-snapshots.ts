@@ -1,0 +1,101 @@
+import type { Clock } from '../../base/clock.js';
+import { EraftError } from '../../base/errors.js';
+import { FRAME, frameBody } from '../../proto/frame.js';
+import { decodeScanPage, SNAPSHOT } from '../../proto/scan-frames.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import { PeerRequester } from '../routing/peer-requesters.js';
+
+interface OpenSnapshot {
+  readonly group: number;
+  readonly requester: Requester;
+  readonly lastUsedAt: number;
+}
+
+/**
+ * Tracks which client holds each read snapshot. Closes the snapshots of disconnected clients, and stops one client from
+ * using up all slots.
+ */
+export class ReadSnapshotTracker {
+  readonly #max: number;
+  readonly #idleMs: number;
+  readonly #clock: Clock;
+  readonly #closeSnapshot: (snapshotId: number, group: number) => void;
+  readonly #open = new Map<number, OpenSnapshot>();
+  readonly #opening = new Set<PendingRequest>();
+
+  /**
+   * @param idleMs - The idle time after which the storage engine releases a read snapshot.
+   * @param closeSnapshot - Releases a read snapshot, on whichever node holds it.
+   */
+  constructor(max: number, idleMs: number, clock: Clock, closeSnapshot: (snapshotId: number, group: number) => void) {
+    this.#max = max;
+    this.#clock = clock;
+    this.#idleMs = idleMs;
+    this.#closeSnapshot = closeSnapshot;
+  }
+
+  /**
+   * Tracks a scan that uses a read snapshot.
+   *
+   * @param snapshotId - The id of an open read snapshot, or `SNAPSHOT.open` to open one.
+   * @throws EraftError ERAFT_OVERLOADED if the client already holds as many read snapshots as remain free.
+   */
+  trackScan(pending: PendingRequest, snapshotId: number): void {
+    // A forwarding node has already applied this limit to its own clients.
+    if (snapshotId === SNAPSHOT.open && !this.#opening.has(pending) && !(pending.requester instanceof PeerRequester)) {
+      const clientCount = this.#countHeldBy(pending.requester);
+      const totalCount = this.#open.size + this.#opening.size;
+      if (clientCount >= this.#max - totalCount) {
+        const reason = `too many read snapshots: ${totalCount} are open, this client holds ${clientCount}, and the limit is ${this.#max} (readSnapshotsMax)`;
+        throw new EraftError('ERAFT_OVERLOADED', `${reason}. Finish a snapshot scan first`);
+      }
+      this.#opening.add(pending);
+    }
+    pending.onReply = (frame, isDelivered) => this.#onReply(pending, snapshotId, frame, isDelivered);
+  }
+
+  /** Stops tracking a read snapshot that its client has closed. */
+  forget(snapshotId: number): void {
+    this.#open.delete(snapshotId);
+  }
+
+  /** Closes the read snapshots that are idle, or whose clients have disconnected. */
+  sweep(): void {
+    const now = this.#clock.now();
+    for (const pending of this.#opening) if (pending.releaseIfAbandoned()) this.#opening.delete(pending);
+    this.#closeMatching(({ requester, lastUsedAt }) => !requester.alive || now - lastUsedAt > this.#idleMs);
+  }
+
+  /**
+   * Closes the read snapshots that were opened for forwarding nodes. Called on loss of leadership, because those nodes
+   * will send further requests, including close requests, to the new leader.
+   */
+  closeForwarded(group: number): void {
+    this.#closeMatching((entry) => entry.group === group && entry.requester instanceof PeerRequester);
+  }
+
+  #closeMatching(shouldClose: (entry: OpenSnapshot) => boolean): void {
+    for (const [snapshotId, entry] of this.#open) {
+      if (!shouldClose(entry)) continue;
+      this.#open.delete(snapshotId);
+      this.#closeSnapshot(snapshotId, entry.group);
+    }
+  }
+
+  #countHeldBy(requester: Requester): number {
+    let count = 0;
+    for (const other of this.#open.values()) if (other.requester === requester) count += 1;
+    for (const other of this.#opening) if (other.requester === requester) count += 1;
+    return count;
+  }
+
+  #onReply(pending: PendingRequest, requestedId: number, frame: Uint8Array, isDelivered: boolean): void {
+    this.#opening.delete(pending);
+    if (frame[0] !== FRAME.scanPage) return;
+    const { more, snapshot } = decodeScanPage(frameBody(frame));
+    if (!more) this.#open.delete(requestedId);
+    else if (isDelivered) this.#open.set(snapshot, { group: pending.group, requester: pending.requester, lastUsedAt: this.#clock.now() });
+    else if (requestedId === SNAPSHOT.open) this.#closeSnapshot(snapshot, pending.group); // the client never received its id
+  }
+}

@@ -1,0 +1,83 @@
+import { decodeCloseReadSnapshot, encodeCloseReadSnapshot } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import { decodeScanRequest, SNAPSHOT } from '../../proto/scan-frames.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Forwarder } from '../routing/forwarder.js';
+import type { LeaderDispatcher } from '../routing/leader-dispatcher.js';
+import type { Shard } from '../shard.js';
+import { ReadSnapshotTracker } from './read-snapshots.js';
+
+const EMPTY_BYTES = new Uint8Array(0);
+
+export interface ScanHandlerDeps {
+  readonly context: KvContext;
+  /** The local shards, by group id. */
+  readonly shards: ReadonlyMap<number, Shard>;
+  readonly forwarder: Forwarder;
+  readonly readSnapshotsMax: number;
+  readonly readSnapshotIdleMs: number;
+}
+
+/** Routes each page of a scan to the node that holds its read snapshot: this node or the leader. */
+export class ScanHandler {
+  readonly readSnapshots: ReadSnapshotTracker;
+  readonly #deps: ScanHandlerDeps;
+  readonly #leaderDispatcher: LeaderDispatcher;
+  readonly #notifyPeer: (frame: Uint8Array, node: number) => void;
+
+  /** @param notifyPeer - Sends a frame to a peer, and ignores the response. */
+  constructor(deps: ScanHandlerDeps, leaderDispatcher: LeaderDispatcher, notifyPeer: (frame: Uint8Array, node: number) => void) {
+    this.#deps = deps;
+    this.#leaderDispatcher = leaderDispatcher;
+    this.#notifyPeer = notifyPeer;
+    const { readSnapshotsMax, readSnapshotIdleMs, context } = deps;
+    this.readSnapshots = new ReadSnapshotTracker(readSnapshotsMax, readSnapshotIdleMs, context.clock, (snapshotId, group) => this.#closeSnapshot(snapshotId, group));
+  }
+
+  /**
+   * Handles a scan request. A page of an open read snapshot needs no ReadIndex round, because its contents were fixed
+   * when the snapshot was opened.
+   */
+  handle(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
+    const body = frameBody(frame);
+    const { linearizable, minRevision, snapshot } = decodeScanRequest(body);
+    shard.transactions.retryIfBlocked(frame, pending);
+    const usesOpenSnapshot = snapshot !== SNAPSHOT.none && snapshot !== SNAPSHOT.open;
+    if (snapshot !== SNAPSHOT.none) this.readSnapshots.trackScan(pending, snapshot);
+    if (linearizable && !usesOpenSnapshot) {
+      this.#leaderDispatcher.dispatch(frame, pending, shard, () => shard.reads.addScan(body, true, 0, pending, null));
+      return;
+    }
+    let forwardToLeader: (() => boolean) | null = null;
+    if (usesOpenSnapshot && !pending.isLeaderOnly) {
+      const copy = copySlice(frame, 0, frame.length);
+      forwardToLeader = () => this.#forwardToLeader(copy, pending, shard);
+    }
+    shard.reads.addScan(body, false, usesOpenSnapshot ? -1 : minRevision, pending, forwardToLeader);
+  }
+
+  handleCloseSnapshot(frame: Uint8Array, pending: PendingRequest, shard: Shard): void {
+    const snapshotId = decodeCloseReadSnapshot(frameBody(frame));
+    this.readSnapshots.forget(snapshotId);
+    if (pending.isLeaderOnly) this.#deps.context.stateMachine.closeReadSnapshot(snapshotId);
+    else this.#closeSnapshot(snapshotId, shard.replica.id);
+    pending.reply(encodeFrame(FRAME.readSnapshotClosed, pending.group, pending.requestId, 0, EMPTY_BYTES));
+  }
+
+  /** Handles a read snapshot that is not on this node. The leader opened it if the first page was forwarded. */
+  #forwardToLeader(frame: Uint8Array, pending: PendingRequest, { replica: { raft } }: Shard): boolean {
+    if (raft.role === 'leader' || raft.leader === 0) return false;
+    return this.#deps.forwarder.forward(frame, pending, nodeOf(raft.leader));
+  }
+
+  /** Closes a read snapshot locally, and also on the leader, which opened it if the first page was forwarded. */
+  #closeSnapshot(snapshotId: number, group: number): void {
+    const { context, shards } = this.#deps;
+    context.stateMachine.closeReadSnapshot(snapshotId);
+    const { role = 'leader', leader = 0 } = shards.get(group)?.replica.raft ?? {};
+    if (role !== 'leader' && leader !== 0) this.#notifyPeer(encodeCloseReadSnapshot(snapshotId, group, 0), nodeOf(leader));
+  }
+}

@@ -1,0 +1,59 @@
+import { u32At } from '../proto/integers.js';
+import { readU64 } from '../proto/table-reader.js';
+import { RESULT_RECORD_HEADER_BYTES, type StateMachine } from '../storage/index.js';
+import type { WritePipeline } from './write-pipeline.js';
+
+const INITIAL_BYTES = 256 * 1024;
+const RETAINED_BYTES_MAX = 8 * 1024 * 1024;
+
+/**
+ * Collects the results of executed entries from the state machine, and passes each to the group that is waiting for it.
+ */
+export class ResultDispatcher {
+  readonly #stateMachine: StateMachine;
+  readonly #writesOf: (group: number) => WritePipeline | undefined;
+  readonly #waiting = new Set<WritePipeline>();
+  #buffer = new Uint8Array(INITIAL_BYTES);
+
+  constructor(stateMachine: StateMachine, writesOf: (group: number) => WritePipeline | undefined) {
+    this.#stateMachine = stateMachine;
+    this.#writesOf = writesOf;
+  }
+
+  /** Registers a group that has proposals waiting for results. */
+  markWaiting(writes: WritePipeline): void {
+    this.#waiting.add(writes);
+  }
+
+  /**
+   * Dispatches all available results.
+   *
+   * @param availableBytes - The size of the results that are known to be ready. More may have arrived since.
+   */
+  drain(availableBytes: number): void {
+    if (availableBytes === 0 && this.#waiting.size === 0) return;
+    for (;;) {
+      const written = this.#stateMachine.takeResults(this.#buffer, 0);
+      if (written === 0) break;
+      if (written < 0) this.#buffer = new Uint8Array(Math.max(-written, 2 * this.#buffer.length));
+      else this.#dispatch(written);
+    }
+    if (this.#buffer.length > RETAINED_BYTES_MAX) this.#buffer = new Uint8Array(INITIAL_BYTES);
+    for (const writes of this.#waiting) if (!writes.hasPendingProposals) this.#waiting.delete(writes);
+  }
+
+  #dispatch(written: number): void {
+    const buffer = this.#buffer;
+    let offset = 0;
+    while (offset < written) {
+      const index = readU64(buffer, offset);
+      const term = readU64(buffer, offset + 8);
+      const batches = u32At(buffer, offset + 16);
+      const bytes = u32At(buffer, offset + 20);
+      const group = u32At(buffer, offset + 24);
+      const start = offset + RESULT_RECORD_HEADER_BYTES;
+      this.#writesOf(group)?.onResults(index, term, buffer, start, batches);
+      offset = start + bytes;
+    }
+  }
+}

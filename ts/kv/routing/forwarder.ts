@@ -1,0 +1,107 @@
+import { EraftError } from '../../base/errors.js';
+import { NumberMap } from '../../base/number-map.js';
+import { FRAME } from '../../proto/frame.js';
+import { decodeForward, encodeForward, randomInitialId, PEER_FRAME } from '../../proto/peer-frames.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+
+interface ForwardedRequest {
+  readonly pending: PendingRequest;
+  readonly target: ReplicaId;
+}
+
+/**
+ * Forwards requests unchanged to another node, usually the leader, and relays the responses. A request is forwarded at
+ * most once. If no response arrives, its outcome is unknown, and sending it again could apply a write twice.
+ *
+ * SAFETY: responses to requests that this node forwarded before a restart.
+ * Claim:   a response reaches the request that it belongs to, or is dropped.
+ * Why:     request ids start at a random point in a range of 2^52, so this process does not reuse the ids of an earlier
+ *          process. An id is discarded when its connection breaks.
+ * Assumes: a peer connection belongs to a pair of processes, not a pair of node ids, so the network layer already drops
+ *          a response to a process that has exited.
+ * Tested:  test/kv/stale-response.test.ts
+ */
+export class Forwarder {
+  readonly #context: KvContext;
+  readonly #inFlight = new NumberMap<ForwardedRequest>();
+  readonly #watchIds = new Set<number>();
+  #nextId: number;
+  #sweepThreshold = 1024;
+
+  constructor(context: KvContext) {
+    this.#context = context;
+    this.#nextId = randomInitialId(context.random);
+  }
+
+  /** The number of forwarded requests in flight. Watches are excluded, because shutdown must not wait for them. */
+  get pendingCount(): number {
+    return this.#inFlight.size - this.#watchIds.size;
+  }
+
+  /**
+   * Forwards a copy of `frame`, or rejects the request if too many are in flight. Returns false if `target` is
+   * unreachable or its queue is full, in which case the request is untouched.
+   */
+  forward(frame: Uint8Array, pending: PendingRequest, target: ReplicaId): boolean {
+    const { network, multiRaft, clock, limits, counters } = this.#context;
+    if (this.#inFlight.size >= this.#sweepThreshold) this.#sweep();
+    if (this.#inFlight.size >= limits.forwardFramesMax / (pending.isWatch ? 2 : 1)) {
+      const message = `too many forwarded requests are waiting for a response (${this.#inFlight.size}). Retry later`;
+      this.#context.reject(pending, new EraftError('ERAFT_OVERLOADED', message));
+      return true;
+    }
+    if (!network.connected(target)) return false;
+    const request = this.#nextId;
+    const deadlineMs = Math.max(1, Math.ceil(pending.deadline - clock.now()));
+    const copy = copySlice(frame, 0, frame.length);
+    if (!network.send(target, encodeForward(PEER_FRAME.forwardRequest, { request, deadlineMs }, copy), [copy])) return false;
+    this.#nextId += 1;
+    this.#inFlight.add(request, { pending, target });
+    if (pending.isWatch) this.#watchIds.add(request);
+    pending.dispatchState = 'in-doubt';
+    pending.releaseBudget();
+    if (pending.kind !== FRAME.status) counters.forwarded++;
+    multiRaft.requestNetworkFlush();
+    return true;
+  }
+
+  /** Relays a response unchanged. It is a client frame that already carries the client's request id. */
+  onResponse(peer: ReplicaId, head: Uint8Array, frame: Uint8Array): void {
+    const { request } = decodeForward(head);
+    const forwarded = this.#inFlight.get(request);
+    if (forwarded?.target !== peer) return; // the request has been abandoned
+    this.#remove(request);
+    forwarded.pending.reply(frame);
+  }
+
+  /** Fails the requests that were forwarded to node `id`, because they or their responses may be lost. */
+  onDisconnected(id: ReplicaId): void {
+    for (const [request, { pending, target }] of this.#inFlight.entries()) {
+      if (target !== id || !this.#inFlight.has(request)) continue;
+      this.#remove(request);
+      const message = `the connection to node ${id} was lost while the request was in flight`;
+      this.#context.reject(
+        pending,
+        new EraftError(pending.mayBeApplied ? 'ERAFT_OUTCOME_UNKNOWN' : 'ERAFT_UNAVAILABLE', message),
+      );
+    }
+  }
+
+  tick(): void {
+    if (this.#inFlight.size >= this.#context.limits.forwardFramesMax / 2) this.#sweep();
+  }
+
+  #remove(request: number): void {
+    this.#inFlight.remove(request);
+    this.#watchIds.delete(request);
+  }
+
+  /** Removes abandoned requests, whose responses may never arrive. */
+  #sweep(): void {
+    for (const request of this.#inFlight.keysWhere(({ pending }) => pending.releaseIfAbandoned())) this.#remove(request);
+    this.#sweepThreshold = Math.max(1024, 2 * this.#inFlight.size);
+  }
+}

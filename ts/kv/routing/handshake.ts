@@ -1,0 +1,148 @@
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import { decodeHello, encodeWelcome, FEATURE, type Hello } from '../../proto/connection-frames.js';
+import { PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN } from '../../proto/frame.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+
+export interface HandshakeOptions {
+  readonly nodeId: ReplicaId;
+  readonly version: string;
+  /**
+   * The maximum number of outstanding write frames, and separately of read frames, per connection. Sent in the Welcome
+   * frame.
+   */
+  readonly inflightBatchesMax: number;
+}
+
+/** How long a Hello waits for the cluster to form. It is then rejected, so that the client can try another node. */
+const FORMATION_WAIT_MS = 1_000;
+
+interface WaitingHello {
+  readonly hello: Hello;
+  readonly pending: PendingRequest;
+  readonly deadline: number;
+}
+
+/**
+ * Handles the client handshake. A Hello that arrives before the cluster has an id waits for it, because a client
+ * without the id could not detect a different cluster at the same addresses later.
+ */
+export class HandshakeHandler {
+  readonly #options: HandshakeOptions;
+  readonly #context: KvContext;
+  readonly #onWelcome: (pending: PendingRequest, hello: Hello) => void;
+  readonly #notFormedReason: () => string;
+  #waitingHellos: WaitingHello[] = [];
+  #formedCallbacks: (() => void)[] = [];
+
+  /** @param notFormedReason - Explains why the cluster has not formed, for timeout errors. */
+  constructor(
+    options: HandshakeOptions,
+    context: KvContext,
+    onWelcome: (pending: PendingRequest, hello: Hello) => void,
+    notFormedReason: () => string,
+  ) {
+    this.#options = options;
+    this.#context = context;
+    this.#onWelcome = onWelcome;
+    this.#notFormedReason = notFormedReason;
+  }
+
+  /** @throws EraftError ERAFT_BAD_REQUEST, ERAFT_VERSION, ERAFT_WRONG_CLUSTER */
+  handle(body: Uint8Array, pending: PendingRequest): void {
+    const { clock, multiRaft } = this.#context;
+    const hello = decodeHello(body);
+    if (multiRaft.membership.clusterId === '') this.#waitingHellos.push({ hello, pending, deadline: clock.now() + FORMATION_WAIT_MS });
+    else this.#sendWelcome(hello, pending);
+  }
+
+  /**
+   * Requests an apply while the cluster id is unknown, because the entry that sets it may already be committed. Returns
+   * whether it requested one.
+   */
+  requestApplyUntilFormed(): boolean {
+    const { membership, group } = this.#context.multiRaft;
+    if (membership.clusterId !== '' || group.applier.isIdle) return false;
+    group.applyNow();
+    return true;
+  }
+
+  whenFormed(callback: () => void): void {
+    this.#formedCallbacks.push(callback);
+    this.sweep();
+  }
+
+  /** Responds to the waiting Hellos once the cluster has an id, and rejects those that have timed out. */
+  sweep(): void {
+    if (this.#waitingHellos.length + this.#formedCallbacks.length === 0) return;
+    const { clock, multiRaft } = this.#context;
+    const isFormed = multiRaft.membership.clusterId !== '';
+    if (isFormed) for (const callback of this.#formedCallbacks.splice(0)) callback();
+    const now = clock.now();
+    const hellos = this.#waitingHellos;
+    this.#waitingHellos = [];
+    for (const waiting of hellos) {
+      const { hello, pending, deadline } = waiting;
+      if (!pending.requester.alive) continue;
+      if (isFormed) this.#sendWelcomeOrReject(hello, pending);
+      else if (now < deadline) this.#waitingHellos.push(waiting);
+      else
+        this.#context.reject(
+          pending,
+          new EraftError('ERAFT_UNAVAILABLE', `this cluster has not formed yet: ${this.#notFormedReason()}`),
+        );
+    }
+  }
+
+  #sendWelcome(hello: Hello, pending: PendingRequest): void {
+    const { clusterId } = this.#context.multiRaft.membership;
+    validateHello(hello, clusterId);
+    pending.reply(welcomeFrame(this.#options, clusterId, hello));
+    this.#onWelcome(pending, hello);
+  }
+
+  #sendWelcomeOrReject(hello: Hello, pending: PendingRequest): void {
+    try {
+      this.#sendWelcome(hello, pending);
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      this.#context.reject(pending, error);
+    }
+  }
+}
+
+/**
+ * Checks that the client's protocol version and cluster id match this node.
+ *
+ * @throws EraftError ERAFT_VERSION, ERAFT_WRONG_CLUSTER
+ */
+function validateHello({ versionMin, versionMax, cluster }: Hello, clusterId: string): void {
+  if (versionMin > PROTOCOL_VERSION_MAX || versionMax < PROTOCOL_VERSION_MIN) {
+    const range = `${versionMin} to ${versionMax}`;
+    throw new EraftError(
+      'ERAFT_VERSION',
+      `the client supports protocol versions ${range}, but this node uses version ${PROTOCOL_VERSION_MAX}. Upgrade the older side`,
+    );
+  }
+  if (cluster !== '' && cluster !== clusterId) {
+    throw new EraftError('ERAFT_WRONG_CLUSTER', `this node belongs to cluster ${clusterId}, not ${cluster}`);
+  }
+}
+
+function welcomeFrame(options: HandshakeOptions, cluster: string, hello: Hello): Uint8Array {
+  const { nodeId, version, inflightBatchesMax } = options;
+  return encodeWelcome({
+    version: Math.min(hello.versionMax, PROTOCOL_VERSION_MAX),
+    features: hello.features & FEATURE.direct,
+    cluster,
+    node: nodeId,
+    server: `eraft ${version}`,
+    keyBytesMax: LIMITS.keyBytesMax,
+    valueBytesMax: LIMITS.valueBytesMax,
+    frameBytesMax: LIMITS.clientFrameBytesMax,
+    batchCommandsMax: LIMITS.batchCommandsMax,
+    inflightBatchesMax,
+  });
+}

@@ -1,0 +1,56 @@
+import type { RaftDriver } from '../../host/raft-driver.js';
+import { replicaOnNode } from '../../host/shards/shard-members.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { KvContext } from '../context.js';
+import type { PendingRequest } from '../pending-request.js';
+import type { Shard } from '../shard.js';
+import type { Forwarder } from './forwarder.js';
+import { PeerRequester } from './peer-requesters.js';
+
+// SAFETY: requests that were forwarded to a replica that is no longer the leader.
+// Claim:   a request is never forwarded in a cycle.
+// Why:     such a request is normally rejected. There are two exceptions. A replica that transferred its leadership in
+//          the previous term forwards it to the leader of the current term, so each further hop is in a later term. A
+//          request from a node without a replica is forwarded once more, by a node that has one.
+// Tested:  test/kv/leadership-transfer.test.ts
+/** Brings a request to the leader of a group that has a local replica. */
+export class LeaderDispatcher {
+  readonly #context: KvContext;
+  readonly #forwarder: Forwarder;
+
+  constructor(context: KvContext, forwarder: Forwarder) {
+    this.#context = context;
+    this.#forwarder = forwarder;
+  }
+
+  /**
+   * Handles the request locally if this replica leads, and forwards it if the leader is reachable. Otherwise, and
+   * during a leadership transfer, the request is queued.
+   */
+  dispatch(frame: Uint8Array, pending: PendingRequest, { replica, leaderWaitQueue, leaderHints }: Shard, handleLocally: () => void): void {
+    const { raft } = replica;
+    const isLeaderOnly = pending.isLeaderOnly;
+    const mustQueue = !isLeaderOnly && !leaderWaitQueue.isEmpty; // never overtake queued requests
+    if (mustQueue || raft.transferee !== 0) leaderWaitQueue.enqueue(frame, pending);
+    else if (raft.role === 'leader') handleLocally();
+    else if (isLeaderOnly && !this.#canReachTransferee(replica) && !isFromNonMember(replica, pending)) this.#context.rejectNotLeader(pending);
+    else if (raft.leader !== 0 && this.#forwarder.forward(frame, pending, nodeOf(raft.leader))) {
+      if (!isLeaderOnly) leaderHints.sendHintOnce(pending.requester);
+    } else leaderWaitQueue.enqueue(frame, pending);
+  }
+
+  /**
+   * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
+   * node instead of waiting here.
+   */
+  #canReachTransferee({ raft }: RaftDriver<PendingRequest>): boolean {
+    return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
+  }
+}
+
+/**
+ * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
+ */
+function isFromNonMember({ conf }: RaftDriver<PendingRequest>, { requester }: PendingRequest): boolean {
+  return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
+}

@@ -1,0 +1,109 @@
+import { type Bytes, copyBytes, toLatin1 } from '../../base/bytes.js';
+import type { EraftError } from '../../base/errors.js';
+import { nodeOf } from '../../proto/replica-ids.js';
+import type { KvContext } from '../context.js';
+import type { LocalShards } from '../local-shards.js';
+import type { Shard } from '../shard.js';
+import { RemovedNodeRedirect } from './removed-redirect.js';
+import { type LeaderHints, notLeaderError } from './leader-hints.js';
+import { explainNoLeader } from './no-leader.js';
+
+interface LeaderTrackerOptions extends Pick<KvContext, 'multiRaft' | 'network' | 'clock' | 'counters'> {
+  readonly nodeId: number;
+}
+
+/** Tracks which leaders this node can reach, and keeps the leader hints for clients up to date. */
+export class LeaderTracker {
+  readonly #options: LeaderTrackerOptions;
+  readonly #shards: LocalShards;
+  readonly #tickListeners = new Set<() => void>();
+  readonly #removedRedirect = new RemovedNodeRedirect();
+  #lastAddresses = '';
+
+  constructor(options: LeaderTrackerOptions, shards: LocalShards) {
+    this.#options = options;
+    this.#shards = shards;
+  }
+
+  /** The leader hints of the meta group, to which all nodes belong. */
+  get metaGroupHints(): LeaderHints {
+    return this.#shards.metaShard.leaderHints;
+  }
+
+  /** True if the leader of any group is available. Shards keep serving while the meta group has no leader. */
+  get canReachAnyLeader(): boolean {
+    const { shardMap, group: metaReplica } = this.#options.multiRaft;
+    const { id } = this.metaGroupHints.leader;
+    // Check the connection too: in a one-way partition, a node knows its leader but cannot send to it.
+    if (id === this.#options.nodeId || this.#options.network.connected(id)) return true;
+    return shardMap.shards.some(({ group, leader }) => leader !== 0 && group !== metaReplica.id);
+  }
+
+  /** Explains why the meta group has no leader. */
+  get noLeaderReason(): string {
+    return explainNoLeader(this.#options, this.#options.multiRaft.group) ?? 'a leader has just been elected';
+  }
+
+  /** Returns whether the store is split and the shard of `key` has no known leader. */
+  isShardLeaderless(key: Bytes): boolean {
+    const { shardMap } = this.#options.multiRaft;
+    return shardMap.shards.length > 1 && shardMap.shardOf(toLatin1(copyBytes(key)))?.leader === 0;
+  }
+
+  /** Calls `listener` whenever `canReachAnyLeader` may have changed. Returns a function that unsubscribes. */
+  subscribe(listener: () => void): () => void {
+    const unsubscribe = this.metaGroupHints.subscribe(listener);
+    this.#tickListeners.add(listener); // shard leaders are polled on each tick
+    return () => {
+      unsubscribe();
+      this.#tickListeners.delete(listener);
+    };
+  }
+
+  tick(): void {
+    for (const listener of this.#tickListeners) listener();
+    this.refreshAddresses();
+    if (this.#options.multiRaft.membershipState === 'removed') this.refreshHints(this.#shards.metaShard);
+  }
+
+  /**
+   * Returns the ERAFT_NOT_LEADER error for a group. If the group has no local replica, the hint comes from the shard
+   * map.
+   */
+  notLeaderError(group: number): EraftError {
+    const shard = this.#shards.byGroup.get(group);
+    if (shard !== undefined) return shard.leaderHints.notLeaderError();
+    const { leader: id = 0 } = this.#options.multiRaft.shardMap.find(group) ?? {};
+    return notLeaderError({ id, address: this.addressOf(id) }, this.#options.nodeId, group);
+  }
+
+  /** Recomputes the shard's leader hint and endpoints. */
+  refreshHints({ replica, leaderHints }: Shard): void {
+    const { membership, membershipState } = this.#options.multiRaft;
+    const transferee = nodeOf(replica.raft.lastTransferee);
+    const leader = nodeOf(replica.raft.leader);
+    const membersWithAddress = membership.ids.filter((member) => this.addressOf(member) !== '');
+    const shouldRedirect = leader === 0 && membershipState === 'removed';
+    const others = membersWithAddress.filter((member) => member !== this.#options.nodeId);
+    const id = shouldRedirect ? this.#removedRedirect.currentTarget(this.#options.clock.now(), others, transferee) : leader;
+    const endpoints = membersWithAddress.map((member) => this.addressOf(member)).join(',');
+    const hint = { id, address: this.addressOf(id), ...(shouldRedirect ? { removed: true } : {}) };
+    if (leaderHints.update(hint, endpoints)) this.#options.counters.leaderChanges++;
+  }
+
+  /**
+   * Refreshes all hints if a client address has changed. An embedded node can start or stop serving clients at any
+   * time.
+   */
+  refreshAddresses(): void {
+    const addresses = this.#options.multiRaft.membership.ids.map((member) => this.addressOf(member)).join();
+    if (addresses === this.#lastAddresses) return;
+    this.#lastAddresses = addresses;
+    for (const shard of this.#shards.byGroup.values()) this.refreshHints(shard);
+  }
+
+  /** Returns a node's client address, or an empty string if it is unknown. */
+  addressOf(id: number): string {
+    return this.#options.multiRaft.clientAddressOf(id);
+  }
+}

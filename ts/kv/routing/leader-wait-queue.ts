@@ -1,0 +1,75 @@
+import { EraftError } from '../../base/errors.js';
+import { copySlice } from '../../proto/table-reader.js';
+import type { KvContext } from '../context.js';
+import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import { rejectIfStaleRoute } from './stale-route.js';
+
+interface QueuedRequest {
+  readonly frame: Uint8Array;
+  readonly pending: PendingRequest;
+}
+
+/** A FIFO queue of requests that wait until their group has a known and reachable leader. */
+export class LeaderWaitQueue {
+  readonly #budget: RequestBudget;
+  readonly #context: KvContext;
+  #requests: QueuedRequest[] = [];
+
+  readonly #onEnqueue: () => void;
+
+  /**
+   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param onEnqueue - Called when a request is queued. The owner must then call `sweep` and `release` periodically
+   *   until the queue is empty.
+   */
+  constructor(context: KvContext, budget: RequestBudget, onEnqueue: () => void = () => undefined) {
+    this.#context = context;
+    this.#budget = budget;
+    this.#onEnqueue = onEnqueue;
+  }
+
+  get isEmpty(): boolean {
+    return this.#requests.length === 0;
+  }
+
+  /** Queues a copy of `frame`, or rejects the request if the budget is exhausted. */
+  enqueue(frame: Uint8Array, pending: PendingRequest): void {
+    if (!this.#budget.hasCapacityFor(frame.length)) {
+      const message = 'no leader is known, and the queue of requests waiting for one is full. Retry later';
+      this.#context.reject(pending, new EraftError('ERAFT_UNAVAILABLE', message));
+      return;
+    }
+    pending.charge(this.#budget, frame.length);
+    this.#requests.push({ frame: copySlice(frame, 0, frame.length), pending });
+    this.#onEnqueue();
+  }
+
+  /**
+   * Passes the pending requests to `dispatch` in order. If `dispatch` queues one again, the remaining requests stay
+   * queued after it.
+   */
+  release(dispatch: (frame: Uint8Array, pending: PendingRequest) => void): void {
+    const requests = this.#requests;
+    this.#requests = [];
+    for (const [i, { frame, pending }] of requests.entries()) {
+      if (pending.releaseIfAbandoned()) continue;
+      pending.releaseBudget(); // otherwise its own charge could stop it from being queued again
+      dispatch(frame, pending);
+      if (this.#requests.length === 0) continue;
+      this.#requests = this.#requests.concat(requests.slice(i + 1));
+      return;
+    }
+  }
+
+  /** Removes the requests that have timed out, whose requester has disconnected, or whose shard has split. */
+  sweep(): void {
+    const isPending = ({ pending }: QueuedRequest): boolean => !pending.releaseIfAbandoned();
+    for (const { frame, pending } of this.#requests.filter(isPending)) rejectIfStaleRoute(this.#context, frame, pending);
+    this.#requests = this.#requests.filter(isPending);
+  }
+
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    for (const { pending } of this.#requests) pending.fail(makeError(false));
+    this.#requests = [];
+  }
+}

@@ -1,0 +1,81 @@
+import { encodeLeader } from '../../proto/connection-frames.js';
+import type { KvContext } from '../context.js';
+import type { RequestBudget, PendingRequest } from '../pending-request.js';
+import type { Requester } from '../requester.js';
+import type { Forwarder } from './forwarder.js';
+import { LeaderWaitQueue } from './leader-wait-queue.js';
+
+/**
+ * Routes requests for groups that have no replica on this node. It forwards them to a node with a replica, or queues
+ * them until such a node is reachable.
+ */
+export class RemoteShardRouter {
+  readonly #context: KvContext;
+  readonly #forwarder: Forwarder;
+  readonly #budget: RequestBudget;
+  readonly #addressOf: (node: number) => string;
+  readonly #queues = new Map<number, LeaderWaitQueue>();
+  /** The last leader hint that was sent to each requester, by group. */
+  readonly #sentHints = new WeakMap<Requester, Map<number, number>>();
+
+  /**
+   * @param budget - The node-wide budget for requests that wait for a leader.
+   * @param addressOf - Returns a node's client address, or an empty string if it is unknown.
+   */
+  constructor(context: KvContext, forwarder: Forwarder, budget: RequestBudget, addressOf: (node: number) => string) {
+    this.#context = context;
+    this.#forwarder = forwarder;
+    this.#budget = budget;
+    this.#addressOf = addressOf;
+  }
+
+  route(frame: Uint8Array, pending: PendingRequest): void {
+    if (pending.isWatch) {
+      if (!this.#tryForward(frame, pending)) this.#context.rejectNotLeader(pending);
+      return;
+    }
+    const queue = this.#queues.get(pending.group) ?? new LeaderWaitQueue(this.#context, this.#budget);
+    if (queue.isEmpty && this.#tryForward(frame, pending)) return; // never overtake queued requests
+    this.#queues.set(pending.group, queue);
+    queue.enqueue(frame, pending);
+  }
+
+  /**
+   * Retries the queued requests of groups that have become reachable. Called on each tick.
+   *
+   * @param reroute - Routes a request again. If it still cannot be forwarded, it returns to the queue through `route`.
+   */
+  retryWaiting(reroute: (frame: Uint8Array, pending: PendingRequest) => void): void {
+    for (const [group, queue] of [...this.#queues]) {
+      queue.sweep();
+      if (this.#reachableNodeOf(group) !== 0) queue.release(reroute);
+      if (queue.isEmpty) this.#queues.delete(group);
+    }
+  }
+
+  #tryForward(frame: Uint8Array, pending: PendingRequest): boolean {
+    const target = this.#reachableNodeOf(pending.group);
+    if (target === 0 || !this.#forwarder.forward(frame, pending, target)) return false;
+    this.#sendLeaderHint(pending, target);
+    return true;
+  }
+
+  /** Sends a leader hint, once per target, so that the client can connect to that node directly. */
+  #sendLeaderHint({ requester, group }: PendingRequest, target: number): void {
+    const hints = this.#sentHints.get(requester) ?? new Map<number, number>();
+    const address = this.#addressOf(target);
+    if (hints.get(group) === target || address === '' || !requester.alive) return;
+    this.#sentHints.set(requester, hints.set(group, target));
+    requester.reply(encodeLeader({ id: target, address }, '', group));
+  }
+
+  /**
+   * Returns the group's leader if it is reachable, and otherwise any reachable node with a replica. Returns zero if
+   * there is none.
+   */
+  #reachableNodeOf(group: number): number {
+    const { multiRaft, network } = this.#context;
+    const { leader = 0, nodes = [] } = multiRaft.shardMap.find(group) ?? {};
+    return [leader, ...nodes].find((node) => network.connected(node)) ?? 0;
+  }
+}

@@ -1,0 +1,47 @@
+import type { Clock } from '../base/clock.js';
+import type { MultiRaft } from '../host/multi-raft.js';
+import { logTimeFrame } from './expiry.js';
+import type { PendingRequest } from './pending-request.js';
+import type { KvService } from './service.js';
+
+const POLL_MS = 5;
+/**
+ * One election timeout for the transfer to finish or abort, and one for the new leader to respond to the requests that
+ * were queued.
+ */
+const ELECTION_TIMEOUTS_MAX = 2;
+
+/**
+ * Prepares a node to stop. Transfers its leaderships, and waits until the new leaders have responded to the requests
+ * that arrived during the transfer. Log time is written first, because otherwise keys would regain the TTL that elapsed
+ * since the last entry.
+ *
+ * Takes a few round trips, and at most two election timeouts. Returns immediately if there is nothing to write and no
+ * leadership can be transferred.
+ *
+ * @returns True if at least one transfer was started, and this node stepped down in all of those groups.
+ */
+export function prepareShutdown(multiRaft: MultiRaft<PendingRequest>, service: KvService, clock: Clock): Promise<boolean> {
+  const pendingTimeWrites = new Set(multiRaft.failure === null ? service.groupsWithTtls : []);
+  for (const group of pendingTimeWrites) service.handle(logTimeFrame(group), { alive: true, reply: () => pendingTimeWrites.delete(group) });
+  const leaders = multiRaft.groups.map(({ raft }) => raft).filter((node) => node.role === 'leader');
+  const transferring = multiRaft.failure === null ? leaders.filter((node) => node.transferLeadership()) : [];
+  if (transferring.length === 0 && pendingTimeWrites.size === 0) return Promise.resolve(false);
+  const deadline = clock.now() + ELECTION_TIMEOUTS_MAX * multiRaft.electionTimeoutMs;
+  const isBusy = (): boolean => {
+    if (pendingTimeWrites.size > 0 || transferring.some(({ transferee }) => transferee !== 0)) return true;
+    const steppedDown = transferring.filter(({ role }) => role !== 'leader'); // the other transfers were aborted
+    const { framesWaitingForLeader, forwardsPending, proposalsInFlight, txnStepsInFlight } = service.gauges;
+    const inFlight = framesWaitingForLeader + forwardsPending + proposalsInFlight + txnStepsInFlight;
+    return steppedDown.some(({ leader }) => leader === 0) || (steppedDown.length > 0 && inFlight > 0);
+  };
+  return new Promise((resolve) => {
+    const poll = (): void => {
+      if (multiRaft.failure !== null || clock.now() >= deadline || !isBusy())
+        resolve(transferring.length > 0 && transferring.every(({ role }) => role !== 'leader'));
+      else clock.after(POLL_MS, poll);
+    };
+    for (const group of multiRaft.groups) group.schedule();
+    poll();
+  });
+}

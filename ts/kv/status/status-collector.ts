@@ -1,0 +1,207 @@
+import { highestLevel } from '../../base/feature-level.js';
+import { decodeStatusReply } from '../../proto/connection-frames.js';
+import { FRAME, frameBody, encodeFrame } from '../../proto/frame.js';
+import { confStateOf } from '../../proto/group-conf.js';
+import { effectiveSplitLimits } from '../../proto/splitting.js';
+import type { ReplicaId } from '../../raft/messages.js';
+import { mergeTlsStatus } from '../../tls/status.js';
+import type { PeerError } from '../../transport/peer-error.js';
+import type { Requester } from '../requester.js';
+import type { KvServiceOptions } from '../service-options.js';
+import { listShards, countLocalShards } from './shard-list.js';
+import { type ClusterStatus, type PeerStatus, type NodeRole, type NodeStatus, unreachableNodeStatus } from './status.js';
+
+const EMPTY_BYTES = new Uint8Array(0);
+
+type ShardProblemsProvider = () => Pick<NodeStatus, 'blockedSplits' | 'blockedTransactions'>;
+
+/** Sends a request to a peer. Returns false if the peer is unreachable. */
+export type SendToPeer = (frame: Uint8Array, requester: Requester, to: ReplicaId, deadlineMs: number) => boolean;
+
+/** Builds this node's status, and collects the status of its peers. */
+export class StatusCollector {
+  /** Returns the fields that a listener adds to the status. */
+  extraFields: () => object = () => ({});
+  readonly #options: KvServiceOptions;
+  readonly #sendToPeer: SendToPeer;
+  readonly #shardProblems: ShardProblemsProvider;
+  #failed = false;
+  #isStorageClosed = false;
+  #inFlight: { readonly deadline: number; readonly result: Promise<ClusterStatus> } | null = null;
+
+  constructor(options: KvServiceOptions, shardProblems: ShardProblemsProvider, sendToPeer: SendToPeer) {
+    this.#shardProblems = shardProblems;
+    this.#options = options;
+    this.#sendToPeer = sendToPeer;
+  }
+
+  onFailed(): void {
+    this.#failed = true;
+  }
+
+  /** Called when the storage engine can no longer be queried. */
+  onStorageClosed(): void {
+    this.#isStorageClosed = true;
+  }
+
+  get role(): NodeRole {
+    const { multiRaft } = this.#options;
+    if (this.#failed) return 'failed';
+    const { membershipState } = multiRaft;
+    if (membershipState !== 'member') return membershipState === 'stranger' ? 'unknown' : membershipState;
+    return multiRaft.group.raft.role;
+  }
+
+  localStatus(): NodeStatus {
+    const { multiRaft, stateMachine, nodeId, version } = this.#options;
+    const { raft, applier } = multiRaft.group;
+    const { logBytes, storeBytes, diskFull } = multiRaft.progress;
+    const snapshot = this.#isStorageClosed ? null : multiRaft.snapshots.latest;
+    const { statusNote } = multiRaft;
+    const problem = statusNote === '' ? {} : { problem: statusNote };
+    return {
+      id: nodeId,
+      address: multiRaft.clientAddressOf(nodeId),
+      reachable: true,
+      role: this.role,
+      peerAddress: multiRaft.membership.addressOf(nodeId),
+      term: raft.term,
+      leader: raft.leader,
+      commitIndex: raft.commit,
+      appliedIndex: applier.applied,
+      lastIndex: raft.lastIndex,
+      firstIndex: raft.firstIndex,
+      revision: this.#isStorageClosed ? 0 : stateMachine.revision(multiRaft.group.id),
+      logBytes,
+      storeBytes,
+      snapshotBytes: snapshot?.bytes ?? 0,
+      snapshotIndex: snapshot?.index ?? 0,
+      installing: multiRaft.groups.some((group) => group.raft.installing),
+      diskFull,
+      ...(this.#isStorageClosed ? { shardsHeld: 0, shardsLed: 0, shardsBehind: 0 } : countLocalShards(multiRaft, stateMachine)),
+      uid: multiRaft.membership.uid,
+      version,
+      featureLevelMax: highestLevel(multiRaft.membership.build.levels).number,
+      ...problem,
+      ...mergeTlsStatus(this.#options.certificates),
+      ...(this.#options.users.auth && { auth: true }),
+      ...this.extraFields(),
+      peers: this.#peerStatuses(),
+    };
+  }
+
+  /** Returns the local status plus vital signs and shard problems, as it appears in the cluster status. */
+  detailedStatus(): NodeStatus {
+    const vitals = this.#isStorageClosed ? undefined : this.#options.vitals?.read();
+    const { blockedSplits = [], blockedTransactions = [] } = this.#isStorageClosed ? {} : this.#shardProblems();
+    return {
+      ...this.localStatus(),
+      ...(blockedSplits.length > 0 && { blockedSplits }),
+      ...(blockedTransactions.length > 0 && { blockedTransactions }),
+      ...(vitals && { vitals }),
+    };
+  }
+
+  /**
+   * Returns the cluster status. Concurrent callers share one collection, unless it could finish after the caller's
+   * timeout.
+   */
+  clusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+    const deadline = this.#options.clock.now() + timeoutMs;
+    if (this.#inFlight === null || this.#inFlight.deadline > deadline) {
+      const collection = { deadline, result: this.#collectClusterStatus(timeoutMs) };
+      this.#inFlight = collection;
+      void collection.result.finally(() => {
+        if (this.#inFlight === collection) this.#inFlight = null;
+      });
+    }
+    return this.#inFlight.result;
+  }
+
+  /** Returns the status of every node, sorted by node id. */
+  async nodeStatuses(timeoutMs: number): Promise<NodeStatus[]> {
+    const { multiRaft, nodeId } = this.#options;
+    const others = multiRaft.membership.ids.filter((id) => id !== nodeId);
+    const replies = await Promise.all(others.map((id) => this.#fetchStatusWithClockSkew(id, timeoutMs)));
+    return [this.detailedStatus(), ...replies].sort((a, b) => a.id - b.id);
+  }
+
+  async #collectClusterStatus(timeoutMs: number): Promise<ClusterStatus> {
+    const { multiRaft, nodeId } = this.#options;
+    const nodes = await this.nodeStatuses(timeoutMs);
+    const { leader } = multiRaft.group.raft;
+    const { clusterId, conf } = multiRaft.membership;
+    const isSplit = multiRaft.shardMap.find(multiRaft.group.id)?.system === true;
+    const shards = isSplit ? listShards(multiRaft.shardMap) : {};
+    const { learners } = confStateOf(conf);
+    return {
+      clusterId,
+      leader: leader === 0 ? null : leader,
+      answeredBy: nodeId,
+      featureLevel: conf.level.number,
+      nodes,
+      learners,
+      ...shards,
+      splitLimits: effectiveSplitLimits(conf.splitLimits),
+    };
+  }
+
+  #peerStatuses(): PeerStatus[] {
+    const { multiRaft, nodeId, network } = this.#options;
+    const progress = new Map(multiRaft.group.raft.progress().map((entry) => [entry.id, entry]));
+    return multiRaft.membership.ids
+      .filter((id) => id !== nodeId)
+      .map((id) => {
+        const peerError = multiRaft.peers.get(id)?.error ?? null;
+        const peerProgress = progress.get(id);
+        return {
+          id,
+          address: multiRaft.membership.addressOf(id),
+          connected: network.connected(id),
+          uid: multiRaft.membership.uidOf(id) ?? null,
+          ...(peerError === null ? {} : peerErrorFields(peerError)),
+          ...(peerProgress === undefined ? {} : { match: peerProgress.match, replicationState: peerProgress.state, beyondRetention: peerProgress.beyondRetention }),
+        };
+      });
+  }
+
+  /**
+   * Fetches a peer's status, and estimates its clock skew. The peer read its clock between request and response, so
+   * only the distance from that interval counts as skew. Network delay therefore causes no false alarm.
+   */
+  async #fetchStatusWithClockSkew(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+    const { vitals } = this.#options;
+    const sentAtMs = vitals?.timeMs ?? 0;
+    const status = await this.#fetchStatus(id, timeoutMs);
+    const peerTimeMs = status.vitals?.timeMs;
+    if (vitals === undefined || peerTimeMs === undefined) return status;
+    return { ...status, clockAheadMs: peerTimeMs - Math.min(Math.max(peerTimeMs, sentAtMs), vitals.timeMs) };
+  }
+
+  #fetchStatus(id: ReplicaId, timeoutMs: number): Promise<NodeStatus> {
+    const { multiRaft } = this.#options;
+    const unreachableStatus = unreachableNodeStatus(id, multiRaft.clientAddressOf(id), multiRaft.membership.addressOf(id));
+    return new Promise((resolve) => {
+      const reply = (frame: Uint8Array): void => resolve(frame[0] === FRAME.statusReply ? decodeNodeStatus(frame, unreachableStatus) : unreachableStatus);
+      const isSent = this.#sendToPeer(
+        encodeFrame(FRAME.status, multiRaft.group.id, 0, 0, EMPTY_BYTES),
+        { alive: true, reply },
+        id,
+        timeoutMs,
+      );
+      if (!isSent) resolve(unreachableStatus);
+    });
+  }
+}
+
+function peerErrorFields({ source, code, reason }: PeerError): Pick<PeerStatus, 'refused' | 'unreachable'> {
+  return source === 'network' ? { unreachable: reason } : { refused: `${code}: ${reason}` };
+}
+
+function decodeNodeStatus(frame: Uint8Array, fallback: NodeStatus): NodeStatus {
+  try {
+    return (JSON.parse(decodeStatusReply(frameBody(frame))) as NodeStatus | null) ?? fallback;
+  } catch {
+    return fallback;
+  }
+}

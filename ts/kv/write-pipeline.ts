@@ -1,0 +1,231 @@
+import { EraftError, errorCodeFromWire } from '../base/errors.js';
+import { isUnhealthy } from '../host/disk-health.js';
+import type { RaftDriver } from '../host/raft-driver.js';
+import type { PendingRecord } from '../host/log/proposals.js';
+import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
+import { u32At } from '../proto/integers.js';
+import { nodeOf } from '../proto/replica-ids.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { KvContext } from './context.js';
+import type { RequestBudget, PendingRequest } from './pending-request.js';
+import type { LoadMeter } from './splitting/load-meter.js';
+
+const BATCH_PREFIX_BYTES = 8; // a u32 length and four zero bytes
+
+/** The write budgets, which all groups of a node share. */
+export interface WriteBudgets {
+  readonly proposalBudget: RequestBudget;
+  /**
+   * The budget for two-phase commit steps, which are bounded by the client batches that cause them. It is separate from
+   * the proposal budget: with one shared budget, waiting batches could starve the steps that unblock them.
+   */
+  readonly txnStepBudget: RequestBudget;
+}
+
+/** A log entry that this replica proposed, and the requests that wait for its results. */
+interface ProposedEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly waiters: readonly PendingRequest[];
+  readonly proposedAt: number;
+}
+
+/**
+ * The write path on a leader. Batches are validated, collected into this turn's log entry and proposed. Responses are
+ * sent once the entry has been executed.
+ *
+ * Results are matched by index and term, never by index alone. A leader that loses and regains leadership may find
+ * another leader's entry at an index where it had proposed its own.
+ */
+export class WritePipeline {
+  readonly #budgets: WriteBudgets;
+  readonly #meter: LoadMeter;
+  readonly #context: KvContext;
+  readonly #replica: RaftDriver<PendingRequest>;
+  #proposed: (ProposedEntry | undefined)[] = [];
+  #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
+
+  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
+    this.#meter = meter;
+    this.#context = context;
+    this.#replica = replica;
+    this.#budgets = budgets;
+  }
+
+  /**
+   * Adds a write frame to this turn's proposal. Returns false if it rejected the request. `frame` is valid only during
+   * the call.
+   */
+  propose(frame: Uint8Array, pending: PendingRequest): boolean {
+    const commands = this.admit(frame, pending, pending.isTxnStep ? this.#budgets.txnStepBudget : this.#budgets.proposalBudget);
+    if (commands === 0) return false;
+    pending.dispatchState = 'in-doubt';
+    this.#replica.proposals.add(frame, FRAME_HEADER_BYTES, frame.length, commands, pending);
+    this.#context.counters.proposedBatches++;
+    this.#meter.onWrite(frame, pending.isTxnStep ? 0 : commands);
+    this.#replica.onCommandsAdded();
+    return true;
+  }
+
+  /**
+   * Validates a write, and charges it to `budget`. Returns its number of commands, or zero if it rejected the request.
+   */
+  admit(frame: Uint8Array, pending: PendingRequest, budget: RequestBudget): number {
+    const error = diskFullError(this.#replica.raft.blockingFullDisks) ?? overloadError(budget, frame);
+    if (error !== null) {
+      this.#context.reject(pending, error);
+      return 0;
+    }
+    const commands = this.#context.log.verifyBatch(frame, FRAME_HEADER_BYTES, frame.length);
+    if (commands <= 0) {
+      const code = errorCodeFromWire(-commands) ?? 'ERAFT_BAD_REQUEST';
+      this.#context.reject(pending, new EraftError(code, 'the leader rejected the write batch as invalid'));
+      return 0;
+    }
+    pending.charge(budget, frame.length);
+    return commands;
+  }
+
+  onProposed(index: number, term: number, record: PendingRecord<PendingRequest>): void {
+    const { counters, clock } = this.#context;
+    counters.proposals++;
+    counters.proposedCommands += record.commands;
+    counters.proposedBytes += record.end - record.start;
+    counters.batchCommands.observe(record.commands);
+    this.#proposed.push({ index, term, waiters: record.waiters, proposedAt: clock.now() });
+  }
+
+  onNotProposed(record: PendingRecord<PendingRequest>, reason: 'not-leader' | 'uncommitted-limit'): void {
+    for (const pending of record.waiters) {
+      if (reason === 'not-leader') this.#context.rejectNotLeader(pending);
+      else
+        this.#context.reject(
+          pending,
+          new EraftError(
+            'ERAFT_OVERLOADED',
+            'too many writes are waiting to be committed by a quorum. Retry later',
+          ),
+        );
+    }
+  }
+
+  /** True if a proposed entry is still waiting for its results. */
+  get hasPendingProposals(): boolean {
+    return this.#head < this.#proposed.length;
+  }
+
+  /**
+   * Returns whether a request is waiting for an entry in the index range (`from`, `to`]. Earlier proposals are skipped,
+   * because the apply thread may still be working on them.
+   */
+  wantsResults(from: number, to: number): boolean {
+    for (let i = this.#head; i < this.#proposed.length; i++) {
+      const { index } = this.#proposed[i] ?? { index: 0 };
+      if (index > from) return index <= to;
+    }
+    return false;
+  }
+
+  /**
+   * Called when the entry (`index`, `term`) has been executed. `buffer` holds `batches` results, beginning at `start`.
+   */
+  onResults(index: number, term: number, buffer: Uint8Array, start: number, batches: number): void {
+    const proposed = this.#dequeue(index, term);
+    if (proposed !== undefined) this.#respondToEntry(proposed, buffer, start, batches);
+  }
+
+  /**
+   * Fails the proposals of an earlier leadership with an unknown outcome, because this replica may not learn in time
+   * whether they commit. Proposals that are already committed and locally durable are kept: they will be applied here
+   * under any leader, unless the disk is unhealthy.
+   */
+  onLeadershipChange(isLeader: boolean, term: number): void {
+    const { raft } = this.#replica;
+    const safeIndex = isUnhealthy(raft.health) ? 0 : Math.min(raft.commit, raft.durableIndex);
+    const kept: ProposedEntry[] = [];
+    for (let i = this.#head; i < this.#proposed.length; i++) {
+      const proposed = this.#proposed[i];
+      if (proposed === undefined) continue;
+      const { index, term: proposalTerm } = proposed;
+      if (isLeader && proposalTerm === term) kept.push(proposed);
+      else if (index <= safeIndex && raft.termAt(index) === proposalTerm) kept.push(proposed);
+      else this.#rejectOutcomeUnknown(proposed);
+    }
+    this.#proposed = kept;
+    this.#head = 0;
+  }
+
+  failAll(makeError: (inDoubt: boolean) => EraftError): void {
+    for (const proposed of this.#proposed) for (const pending of proposed?.waiters ?? []) pending.fail(makeError(true));
+    this.#proposed = [];
+    this.#head = 0;
+    for (const { waiters } of this.#replica.proposals.abandon()) {
+      for (const pending of waiters) pending.fail(makeError(false));
+    }
+  }
+
+  #rejectOutcomeUnknown({ waiters }: ProposedEntry): void {
+    const message = 'leadership was lost while the write was in progress. The write may have been applied';
+    for (const pending of waiters) this.#context.reject(pending, new EraftError('ERAFT_OUTCOME_UNKNOWN', message));
+  }
+
+  /**
+   * Removes and returns the proposal for the entry (`index`, `term`), if this replica proposed it. Earlier or
+   * overwritten proposals fail with an unknown outcome.
+   */
+  #dequeue(index: number, term: number): ProposedEntry | undefined {
+    let oldest = this.#proposed[this.#head];
+    while (oldest !== undefined && (oldest.index < index || (oldest.index === index && oldest.term !== term))) {
+      this.#rejectOutcomeUnknown(oldest);
+      this.#proposed[this.#head++] = undefined;
+      oldest = this.#proposed[this.#head];
+    }
+    if (oldest === undefined || oldest.index !== index) return undefined;
+    this.#proposed[this.#head++] = undefined;
+    if (this.#head > 1024 && this.#head * 2 > this.#proposed.length) {
+      this.#proposed = this.#proposed.slice(this.#head);
+      this.#head = 0;
+    }
+    return oldest;
+  }
+
+  /**
+   * Sends each waiter its result. Each frame header is written in place, over the already consumed bytes before the
+   * ResultBatch.
+   */
+  #respondToEntry({ waiters, proposedAt }: ProposedEntry, buffer: Uint8Array, start: number, batches: number): void {
+    if (batches > waiters.length) throw new Error(`${batches} results for ${waiters.length} batches`);
+    let offset = start;
+    let responseCount = 0;
+    for (const pending of waiters) {
+      if (responseCount++ >= batches) {
+        const message = 'the batch was not applied: it is malformed, or follows a malformed batch in the same log entry';
+        this.#context.reject(pending, new EraftError('ERAFT_BAD_REQUEST', message));
+        continue;
+      }
+      const length = u32At(buffer, offset);
+      const resultOffset = offset + BATCH_PREFIX_BYTES;
+      writeFrameHeader(buffer, resultOffset - FRAME_HEADER_BYTES, FRAME.writeReply, pending.group, pending.requestId, 0);
+      pending.reply(buffer.subarray(resultOffset - FRAME_HEADER_BYTES, resultOffset + length));
+      offset = resultOffset + Math.ceil(length / 8) * 8;
+    }
+    this.#context.counters.commitSeconds.observe((this.#context.clock.now() - proposedAt) / 1000);
+  }
+}
+
+function diskFullError(replicas: readonly ReplicaId[]): EraftError | null {
+  if (replicas.length === 0) return null;
+  const fullNodes = replicas.map(nodeOf);
+  const subject =
+    fullNodes.length === 1 ? `the disk of node ${fullNodes[0]} is` : `the disks of nodes ${fullNodes.join(', ')} are`;
+  return new EraftError('ERAFT_DISK_FULL', `${subject} full. Writes are rejected until disk space is freed`);
+}
+
+function overloadError(budget: RequestBudget, frame: Uint8Array): EraftError | null {
+  if (budget.hasCapacityFor(frame.length)) return null;
+  const { frames, bytes } = budget;
+  return new EraftError(
+    'ERAFT_OVERLOADED',
+    `too many pending writes on this node (${frames} batches, ${bytes} bytes). Retry later`,
+  );
+}

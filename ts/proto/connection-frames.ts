@@ -1,0 +1,222 @@
+// Codecs for the hello, welcome, leader, status, error and close-read-snapshot frames. They are not on the hot path, so
+// they use the FlatBuffers builder.
+import { Builder } from 'flatbuffers';
+import { ERRORS, EraftError, type ErrorCode, errorCodeFromWire, type Outcome } from '../base/errors.js';
+import { META_GROUP, FRAME, encodeFrame } from './frame.js';
+import * as wire from './generated/client.js';
+import { TableReader } from './table-reader.js';
+
+const NAME_BYTES_MAX = 256;
+const ENDPOINTS_BYTES_MAX = 64 * 1024;
+const MESSAGE_BYTES_MAX = 16 * 1024;
+const STATUS_BYTES_MAX = 4 * 1024 * 1024;
+
+/** A bit set of optional features. The hello requests them, and the welcome lists those that the node supports. */
+export type Features = bigint;
+export const FEATURE = {
+  /**
+   * The node serves this connection's reads and writes only if it leads their group. Otherwise it rejects them
+   * immediately, instead of forwarding or queueing them.
+   */
+  direct: 1n,
+} as const;
+
+export interface Hello {
+  readonly versionMin: number;
+  readonly versionMax: number;
+  readonly features: Features;
+  /** The cluster id that the client expects, as 32 hex digits. Empty to accept any cluster. */
+  readonly cluster: string;
+  /** The client's name and version, for logs. */
+  readonly client: string;
+}
+
+export interface Welcome {
+  readonly version: number;
+  readonly features: Features;
+  readonly cluster: string;
+  readonly node: number;
+  readonly server: string;
+  readonly keyBytesMax: number;
+  readonly valueBytesMax: number;
+  readonly frameBytesMax: number;
+  readonly batchCommandsMax: number;
+  /** The limit on pending write frames per connection. The same limit applies separately to read frames. */
+  readonly inflightBatchesMax: number;
+}
+
+/** A leader notification. `id` is the leader's node id, or zero if no leader is known. */
+export interface Leader {
+  readonly id: number;
+  readonly address: string;
+  /** True if the sender was removed from the cluster, so that its clients must connect to another node. */
+  readonly removed?: boolean;
+}
+
+export function encodeHello(hello: Hello): Uint8Array {
+  const builder = new Builder(256);
+  const cluster = builder.createString(hello.cluster);
+  const client = builder.createString(hello.client);
+  wire.Hello.startHello(builder);
+  wire.Hello.addVersionMin(builder, hello.versionMin);
+  wire.Hello.addVersionMax(builder, hello.versionMax);
+  wire.Hello.addFeatures(builder, hello.features);
+  wire.Hello.addCluster(builder, cluster);
+  wire.Hello.addClient(builder, client);
+  builder.finish(wire.Hello.endHello(builder));
+  return encodeFrame(FRAME.hello, META_GROUP, 0, 0, builder.asUint8Array());
+}
+
+export function decodeHello(body: Uint8Array): Hello {
+  const table = new TableReader(body);
+  return {
+    versionMin: table.u16(0),
+    versionMax: table.u16(1),
+    features: features(table, 2),
+    cluster: table.string(3, NAME_BYTES_MAX),
+    client: table.string(4, NAME_BYTES_MAX),
+  };
+}
+
+export function encodeWelcome(welcome: Welcome): Uint8Array {
+  const builder = new Builder(256);
+  const cluster = builder.createString(welcome.cluster);
+  const server = builder.createString(welcome.server);
+  wire.Welcome.startWelcome(builder);
+  wire.Welcome.addVersion(builder, welcome.version);
+  wire.Welcome.addFeatures(builder, welcome.features);
+  wire.Welcome.addCluster(builder, cluster);
+  wire.Welcome.addReplica(builder, welcome.node);
+  wire.Welcome.addServer(builder, server);
+  wire.Welcome.addKeyBytesMax(builder, welcome.keyBytesMax);
+  wire.Welcome.addValueBytesMax(builder, welcome.valueBytesMax);
+  wire.Welcome.addFrameBytesMax(builder, welcome.frameBytesMax);
+  wire.Welcome.addBatchCommandsMax(builder, welcome.batchCommandsMax);
+  wire.Welcome.addInflightBatchesMax(builder, welcome.inflightBatchesMax);
+  builder.finish(wire.Welcome.endWelcome(builder));
+  return encodeFrame(FRAME.welcome, META_GROUP, 0, 0, builder.asUint8Array());
+}
+
+export function decodeWelcome(body: Uint8Array): Welcome {
+  const table = new TableReader(body);
+  return {
+    version: table.u16(0),
+    features: features(table, 1),
+    cluster: table.string(2, NAME_BYTES_MAX),
+    node: table.u32(3),
+    server: table.string(4, NAME_BYTES_MAX),
+    keyBytesMax: table.u32(5),
+    valueBytesMax: table.u32(6),
+    frameBytesMax: table.u32(7),
+    batchCommandsMax: table.u32(8),
+    inflightBatchesMax: table.u32(9),
+  };
+}
+
+/** @param endpoints - The client addresses of all nodes, as comma-separated host:port pairs. */
+export function encodeLeader(leader: Leader, endpoints: string, group: number): Uint8Array {
+  const builder = new Builder(256);
+  const endpointsOffset = builder.createString(endpoints);
+  const address = builder.createString(leader.address);
+  wire.Leader.startLeader(builder);
+  wire.Leader.addReplica(builder, leader.id);
+  wire.Leader.addAddress(builder, address);
+  wire.Leader.addEndpoints(builder, endpointsOffset);
+  wire.Leader.addRemoved(builder, leader.removed === true);
+  builder.finish(wire.Leader.endLeader(builder));
+  return encodeFrame(FRAME.leader, group, 0, 0, builder.asUint8Array());
+}
+
+export function decodeLeader(body: Uint8Array): Leader & { readonly endpoints: string } {
+  const table = new TableReader(body);
+  const endpoints = table.string(2, ENDPOINTS_BYTES_MAX);
+  const leader = { id: table.u32(0), address: table.string(1, NAME_BYTES_MAX), endpoints };
+  return table.bool(3) ? { ...leader, removed: true } : leader;
+}
+
+export function encodeCloseReadSnapshot(snapshot: number, group: number, request: number): Uint8Array {
+  const builder = new Builder(64);
+  wire.CloseView.startCloseView(builder);
+  wire.CloseView.addSnapshot(builder, BigInt(snapshot));
+  builder.finish(wire.CloseView.endCloseView(builder));
+  return encodeFrame(FRAME.closeReadSnapshot, group, request, 0, builder.asUint8Array());
+}
+
+/** Returns the id of the read snapshot to release. */
+export function decodeCloseReadSnapshot(body: Uint8Array): number {
+  return new TableReader(body).u64(0);
+}
+
+/** @param json - A serialized `ClusterStatus` (see status.ts). */
+export function encodeStatusReply(json: string, group: number, request: number): Uint8Array {
+  const builder = new Builder(json.length + 64);
+  const jsonOffset = builder.createString(json);
+  wire.StatusReply.startStatusReply(builder);
+  wire.StatusReply.addJson(builder, jsonOffset);
+  builder.finish(wire.StatusReply.endStatusReply(builder));
+  return encodeFrame(FRAME.statusReply, group, request, 0, builder.asUint8Array());
+}
+
+export function decodeStatusReply(body: Uint8Array): string {
+  return new TableReader(body).string(0, STATUS_BYTES_MAX);
+}
+
+const OUTCOMES: readonly (Outcome | undefined)[] = [undefined, 'not-applied', 'unknown'];
+
+/** Encodes the error response to `request`. The error's `cause` is not sent. */
+export function encodeError(error: EraftError, group: number, request: number): Uint8Array {
+  const builder = new Builder(256);
+  const message = builder.createString(truncateMessage(error.message));
+  const address = builder.createString(error.leader?.address ?? '');
+  wire.ErrorReply.startErrorReply(builder);
+  wire.ErrorReply.addCode(builder, ERRORS[error.code].wire);
+  wire.ErrorReply.addOutcome(builder, OUTCOMES.indexOf(error.outcome));
+  wire.ErrorReply.addMessage(builder, message);
+  wire.ErrorReply.addLeader(builder, error.leader?.id ?? 0);
+  wire.ErrorReply.addLeaderAddress(builder, address);
+  wire.ErrorReply.addBytes(builder, BigInt(error.bytes ?? 0));
+  wire.ErrorReply.addBytesMax(builder, BigInt(error.bytesMax ?? 0));
+  wire.ErrorReply.addShard(builder, error.shard ?? 0);
+  builder.finish(wire.ErrorReply.endErrorReply(builder));
+  return encodeFrame(FRAME.error, group, request, 0, builder.asUint8Array());
+}
+
+/**
+ * Decodes an error response. An unknown error code becomes ERAFT_BAD_REQUEST if the node reports that nothing was
+ * applied, and ERAFT_OUTCOME_UNKNOWN otherwise.
+ */
+export function decodeError(body: Uint8Array): EraftError {
+  const table = new TableReader(body);
+  const wireCode = table.u16(0);
+  const outcome = OUTCOMES[table.u8(1)];
+  const message = table.string(2, MESSAGE_BYTES_MAX);
+  const leader = table.u32(3);
+  const address = table.string(4, NAME_BYTES_MAX);
+  const bytes = table.u64(5);
+  const bytesMax = table.u64(6);
+  const knownCode = errorCodeFromWire(wireCode);
+  const code = codeForOutcome(knownCode, outcome);
+  return new EraftError(code, knownCode === undefined ? `unknown error code ${wireCode} from a newer node: ${message}` : message, {
+    outcome,
+    leader: leader === 0 ? undefined : { id: leader, address },
+    shard: table.u32(7) || undefined,
+    bytes: bytesMax === 0 ? undefined : bytes,
+    bytesMax: bytesMax === 0 ? undefined : bytesMax,
+  });
+}
+
+/** Chooses the error code, so that an `unknown` outcome never gets a code that guarantees `not-applied`. */
+function codeForOutcome(knownCode: ErrorCode | undefined, outcome: Outcome | undefined): ErrorCode {
+  if (knownCode === undefined) return outcome === 'not-applied' ? 'ERAFT_BAD_REQUEST' : 'ERAFT_OUTCOME_UNKNOWN';
+  return outcome === 'unknown' && ERRORS[knownCode].outcome === 'not-applied' ? 'ERAFT_OUTCOME_UNKNOWN' : knownCode;
+}
+
+/** Truncates a message to the size that the decoder accepts, assuming the worst case of 3 UTF-8 bytes per code unit. */
+function truncateMessage(message: string): string {
+  return message.length * 3 <= MESSAGE_BYTES_MAX ? message : `${message.slice(0, MESSAGE_BYTES_MAX / 3 - 1)}…`;
+}
+
+function features(table: TableReader, slot: number): Features {
+  const [low, high] = table.u64Halves(slot);
+  return (BigInt(high) << 32n) | BigInt(low);
+}

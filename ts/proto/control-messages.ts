@@ -1,0 +1,176 @@
+// Codec for control messages, which nodes exchange about groups outside the Raft protocol. They are infrequent, so they
+// are encoded as JSON. Any message may be lost, and its sender repeats it if necessary.
+
+import { UINT32_MAX } from '../base/limits.js';
+import { type Validator, isOptional, isNonNegativeInteger, isBoolean, isListOf, isString } from './json-validators.js';
+import { PEER_FRAME, PEER_PREFIX_BYTES, sealPeerFrame } from './peer-frames.js';
+import { isOrigin, type ShardOrigin } from './splitting.js';
+import { malformed } from './table-reader.js';
+
+/** A shard's key range, members and leader, as one node knows them. */
+export interface ShardDescriptor {
+  readonly group: number;
+  /** The key range [start, end), as latin1 strings with one code unit per byte. An empty bound means unbounded. */
+  readonly start: string;
+  readonly end: string;
+  /** True if the shard holds system keys instead of client keys. */
+  readonly system: boolean;
+  /** The ids of the nodes that have a voter. */
+  readonly nodes: readonly number[];
+  readonly learners: readonly number[];
+  /** The log index of the configuration entry that defines these members. */
+  readonly confIndex: number;
+  /** The last known leader's node id, or zero if none is known. It led in `term`. */
+  readonly leader: number;
+  readonly term: number;
+  /** True if that leader has stepped down, so that the shard has no leader in `term`. */
+  readonly hasSteppedDown: boolean;
+  /** The approximate size on disk, measured at applied index `index`. */
+  readonly bytes: number;
+  readonly index: number;
+  /** The split that created the shard. Absent for the meta group. */
+  readonly origin?: ShardOrigin | undefined;
+}
+
+export type ControlMessage =
+  /** To a leader: the sender received a Raft message for a replica that it does not have. */
+  | { readonly type: 'absent'; readonly group: number }
+  /** To a leader: the sender has created the replica, which is still empty. */
+  | { readonly type: 'here'; readonly group: number }
+  /**
+   * Asks the receiver to create a replica. `conf` is the base64-encoded configuration at log index `index`, and `start`
+   * is the shard's start key.
+   */
+  | {
+      readonly type: 'summons';
+      readonly group: number;
+      readonly replica: number;
+      readonly isVoter: boolean;
+      readonly index: number;
+      readonly confIndex: string;
+      readonly start: string;
+    }
+  /** This replica was removed from the group, as were all earlier replicas of the group on the same node. */
+  | { readonly type: 'gone'; readonly group: number; readonly replica: number }
+  /** Asks whether this replica is still a member of the group. */
+  | { readonly type: 'whether'; readonly group: number; readonly replica: number }
+  /** This replica has lost its durable state and has stopped. The group must continue without it. */
+  | { readonly type: 'lost'; readonly group: number; readonly replica: number }
+  /** An idle leader, whose log is committed up to `index`, asks a follower to quiesce. The follower confirms it. */
+  | { readonly type: 'rest' | 'rests'; readonly group: number; readonly term: number; readonly index: number }
+  /** To a leader: a follower has unquiesced because of an election, and needs heartbeats again. */
+  | { readonly type: 'woken'; readonly group: number }
+  | ({ readonly type: 'shard' } & ShardDescriptor)
+  /**
+   * Anti-entropy: hash sums over the sender's shard map (ts/cluster/digest.ts). `group` is the meta group. A single sum
+   * covers the whole map. If it differs, the receiver replies with one sum per bucket, and is then sent the descriptors
+   * of the buckets that differ.
+   */
+  | { readonly type: 'known'; readonly group: number; readonly sums: readonly number[] }
+  /**
+   * The number of nodes that the sender cannot reach, among the members of the configuration at log index `conf`
+   * (ts/host/peers/partial-partition.ts). `group` is the meta group.
+   */
+  | { readonly type: 'misses'; readonly group: number; readonly confIndex: number; readonly count: number }
+  /** The sender receives nothing from the receiver, which must reconnect. */
+  | { readonly type: 'unheard'; readonly group: number }
+  /**
+   * To a leader: move the keys from `key` upwards to the new group `id`. If `end` is set, split only if the shard still
+   * ends there.
+   */
+  | {
+      readonly type: 'split';
+      readonly group: number;
+      readonly id: number;
+      readonly key: string;
+      readonly end?: string | undefined;
+      readonly origin?: ShardOrigin;
+    }
+  /**
+   * To a leader: place the shard on exactly these nodes, provided that its configuration is still the one at log index
+   * `conf`.
+   */
+  | { readonly type: 'place'; readonly group: number; readonly nodes: readonly number[]; readonly confIndex: number }
+  /** To a leader: transfer leadership to this node. */
+  | { readonly type: 'lead'; readonly group: number; readonly node: number };
+
+const MESSAGES_PER_FRAME_MAX = 4_096;
+const FRAME_BYTES = 1024 * 1024;
+const CONF_LENGTH_MAX = 96 * 1024;
+const KEY_LENGTH_MAX = 4_096;
+const NODES_MAX = 128;
+const SUMS_MAX = 256;
+
+/** Encodes messages into as many frames as needed. An empty list produces one empty frame. */
+export function encodeControlMessages(messages: readonly ControlMessage[]): readonly Uint8Array[] {
+  const frames: Uint8Array[] = [];
+  let serialized: string[] = [];
+  let length = 0;
+  for (const message of messages) {
+    const json = JSON.stringify(message);
+    if (serialized.length === MESSAGES_PER_FRAME_MAX || (length > 0 && length + json.length > FRAME_BYTES)) {
+      frames.push(buildFrame(serialized));
+      serialized = [];
+      length = 0;
+    }
+    serialized.push(json);
+    length += json.length;
+  }
+  return [...frames, buildFrame(serialized)];
+}
+
+function buildFrame(serialized: readonly string[]): Uint8Array {
+  const head = Buffer.from(`[${serialized.join()}]`);
+  const frame = new Uint8Array(PEER_PREFIX_BYTES + head.length);
+  frame.set(head, PEER_PREFIX_BYTES);
+  return sealPeerFrame(frame, PEER_FRAME.controlMessages, 0);
+}
+
+/** @throws ERAFT_BAD_REQUEST */
+export function decodeControlMessages(head: Uint8Array): readonly ControlMessage[] {
+  let messages: unknown;
+  try {
+    messages = JSON.parse(Buffer.from(head.buffer, head.byteOffset, head.length).toString());
+  } catch {
+    throw malformed('the control messages are not valid JSON');
+  }
+  if (!Array.isArray(messages) || messages.length > MESSAGES_PER_FRAME_MAX || !messages.every(isControlMessage)) throw malformed('invalid control messages');
+  return messages;
+}
+
+const isUint32Id: Validator = (value) => isId(value) && (value as number) <= UINT32_MAX;
+const isId: Validator = (value) => isNonNegativeInteger(value) && value !== 0;
+const isKey: Validator = (value) => isString(KEY_LENGTH_MAX)(value) && !/[^\0-\xff]/.test(value as string);
+const isNodeList = isListOf(isUint32Id, NODES_MAX);
+const isSumList = isListOf(isNonNegativeInteger, SUMS_MAX);
+
+const FIELD_VALIDATORS: Readonly<Record<ControlMessage['type'], Readonly<Record<string, Validator>>>> = {
+  absent: {},
+  here: {},
+  summons: { replica: isId, isVoter: isBoolean, index: isNonNegativeInteger, conf: isString(CONF_LENGTH_MAX), start: isKey },
+  gone: { replica: isId },
+  whether: { replica: isId },
+  lost: { replica: isId },
+  rest: { term: isNonNegativeInteger, index: isNonNegativeInteger },
+  rests: { term: isNonNegativeInteger, index: isNonNegativeInteger },
+  woken: {},
+  unheard: {},
+  shard: {
+    ...{ term: isNonNegativeInteger, index: isNonNegativeInteger, start: isKey, end: isKey, system: isBoolean },
+    ...{ nodes: isNodeList, learners: isNodeList, leader: isNonNegativeInteger, hasSteppedDown: isBoolean, bytes: isNonNegativeInteger, conf: isNonNegativeInteger },
+    origin: isOptional(isOrigin),
+  },
+  known: { sums: isSumList },
+  misses: { conf: isNonNegativeInteger, count: isNonNegativeInteger },
+  split: { id: isUint32Id, key: isKey, end: isOptional(isKey), origin: isOptional(isOrigin) },
+  place: { nodes: isNodeList, conf: isNonNegativeInteger },
+  lead: { node: isUint32Id },
+};
+
+function isControlMessage(message: unknown): message is ControlMessage {
+  if (typeof message !== 'object' || message === null) return false;
+  const fields = message as Readonly<Record<string, unknown>>;
+  const { what: type, group } = fields;
+  if (typeof type !== 'string' || !Object.hasOwn(FIELD_VALIDATORS, type) || !isUint32Id(group)) return false;
+  return Object.entries(FIELD_VALIDATORS[type as ControlMessage['type']]).every(([name, check]) => check(fields[name]));
+}

@@ -1,0 +1,129 @@
+// Reads the entries of a ReadResult or a ScanPage in one pass.
+
+import type { OwnedBytes } from '../base/bytes.js';
+import { SliceCopier } from './slice-copier.js';
+import { u32At } from './integers.js';
+import { malformed, readU64, type Span, type TableReader } from './table-reader.js';
+
+const ENTRY_BYTES = 16;
+const PRESENT = 0x8000_0000;
+const VALUE_OMITTED = 0x4000_0000;
+const KEY_LENGTH_MASK = 0x3fff_ffff;
+
+/**
+ * A cursor over entries, which the constructor validates. Call `next()` before reading the fields of an entry. Returned
+ * keys and values are copies, and small ones share a buffer (see `SliceCopier`).
+ */
+export class EntryReader {
+  readonly count: number;
+  readonly #table: TableReader;
+  readonly #entries: Span;
+  readonly #copier: SliceCopier;
+  #next = 0;
+  #keyLengthAndFlags = 0;
+  #valueBytes = 0;
+  #keyOffset: number;
+  #dataOffset: number;
+  /** True if at least one value was omitted because the response would have been too large. */
+  hasOmittedValues = false;
+
+  /**
+   * @param slot - The table slot of the entry vector. The data vector is in the next slot.
+   * @param hasKeys - True for a scan page, whose entries include their keys.
+   * @throws ERAFT_BAD_REQUEST
+   */
+  constructor(table: TableReader, slot: number, hasKeys: boolean) {
+    this.#table = table;
+    this.#entries = table.vector(slot, ENTRY_BYTES);
+    this.count = this.#entries.count;
+    const data = table.vector(slot + 1, 1);
+    this.#dataOffset = data.start;
+    this.#keyOffset = data.start;
+    this.#validate(data.count, hasKeys);
+    this.#copier = new SliceCopier(table.bytes, data.start + data.count);
+  }
+
+  #validate(dataBytes: number, hasKeys: boolean): void {
+    const body = this.#table.bytes;
+    let bytes = 0;
+    for (let i = 0; i < this.count; i++) {
+      const offset = this.#entries.start + i * ENTRY_BYTES;
+      const valueBytes = u32At(body, offset);
+      const keyLengthAndFlags = u32At(body, offset + 4);
+      const present = (keyLengthAndFlags & PRESENT) !== 0;
+      const keyBytes = keyLengthAndFlags & KEY_LENGTH_MASK;
+      if (!present && (keyLengthAndFlags !== 0 || valueBytes !== 0)) throw malformed('an absent entry has flags or a nonzero length');
+      if (hasKeys ? !present || keyBytes === 0 || (keyLengthAndFlags & VALUE_OMITTED) !== 0 : keyBytes !== 0) throw malformed('invalid entry header');
+      if ((keyLengthAndFlags & VALUE_OMITTED) === 0) bytes += valueBytes;
+      else this.hasOmittedValues = true;
+      bytes += keyBytes;
+      readU64(body, offset + 8);
+    }
+    if (bytes !== dataBytes) throw malformed('the entry lengths do not match the data length');
+  }
+
+  /** Advances to the next entry. Returns false if there is none. */
+  next(): boolean {
+    if (this.#next === this.count) return false;
+    const offset = this.#entries.start + this.#next * ENTRY_BYTES;
+    this.#keyLengthAndFlags = u32At(this.#table.bytes, offset + 4);
+    this.#valueBytes = u32At(this.#table.bytes, offset);
+    this.#keyOffset = this.#dataOffset;
+    this.#dataOffset += this.keyBytes + (this.isValueOmitted ? 0 : this.#valueBytes);
+    this.#next++;
+    return true;
+  }
+
+  /** The number of entries consumed so far, including the current one. */
+  get position(): number {
+    return this.#next;
+  }
+
+  skip(count: number): void {
+    for (let i = 0; i < count; i++) this.next();
+  }
+
+  /**
+   * Returns the total value size of the next `count` entries if any of their values was omitted, and zero otherwise.
+   * Does not advance the cursor.
+   */
+  peekOmittedBytes(count: number): number {
+    let bytes = 0;
+    let isAnyOmitted = false;
+    for (let i = this.#next; i < this.#next + count && i < this.count; i++) {
+      const offset = this.#entries.start + i * ENTRY_BYTES;
+      bytes += u32At(this.#table.bytes, offset);
+      isAnyOmitted ||= (u32At(this.#table.bytes, offset + 4) & VALUE_OMITTED) !== 0;
+    }
+    return isAnyOmitted ? Math.max(bytes, 1) : 0;
+  }
+
+  get present(): boolean {
+    return (this.#keyLengthAndFlags & PRESENT) !== 0;
+  }
+
+  /** True if the value was omitted because the response would have been too large. */
+  get isValueOmitted(): boolean {
+    return (this.#keyLengthAndFlags & VALUE_OMITTED) !== 0;
+  }
+
+  get keyBytes(): number {
+    return this.#keyLengthAndFlags & KEY_LENGTH_MASK;
+  }
+
+  get valueBytes(): number {
+    return this.#valueBytes;
+  }
+
+  get revision(): number {
+    return readU64(this.#table.bytes, this.#entries.start + (this.#next - 1) * ENTRY_BYTES + 8);
+  }
+
+  copyKey(): OwnedBytes {
+    return this.#copier.copy(this.#keyOffset, this.keyBytes);
+  }
+
+  copyValue(): OwnedBytes {
+    return this.#copier.copy(this.#keyOffset + this.keyBytes, this.isValueOmitted ? 0 : this.#valueBytes);
+  }
+}

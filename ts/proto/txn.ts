@@ -1,0 +1,90 @@
+// Helpers for the two-phase commit steps of cross-shard transactions. Read sets and write sets travel as payloads that
+// Rust encodes (native/core/src/store/txn/payload.rs), and only their header is decoded here. Keys and lock names are
+// latin1 strings, which compare in the same order as their bytes.
+import { fromLatin1, toLatin1 } from '../base/bytes.js';
+import { COMMAND, COMMAND_FLAG, COMMAND_HEADER_BYTES, decodeCommands } from './command-batch.js';
+import { malformed, TableReader } from './table-reader.js';
+
+const LOCK_ID_BYTES = 16;
+const COUNT_OFFSET = 24;
+const PAYLOAD_HEADER_BYTES = 28;
+const LOCK_REQUEST_HEADER_BYTES = 3;
+/** The size limit for the keys of one prepare step. Remaining keys are sent in a further step. */
+const LOCK_REQUESTS_BYTES_MAX = 1024 * 1024;
+
+/**
+ * Selects what the participant's leader does if a prepare step conflicts with other locks. `tryLock` rejects the step,
+ * and `wait` queues it. `continuation` bypasses the queue, because it adds keys to a lock that was already granted.
+ */
+export const PREPARE_MODE = { tryLock: 0, wait: 1, continuation: 2 } as const;
+
+/**
+ * Classifies a batch by its first command. That suffices because the state machine rejects mixed batches.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
+export function decodeBatchKind(body: Uint8Array): 'plain' | 'wide' | 'loan' {
+  const { start, count } = new TableReader(body).vector(4, COMMAND_HEADER_BYTES);
+  if (count === 0) return 'plain';
+  const kind = body[start] ?? 0;
+  if (kind >= COMMAND.prepare && kind <= COMMAND.forget) return 'loan';
+  return ((body[start + 1] ?? 0) & COMMAND_FLAG.crossShard) === 0 ? 'plain' : 'wide';
+}
+
+/**
+ * Maps each key of a batch to whether any command reads its current entry.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
+export function decodeBatchKeys(body: Uint8Array): Map<string, boolean> {
+  const keys = new Map<string, boolean>();
+  const bytes = Buffer.from(body.buffer, body.byteOffset, body.length);
+  for (const { kind, flags, key } of decodeCommands(body)) {
+    if (key.length === 0) continue;
+    const offset = key.byteOffset - body.byteOffset;
+    const text = bytes.toString('latin1', offset, offset + key.length);
+    const isBlindWrite = (kind === COMMAND.put || kind === COMMAND.delete) && (flags & COMMAND_FLAG.previous) === 0;
+    if (!isBlindWrite || !keys.has(text)) keys.set(text, !isBlindWrite);
+  }
+  return keys;
+}
+
+/**
+ * Encodes the value of a prepare step, with as many of the sorted `keys` as fit. Each key is encoded as | needs value
+ * u8 | length u16 | key |.
+ */
+export function encodeLockRequests(keys: readonly string[], needsValue: (key: string) => boolean): Buffer {
+  let text = '';
+  for (const key of keys) {
+    if (text.length > LOCK_REQUESTS_BYTES_MAX) break;
+    text += String.fromCharCode(needsValue(key) ? 1 : 0, key.length & 0xff, key.length >> 8) + key;
+  }
+  return fromLatin1(text);
+}
+
+export function decodeLockRequests(value: Uint8Array): string[] {
+  const [text, keys] = [toLatin1(value), [] as string[]];
+  for (let offset = LOCK_REQUEST_HEADER_BYTES; offset < text.length; ) {
+    const end = offset + text.charCodeAt(offset - 2) + (text.charCodeAt(offset - 1) << 8);
+    keys.push(text.slice(offset, end));
+    offset = end + LOCK_REQUEST_HEADER_BYTES;
+  }
+  return keys;
+}
+
+/**
+ * Returns the lock's name and a count. In a read set, `count` is the number of keys. In a write set, it is the number
+ * of payloads that follow this one.
+ *
+ * @throws ERAFT_BAD_REQUEST
+ */
+export function decodeTxnPayloadHeader(payload: Uint8Array): { readonly name: string; readonly count: number } {
+  if (payload.length < PAYLOAD_HEADER_BYTES) throw malformed('truncated transaction payload header');
+  const count = new DataView(payload.buffer, payload.byteOffset).getUint32(COUNT_OFFSET, true);
+  return { name: toLatin1(payload.subarray(0, LOCK_ID_BYTES)), count };
+}
+
+/** Returns a write set that releases the lock `name` without changing any key. */
+export function emptyWriteSet(name: string): Buffer {
+  return Buffer.concat([fromLatin1(name)], PAYLOAD_HEADER_BYTES);
+}

@@ -1,0 +1,114 @@
+import { FollowerTermState } from './follower-term.js';
+import { SnapshotInstall } from './snapshot-install.js';
+import type {
+  AppendReply,
+  ConfState,
+  Health,
+  HeartbeatReply,
+  LeaderMessage,
+  ReplicaId,
+  TimeoutNow,
+} from './messages.js';
+import { validateLeaderMessage } from './validate.js';
+import type { RaftLog } from './raft-log.js';
+import type { SnapshotPosition } from './ready.js';
+
+/**
+ * The follower side of a replica, across terms. Handles appends, heartbeats and snapshots, and produces the replies.
+ * The state that is reset in each term is in `FollowerTermState`.
+ */
+export class FollowerState {
+  readonly #log: RaftLog;
+  readonly #id: ReplicaId;
+  readonly #snapshotInstall = new SnapshotInstall();
+  #termState: FollowerTermState;
+  #compactionLimit: number;
+
+  constructor(log: RaftLog, id: ReplicaId, term: number, compactionLimit: number) {
+    this.#log = log;
+    this.#id = id;
+    this.#termState = new FollowerTermState(log, id, term);
+    this.#compactionLimit = compactionLimit;
+  }
+
+  /**
+   * The highest compaction limit received from a leader, or computed while this replica was leader. Never decreases.
+   */
+  get compactionLimit(): number {
+    return this.#compactionLimit;
+  }
+
+  raiseCompactionLimit(index: number): void {
+    this.#compactionLimit = Math.max(this.#compactionLimit, index);
+  }
+
+  enterTerm(term: number): void {
+    this.#termState = new FollowerTermState(this.#log, this.#id, term);
+  }
+
+  /**
+   * Checks a leader's message of `currentTerm` or later against the local state. Returns a description of the protocol
+   * violation, or '' if there is none.
+   */
+  validateMessage(m: LeaderMessage | TimeoutNow, currentTerm: number): string {
+    const { leader, matchIndex } = this.#termState;
+    const inThisTerm = m.term === currentTerm;
+    if (inThisTerm && leader !== 0 && leader !== m.from) return `the sender claims to lead term ${m.term}, but the leader of that term is ${leader}`;
+    return m.type === 'timeoutNow' ? '' : validateLeaderMessage(m, this.#log, inThisTerm ? matchIndex : this.#log.commit);
+  }
+
+  /** Called when the connection to `id` breaks. */
+  onUnreachable(id: ReplicaId): void {
+    if (id === this.#termState.leader) this.#termState.resetSession();
+  }
+
+  /**
+   * Handles a message from the leader, and returns the rejection to send, if any. While a snapshot is being installed,
+   * every message is treated as a heartbeat.
+   */
+  onLeaderMessage(m: LeaderMessage, health: Health): AppendReply | null {
+    const rejection = this.#dispatch(m, health);
+    this.raiseCompactionLimit(Math.min(m.compactionLimit, this.#log.commit));
+    return rejection;
+  }
+
+  /** Whether a snapshot is currently replacing the state machine and the log. */
+  get installing(): boolean {
+    return this.#snapshotInstall.inProgress;
+  }
+
+  /** Returns whether the next Ready should request a snapshot installation. */
+  hasPendingInstall(termDurable: boolean): boolean {
+    return this.#snapshotInstall.isPending(termDurable);
+  }
+
+  takeInstall(termDurable: boolean): SnapshotPosition | null {
+    return this.#snapshotInstall.take(termDurable);
+  }
+
+  onInstalled(index: number, conf: ConfState): void {
+    const { term } = this.#snapshotInstall.finish(index);
+    this.#log.restore(index, term, conf);
+    this.#termState.onRestored(index);
+  }
+
+  onInstallFailed(index: number): void {
+    this.#snapshotInstall.finish(index);
+  }
+
+  /** Whether `takeReply` would return a reply. */
+  get hasPendingReply(): boolean {
+    return this.#termState.hasPendingReply;
+  }
+
+  takeReply(health: Health): AppendReply | HeartbeatReply | null {
+    return this.#termState.takeReply(health);
+  }
+
+  #dispatch(m: LeaderMessage, health: Health): AppendReply | null {
+    if (m.type === 'append' && !this.installing) return this.#termState.onAppend(m, health);
+    if (m.type !== 'snapshot' || this.installing) this.#termState.onHeartbeat(m);
+    else if (this.#termState.onSnapshot(m)) this.#snapshotInstall.begin(m.index, m.logTerm);
+    return null;
+  }
+}

@@ -1,0 +1,400 @@
+import type { RaftConfig } from './config.js';
+import type { Configuration, Members } from './configuration.js';
+import { ProgressTracker } from './progress-tracker.js';
+import { invariant } from './invariant.js';
+import { beginConfChange, type ConfChangeRejection, endConfChange, isRemoved, isCaughtUp } from './conf-change.js';
+import type { AppendReply, Health, HeartbeatReply, Message, ReplicaId } from './messages.js';
+import { CatchUpLimiter } from './catch-up-limiter.js';
+import type { Progress, ProgressStatus } from './progress.js';
+import { CheckQuorumTimer } from './check-quorum.js';
+import type { RaftLog } from './raft-log.js';
+import type { ReadIndexQueue } from './read-only.js';
+import type { ProposeResult, SnapshotPosition } from './ready.js';
+import { ReplicationSender } from './replication.js';
+import { ThriftyReplication } from './thrifty.js';
+import { LeadershipTransfer } from './transfer.js';
+
+export const EMPTY: readonly never[] = Object.freeze([]);
+
+/**
+ * The state of a leader for one term: follower progress, commit, reads and leadership transfer.
+ *
+ * Handling an input only updates state. Messages are built by `sendMessages`, which runs once per Ready. All proposals
+ * of a turn therefore share an append, and every message carries the latest commit index and read round.
+ */
+export class LeaderState {
+  readonly term: number;
+  readonly #config: RaftConfig;
+  readonly #log: RaftLog;
+  readonly #reads: ReadIndexQueue;
+  readonly #catchUpLimiter: CatchUpLimiter;
+  readonly #checkQuorum: CheckQuorumTimer;
+  readonly #transfer: LeadershipTransfer;
+  readonly #followers: ProgressTracker;
+  readonly #sender: ReplicationSender;
+  readonly #thrifty: ThriftyReplication;
+  #compactionLimit: number;
+  #snapshotRequests: ReplicaId[] = []; // Followers to list in the next `Ready.needSnapshot`.
+  #mayHaveMessages = true;
+  #heartbeatElapsed = 0;
+  #confUncommitted: boolean; // True while the latest configuration is uncommitted.
+
+  /** The log must not yet contain an entry of `term`. */
+  constructor(config: RaftConfig, log: RaftLog, reads: ReadIndexQueue, term: number, compactionLimit: number) {
+    invariant(log.lastTerm < term, 'a new leader must have no entries of its term: last term, term', log.lastTerm, term);
+    // SAFETY: after a restart, the oldest known configuration may be ahead of the recovered commit index. Its entry is
+    // committed, so every leader has it (Raft paper, §5.4.3). The commit index must advance to it now: snapshots from
+    // before that entry are never sent, and the leader may need to send a snapshot to reach a quorum.
+    // Tested:  test/raft/safety-rules.test.ts
+    if (log.confs.firstIndex <= log.last) log.commitTo(log.confs.firstIndex);
+    this.term = term;
+    this.#config = config;
+    this.#log = log;
+    this.#reads = reads;
+    this.#compactionLimit = compactionLimit;
+    this.#followers = new ProgressTracker(config, log);
+    this.#catchUpLimiter = new CatchUpLimiter(config, log, this.#followers);
+    this.#sender = new ReplicationSender(config.id, term, log, reads, this.#catchUpLimiter);
+    this.#thrifty = new ThriftyReplication(log, reads, this.#followers);
+    this.#confUncommitted = log.confs.index > log.commit;
+    this.#checkQuorum = new CheckQuorumTimer(config.electionTicks);
+    this.#transfer = new LeadershipTransfer(config.electionTicks);
+  }
+
+  /** Whether `sendMessages` may have something to send. */
+  get mayHaveMessages(): boolean {
+    return this.#mayHaveMessages;
+  }
+
+  /** Whether the last call to `sendMessages` deferred some follower. */
+  get hasDeferred(): boolean {
+    return this.#thrifty.hasDeferred;
+  }
+
+  /** Makes the next call to `sendMessages` include all deferred followers. */
+  flushDeferred(): void {
+    this.#thrifty.requestFlush();
+    this.#mayHaveMessages = true;
+  }
+
+  /**
+   * The index up to which followers may compact their logs, because every member for which the log is retained has
+   * those entries. Never decreases.
+   */
+  get compactionLimit(): number {
+    return this.#compactionLimit;
+  }
+
+  /**
+   * The index up to which the leader may compact its own log. It decreases when a follower that was excluded from
+   * retention needs the log again.
+   */
+  get localCompactionLimit(): number {
+    return Math.min(this.#compactionLimit, this.#followers.minRetainedMatch());
+  }
+
+  /**
+   * Whether an entry of this term is committed. Only then is the commit index known to cover all entries that earlier
+   * leaders committed.
+   */
+  get hasCommittedInTerm(): boolean {
+    return this.#log.termAt(this.#log.commit) === this.term;
+  }
+
+  /** Whether `timeoutNow` has been sent for the leadership transfer in progress. */
+  get sentTimeoutNow(): boolean {
+    return this.#transfer.sentTimeoutNow;
+  }
+
+  /** Returns whether a follower is reachable and close to the end of the log. */
+  isCaughtUp(id: ReplicaId): boolean {
+    return isCaughtUp(this.#followers.get(id), this.#catchUpLimiter);
+  }
+
+  /** The target of the leadership transfer in progress, or zero if there is none. */
+  get transferee(): ReplicaId {
+    return this.#transfer.transferee;
+  }
+
+  /**
+   * Starts a leadership transfer to a caught-up follower, unless one is in progress. Returns false if no follower is
+   * eligible, or if the backoff after a failed transfer has not elapsed.
+   *
+   * @param minHealth - The worst health that the transferee may have.
+   * @param requiredId - The only acceptable transferee, or zero to choose the healthiest follower.
+   */
+  transferLeadership(minHealth: Health, leaderHealth: Health, ignoreBackoff = false, requiredId: ReplicaId = 0): boolean {
+    if (this.#transfer.transferee !== 0) return true;
+    const to = this.chooseTransferee(minHealth, ignoreBackoff, requiredId);
+    if (to === 0) return false;
+    this.#transfer.begin(to, leaderHealth === 'stalled');
+    this.#mayHaveMessages = true;
+    return true;
+  }
+
+  /** Returns the follower that `transferLeadership` would choose, or zero if there is none. */
+  chooseTransferee(minHealth: Health, ignoreBackoff: boolean, requiredId: ReplicaId): ReplicaId {
+    if (!ignoreBackoff && !this.#transfer.backoffElapsed) return 0;
+    const { voters } = this.#log.confs.current;
+    const isEligible = (follower: Progress) =>
+      (requiredId === 0 || follower.id === requiredId) &&
+      voters.includes(follower.id) &&
+      follower.state === 'replicate' &&
+      follower.reachable &&
+      !this.#catchUpLimiter.isLagging(follower, follower.match);
+    return this.#transfer.choose(this.#followers, minHealth, isEligible);
+  }
+
+  /** Returns the voters whose disks are full, if they block writes. Otherwise returns an empty list. */
+  blockingFullDisks(leaderHealth: Health): readonly ReplicaId[] {
+    return this.#followers.blockingFullDisks(leaderHealth);
+  }
+
+  healthOf(id: ReplicaId): Health {
+    return this.#followers.get(id)?.health ?? 'well';
+  }
+
+  propose(bytes: number): ProposeResult {
+    if (this.#transfer.sentTimeoutNow) return { rejected: 'not-leader' };
+    const uncommitted = this.#log.uncommittedBytes;
+    if (uncommitted > 0 && uncommitted + bytes > this.#config.uncommittedBytesMax)
+      return { rejected: 'uncommitted-limit' };
+    const index = this.#log.append(this.term, bytes);
+    this.#catchUpLimiter.onLogGrew(bytes);
+    this.onLogChanged();
+    return { index };
+  }
+
+  /** Returns the first configuration of a change to `target`, or the reason why the change cannot start now. */
+  beginConfChange(target: Members): Configuration | ConfChangeRejection {
+    const { hasCommittedInTerm } = this;
+    const context = { id: this.#config.id, log: this.#log, followers: this.#followers, catchUpLimiter: this.#catchUpLimiter, hasCommittedInTerm };
+    return beginConfChange(context, target);
+  }
+
+  /** Returns the configuration that leaves the joint one, once that is committed, and null otherwise. */
+  endConfChange(): Configuration | null {
+    return this.hasCommittedInTerm ? endConfChange(this.#log) : null;
+  }
+
+  /** Appends a configuration entry, which takes effect immediately. Returns its index. */
+  proposeConf(bytes: number, conf: Configuration): number {
+    const index = this.#log.append(this.term, bytes, conf);
+    this.#confUncommitted = true;
+    this.#followers.syncWithConfiguration();
+    this.onLogChanged();
+    return index;
+  }
+
+  /** Whether the latest configuration is committed and does not have this leader as a voter. */
+  get isRemoved(): boolean {
+    return isRemoved(this.#log, this.#config.id);
+  }
+
+  /** Called after entries were appended, became durable or were compacted. */
+  onLogChanged(): void {
+    this.#mayHaveMessages = true;
+    this.#maybeCommit();
+  }
+
+  /** Whether an entry or a read is waiting for a quorum. */
+  get awaitsQuorum(): boolean {
+    return this.#log.commit < this.#log.last || this.#reads.hasPendingRound;
+  }
+
+  /** Called when a read is waiting for the next ReadIndex round. */
+  onReadRequested(): void {
+    this.#mayHaveMessages = true;
+  }
+
+  /** Returns a description of how the reply violates the protocol, or '' if it does not. */
+  validateReply({ session, index, round, from }: AppendReply | HeartbeatReply): string {
+    const { lastSession } = this.#followers;
+    if (session > lastSession) return `the reply has session ${session}, but the latest session is ${lastSession}`;
+    if (this.#followers.get(from)?.session !== session) return ''; // `onReply` ignores it.
+    if (round > this.#reads.round) return `the reply has read round ${round}, but the latest round is ${this.#reads.round}`;
+    return index > this.#log.last ? `the reply has index ${index}, but the log ends at ${this.#log.last}` : '';
+  }
+
+  onReply(m: AppendReply | HeartbeatReply): void {
+    const follower = this.#followers.get(m.from);
+    if (follower === undefined || follower.session !== m.session) return; // A non-member, or a stale session.
+    this.#mayHaveMessages = true;
+    follower.markActive();
+    this.#followers.updateHealth(follower, m.health);
+    if (m.round > follower.ackedRound) {
+      follower.ackedRound = m.round;
+      this.#confirmReads();
+    }
+    if (m.type === 'heartbeatReply') {
+      this.#onAcknowledged(follower, m.index);
+      follower.onHeartbeatReply();
+    } else if (m.granted) {
+      this.#onAcknowledged(follower, m.index);
+      follower.onAppendAccepted();
+    } else {
+      follower.onAppendRejected(m.index, this.#log.findConflictByTerm(m.hintIndex, m.hintTerm));
+    }
+  }
+
+  /** Returns whether a follower has acknowledged all entries up to `index`. */
+  hasAcknowledged(id: ReplicaId, index: number): boolean {
+    return (this.#followers.get(id)?.match ?? 0) >= index;
+  }
+
+  /** Returns whether the next entry that a follower needs has been compacted. */
+  needsSnapshot(id: ReplicaId): boolean {
+    return this.#followers.get(id)?.state === 'snapshot';
+  }
+
+  /**
+   * Queues a snapshot message for a follower whose node has received the snapshot file. Returns false if the follower
+   * no longer needs a snapshot, or if the log has been compacted past this one.
+   */
+  offerSnapshot(id: ReplicaId, snapshot: SnapshotPosition): boolean {
+    const follower = this.#followers.get(id);
+    if (follower?.state !== 'snapshot' || snapshot.index < this.#log.compacted) return false;
+    invariant(snapshot.index <= this.#log.commit, 'a snapshot must contain only committed entries: index, commit', snapshot.index, this.#log.commit);
+    follower.offerSnapshot(snapshot);
+    this.#mayHaveMessages = true;
+    return true;
+  }
+
+  onSnapshotFailed(id: ReplicaId): void {
+    const follower = this.#followers.get(id);
+    if (follower?.state === 'snapshot') follower.onSnapshotFailed();
+  }
+
+  /** Returns the followers that have come to need a snapshot since the last call. */
+  takeSnapshotRequests(): readonly ReplicaId[] {
+    if (this.#snapshotRequests.length === 0) return EMPTY;
+    const requests = this.#snapshotRequests;
+    this.#snapshotRequests = [];
+    return requests;
+  }
+
+  /** Called when the connection to `id` breaks. All messages in flight are presumed lost. */
+  onUnreachable(id: ReplicaId): void {
+    const follower = this.#followers.get(id);
+    if (follower?.state === 'replicate') follower.becomeProbe();
+    if (id === this.#transfer.transferee) this.#transfer.abort();
+    this.#thrifty.resetDeferrals();
+    this.#mayHaveMessages = true;
+  }
+
+  // SAFETY: a follower can lose entries that it has acknowledged, through disk corruption.
+  // Claim:   the leader never again counts or waits for an acknowledgement of the lost entries.
+  // Why:     the follower's progress is reset, and gets a new session. Replies to earlier messages carry an older
+  //          session and are ignored.
+  // Assumes: the multi-Raft layer calls this before it sends that follower any further message (see log repair).
+  // Tested:  transcripts/follower-lost-log.txt.
+  onFollowerLostLog(id: ReplicaId): void {
+    if (this.#followers.get(id) === undefined) return;
+    if (id === this.#transfer.transferee) this.#transfer.abort();
+    this.#followers.resetProgress(id);
+    this.#mayHaveMessages = true;
+  }
+
+  /** Advances the leader's timers. Returns false if a check-quorum window ended without responses from a quorum. */
+  tick(afterPause: boolean): boolean {
+    this.#heartbeatElapsed += 1;
+    if (this.#heartbeatElapsed >= this.#config.heartbeatTicks) {
+      this.#heartbeatElapsed = 0;
+      for (const follower of this.#followers) follower.heartbeatDue = true;
+      this.#thrifty.resetDeferrals();
+      this.#mayHaveMessages = true;
+    }
+    if (this.#catchUpLimiter.tick()) this.#mayHaveMessages = true;
+    this.#transfer.tick();
+    if (this.#transfer.transferee !== 0) this.#mayHaveMessages = true;
+    if (!this.#checkQuorum.tick(afterPause)) return true;
+    const { id } = this.#config;
+    const isActive = (voter: ReplicaId) => voter === id || this.#followers.get(voter)?.active === true;
+    const result = this.#log.confs.current.voteResult(isActive);
+    for (const follower of this.#followers) follower.endWindow();
+    this.#maybeCommit();
+    return result === 'won';
+  }
+
+  /** Sends each follower its pending entries, commit index and read round, and the transferee its `timeoutNow`. */
+  sendMessages(send: (m: Message) => void): void {
+    this.#mayHaveMessages = false;
+    if (this.#reads.hasQueued && this.hasCommittedInTerm) {
+      this.#reads.startRound(this.#log.commit);
+      this.#confirmReads();
+    }
+    const isSteady = this.#transfer.transferee === 0 && !this.#confUncommitted;
+    const mayDefer = this.#thrifty.beginSend() && isSteady && this.#config.isThrifty?.() === true;
+    for (const follower of this.#followers) {
+      if (mayDefer && this.#thrifty.tryDefer(follower)) continue;
+      if (this.#sender.sendTo(follower, this.#compactionLimit, send)) this.#snapshotRequests.push(follower.id);
+    }
+    const transferee = this.#followers.get(this.#transfer.transferee);
+    if (transferee === undefined || !this.#transfer.takeTimeoutNow(transferee, this.#log)) return;
+    send({ type: 'timeoutNow', from: this.#config.id, to: transferee.id, term: this.term });
+  }
+
+  status(): ProgressStatus[] {
+    return this.#followers.status();
+  }
+
+  #onAcknowledged(follower: Progress, index: number): void {
+    invariant(index <= this.#log.last, 'an acknowledged index must be in the log: index, last', index, this.#log.last);
+    const advanced = follower.acknowledge(index);
+    if (follower.state === 'snapshot') {
+      if (follower.match >= this.#log.compacted) follower.becomeProbe();
+      // The log was compacted past the installed snapshot, so the follower needs a newer one.
+      else if (follower.match >= (follower.offeredSnapshot?.index ?? Number.POSITIVE_INFINITY)) follower.becomeSnapshot();
+    }
+    if (advanced) this.#maybeCommit();
+  }
+
+  // SAFETY: linearizable reads use ReadIndex instead of log entries (Raft thesis, §6.4).
+  // Claim:   a read's index is at least that of every entry that was committed before the read was requested.
+  // Why:     the read index is the commit index at the start of the round, which is after the request. It covers the
+  //          entries that earlier leaders committed, because an entry of this term is committed. No later leader can
+  //          have committed anything before the round started, because a quorum was still in this term when it echoed
+  //          the round.
+  // Assumes: round numbers are never reused. A reply counts only within its term and session. A follower replies in its
+  //          current term, and only once that term is durable (`Outbox.sendWhenDurable`).
+  // Tested:  transcripts/read-new-leader.txt, read-without-quorum.txt, read-reordered.txt; reads.test.ts.
+  #confirmReads(): void {
+    const round = this.#log.confs.current.quorumValue(this.#ackedRoundOf);
+    if (this.#reads.confirm(round)) this.#thrifty.onConfirmed(round);
+  }
+
+  // SAFETY: the leader sends entries before its own write completes (Raft thesis, §10.2.1), and never commits an entry
+  // of an earlier term by counting replicas (Raft paper, §5.4.2).
+  // Claim:   a committed entry is durable on a quorum, and every later leader has it.
+  // Why:     each voter, including the leader, is counted only up to its durable index. The entry at the new commit
+  //          index is of the current term, so that quorum rejects any candidate that lacks it (Raft paper, §5.4.1).
+  // Assumes: followers acknowledge only durable, matching entries (safety rule 2), and `RaftLog.markDurable` ignores
+  //          stale notifications for the leader's own log.
+  // Tested:  transcripts/leader-disk-slow.txt, figure-8.txt; random.test.ts, which checks CommittedOnQuorum after every
+  //          step.
+  #maybeCommit(): void {
+    const log = this.#log;
+    const index = this.#log.confs.current.quorumValue(this.#matchOf);
+    if (index > log.commit && log.termAt(index) === this.term && log.commitTo(index)) {
+      this.#mayHaveMessages = true;
+      this.#thrifty.onCommitted(index);
+      if (this.#confUncommitted && log.confs.index <= index) this.#onConfCommitted();
+    }
+    this.#advanceCompactionLimit();
+  }
+
+  #onConfCommitted(): void {
+    this.#confUncommitted = false;
+    this.#followers.syncWithConfiguration();
+  }
+
+  #advanceCompactionLimit(): void {
+    this.#compactionLimit = Math.max(this.#compactionLimit, this.#followers.minRetainedMatch());
+  }
+
+  readonly #matchOf = (id: ReplicaId): number =>
+    id === this.#config.id ? this.#log.durable : (this.#followers.get(id)?.match ?? 0);
+
+  readonly #ackedRoundOf = (id: ReplicaId): number =>
+    id === this.#config.id ? this.#reads.round : (this.#followers.get(id)?.ackedRound ?? 0);
+}

@@ -1,0 +1,100 @@
+// The context that HTTP handlers receive, and helpers that they share.
+import type { Bytes } from '../../base/bytes.js';
+import { EraftError } from '../../base/errors.js';
+import { LIMITS } from '../../base/limits.js';
+import type { Cluster } from '../../client/admin/cluster.js';
+import type { Users } from '../../client/admin/users.js';
+import type { KeyValue } from '../../client/key-value.js';
+import type { TrendPoint } from '../../doctor/trend.js';
+import type { Caller } from '../../kv/access/access-control.js';
+import type { BackendRequest, BackendResponse, ResponseHeaders } from '../fronts/backend.js';
+import type { ClusterStatus, ServedService } from '../node-interface.js';
+import type { ResponseMemory } from '../response-memory.js';
+import { type IdempotentWriter, parseIdempotencyKey } from './idempotent-writer.js';
+import type { HttpResponse } from './problem.js';
+import type { Query } from './parse.js';
+import type { Writer } from './writes.js';
+
+const DEFAULT_TIMEOUT_MS = 5_000;
+const HTTP_TIMEOUT_MS_MAX = 60_000;
+
+/** The services that handlers use. They become available when the node has finished recovering its data. */
+export interface HttpDeps {
+  readonly service: ServedService;
+  readonly kv: KeyValue;
+  readonly cluster: Cluster;
+  readonly users: Users;
+  readonly write: Writer;
+  readonly idempotent: IdempotentWriter;
+  status(): Promise<ClusterStatus>;
+  /** Returns the metric samples of the last hour. */
+  trend(): readonly TrendPoint[];
+  /** Returns the body of /metrics and its content type. */
+  metrics(): Promise<{ readonly type: string; readonly text: string }>;
+}
+
+/** One HTTP request, with its response and the handler's dependencies. */
+export interface RequestContext {
+  readonly request: BackendRequest;
+  /** The complete request body, which is empty if the request has none. */
+  readonly body: Uint8Array;
+  readonly response: BackendResponse;
+  readonly deps: HttpDeps;
+  readonly caller: Caller;
+  readonly responseMemory: ResponseMemory;
+  /** Aborted when the client disconnects. */
+  readonly signal: AbortSignal;
+  /** Aborted when the server shuts down. Handlers of endless streams must stop then. */
+  readonly closing: AbortSignal;
+  /** True if more than half of the route's concurrency slots are in use. */
+  readonly isBusy: boolean;
+}
+
+/** Returns the response to send, or undefined if the handler has sent it itself. */
+export type Handler = (exchange: RequestContext) => Promise<HttpResponse | undefined> | HttpResponse;
+
+/** Returns the `timeout` query parameter in milliseconds, or its default. @throws ERAFT_BAD_REQUEST */
+export function parseTimeout(query: Query): number {
+  return query.integer('timeout', 1, HTTP_TIMEOUT_MS_MAX) ?? DEFAULT_TIMEOUT_MS;
+}
+
+/**
+ * Throws ERAFT_OVERLOADED if the server is busy and the key's shard has no leader. Requests that wait for an election
+ * thus leave half of the concurrency slots to other shards.
+ */
+export function rejectIfBusyAndLeaderless({ isBusy, deps }: RequestContext, key: Bytes): void {
+  if (!isBusy || !deps.service.isShardLeaderless(key)) return;
+  throw new EraftError(
+    'ERAFT_OVERLOADED',
+    'the shard of this key has no leader, and too many requests are already waiting; retry later',
+  );
+}
+
+/**
+ * Returns a writer that deduplicates by the request's Idempotency-Key, or the plain writer if that header is absent.
+ *
+ * @throws ERAFT_BAD_REQUEST if the header is malformed.
+ */
+export function selectWriter({ request, deps }: RequestContext): Writer {
+  const key = parseIdempotencyKey(request.header('idempotency-key'));
+  if (key === undefined) return deps.write;
+  return (write, options) => deps.idempotent.write(key, write, options.timeoutMs ?? DEFAULT_TIMEOUT_MS);
+}
+
+/** The size limit of a request body that holds one value. */
+export const VALUE_BYTES_MAX = LIMITS.valueBytesMax;
+
+/** Writes a chunk of a streamed response, and waits until the client has read enough to accept the next one. */
+export async function writeChunk({ response, responseMemory, caller }: RequestContext, chunk: string | Uint8Array): Promise<void> {
+  caller.recordBytesSent(chunk.length);
+  if (response.write(chunk)) return;
+  responseMemory.set(response, chunk.length, () => response.destroy());
+  await response.drained();
+  responseMemory.set(response, 0, () => undefined);
+}
+
+/** Responds to a HEAD request for a streamed resource, without reading any data. */
+export function sendHeadersOnly({ response }: RequestContext, headers: ResponseHeaders): undefined {
+  response.start(200, headers);
+  response.end();
+}

@@ -1,0 +1,68 @@
+// The interfaces through which the server uses a node. They are structural, so that tests can substitute a fake node.
+import type { Bytes } from '../base/bytes.js';
+import type { EraftError } from '../base/errors.js';
+import type { AccessControl } from '../kv/access/access-control.js';
+import type { Requester } from '../kv/requester.js';
+import type { MetricsSnapshot } from '../kv/status/metrics.js';
+import type { ClusterStatus, NodeStatus } from '../kv/status/status.js';
+
+export interface LeaderInfo {
+  /** The leader's node id, or zero if no leader is known. */
+  readonly id: number;
+  /** The leader's client address, or an empty string if it is unknown. */
+  readonly address: string;
+}
+
+/** Describes a completed Raft snapshot on this node. */
+export interface ServedSnapshot {
+  readonly id: string;
+  readonly index: number;
+  readonly term: number;
+  readonly bytes: number;
+}
+
+export interface ServedSnapshots {
+  /** Creates a snapshot at the applied index, and compacts the log up to it. */
+  compact(): Promise<ServedSnapshot>;
+}
+
+/** The part of KvService that the server uses. */
+export interface ServedService {
+  readonly access: AccessControl;
+  readonly clusterId: string;
+  readonly nodeId: number;
+  readonly leader: LeaderInfo;
+  /** True if the leader of the meta group or of any other shard is reachable. */
+  readonly canReachLeader: boolean;
+  readonly shardCount: number;
+  /** The client addresses of all members, as a comma-separated list of host:port. */
+  readonly endpoints: string;
+  /** Returns true if the store has several shards and the shard of `key` has no leader. */
+  isShardLeaderless(key: Bytes): boolean;
+  handle(frame: Uint8Array, requester: Requester): void;
+  /** Retries responses that were waiting for send capacity. */
+  resumeReads(): void;
+  onLeaderChange(listener: (leader: LeaderInfo, endpoints: string) => void): () => void;
+  status(): NodeStatus;
+  /** Adds the fields that `fields` returns to the node's status. It replaces any previously registered function. */
+  setExtraStatusFields(fields: () => object): void;
+  clusterStatus(timeoutMs?: number): Promise<ClusterStatus>;
+  /** Returns only the `nodes` field of `clusterStatus`. */
+  nodeStatuses(): Promise<readonly NodeStatus[]>;
+  readonly snapshots: ServedSnapshots;
+  /**
+   * Streams a backup that contains every write acknowledged before the call. The caller must exhaust the generator or
+   * call its `return`.
+   *
+   * @param shouldWait - Polled while a shard has no leader. The backup fails once it returns false.
+   */
+  backup(shouldWait: () => boolean): AsyncGenerator<Uint8Array, void, undefined>;
+}
+
+/** The part of KvNode that the server uses. */
+export interface ServedNode {
+  readonly service: ServedService;
+  metrics(): MetricsSnapshot;
+}
+
+export type { ClusterStatus, EraftError, MetricsSnapshot, NodeStatus, Requester };

@@ -1,0 +1,85 @@
+// The fault model for frames between nodes: delay, loss, duplication, reordering, bit flips and clogged links.
+import { PEER_FRAME, PEER_PREFIX_BYTES } from '../proto/peer-frames.js';
+import { type DeliveryPlan, isRaftFrame } from '../transport/memory-network.js';
+import type { Prng } from './prng.js';
+
+const LATE_DUPLICATE_MS = 2_000;
+const LOST: DeliveryPlan = { delays: [], inOrder: true };
+
+export interface BitFlip {
+  readonly byte: number;
+  readonly bit: number;
+  /** True if the frame checksum does not cover the bit, so that only the checksum of its record or chunk detects it. */
+  readonly isInSelfChecksummedTail: boolean;
+}
+
+/** The delay of all frames, and the probabilities that a Raft frame is lost, duplicated or reordered. */
+export type NetworkProfile = Readonly<Record<'latencyMs' | 'jitterMs' | 'loss' | 'duplication' | 'reordering', number>>;
+
+export class NetworkFaults {
+  /** Whether Raft frames may be lost, duplicated or reordered. */
+  isLossy = true;
+  readonly #options: NetworkProfile;
+  readonly #prng: Prng;
+  readonly #clogged = new Map<string, number>(); // extra delay in ms, by link
+  readonly #flips = new Map<string, number>(); // the number of frames still to corrupt, by link
+
+  constructor(options: NetworkProfile, prng: Prng) {
+    this.#options = options;
+    this.#prng = prng;
+  }
+
+  /** Adds `ms` of delay to every frame on the link from `from` to `to`. */
+  clog(from: number, to: number, ms: number): void {
+    this.#clogged.set(`${from}>${to}`, ms);
+  }
+
+  unclog(from: number, to: number): void {
+    this.#clogged.delete(`${from}>${to}`);
+  }
+
+  /** Flips one bit in each of the next `frames` frames on this link. */
+  scheduleBitFlips(from: number, to: number, frames: number): void {
+    this.#flips.set(`${from}>${to}`, frames);
+  }
+
+  /** Returns the bit to flip in this frame, or null if the frame arrives intact. */
+  nextBitFlip(from: number, to: number, frame: Uint8Array): BitFlip | null {
+    if (this.#flips.size === 0) return null;
+    const link = `${from}>${to}`;
+    const frames = this.#flips.get(link) ?? 0;
+    if (frames === 0) return null;
+    this.#flips.set(link, frames - 1);
+    const prng = this.#prng;
+    const headEnd = PEER_PREFIX_BYTES + new DataView(frame.buffer, frame.byteOffset).getUint32(4, true);
+    const boundaries = [0, PEER_PREFIX_BYTES, headEnd, frame.length];
+    // Choose among prefix, head and tail first, because a long tail would otherwise receive almost all flips.
+    const section = prng.below(headEnd < frame.length ? 3 : 2);
+    const byte = Math.floor(prng.between(boundaries[section] ?? 0, boundaries[section + 1] ?? 0));
+    return { byte, bit: 1 << prng.below(8), isInSelfChecksummedTail: byte >= headEnd && hasOwnChecksum(frame) };
+  }
+
+  clear(): void {
+    this.isLossy = false;
+    this.#flips.clear();
+    this.#clogged.clear();
+  }
+
+  /** Decides when each copy of a frame is delivered. No copies means that the frame is lost. */
+  planDelivery(from: number, to: number, frame: Uint8Array): DeliveryPlan {
+    const { latencyMs, jitterMs, loss, duplication, reordering } = this.#options;
+    const prng = this.#prng;
+    let delay = latencyMs + jitterMs * prng.next();
+    if (this.#clogged.size > 0) delay += this.#clogged.get(`${from}>${to}`) ?? 0;
+    if (!this.isLossy || !isRaftFrame(frame)) return { delays: [delay], inOrder: true };
+    if (loss > 0 && prng.chance(loss)) return LOST;
+    if (reordering > 0 && prng.chance(reordering)) return { delays: [delay + prng.exponential(20)], inOrder: false };
+    if (duplication > 0 && prng.chance(duplication))
+      return { delays: [delay, delay + prng.exponential(prng.chance(0.1) ? LATE_DUPLICATE_MS : 10)], inOrder: false };
+    return { delays: [delay], inOrder: true };
+  }
+}
+
+function hasOwnChecksum(frame: Uint8Array): boolean {
+  return frame[12] === PEER_FRAME.raft || frame[12] === PEER_FRAME.snapshotChunk;
+}

@@ -1,0 +1,74 @@
+import { type Bytes, assertBytes } from '../base/bytes.js';
+import { type StateMachine, snapshotChecked } from '../engine/state-machine.js';
+import type { Oracle, TrackedMachine } from './oracle.js';
+import type { World } from './world.js';
+
+/**
+ * The longest delay that is added to writing or restoring a snapshot, so that commands and faults interleave with it.
+ */
+const SNAPSHOT_DELAY_MS_MAX = 40;
+
+/**
+ * Wraps the application's state machine so that the oracle checks every call. `apply` returns the commands' ids instead
+ * of their results.
+ */
+export class ObservedMachine implements StateMachine {
+  readonly subject: TrackedMachine;
+  readonly concurrentSnapshot: boolean;
+  readonly #world: World;
+  readonly #oracle: Oracle;
+
+  constructor(world: World, oracle: Oracle, name: string) {
+    this.subject = oracle.subject(name);
+    this.concurrentSnapshot = this.subject.machine.concurrentSnapshot === true;
+    this.#world = world;
+    this.#oracle = oracle;
+  }
+
+  apply(commands: readonly Uint8Array[]): number[] {
+    return this.#oracle.apply(this.subject, commands);
+  }
+
+  /** Returns the number of commands that the queried state includes. */
+  query(query: unknown): number {
+    this.#oracle.checkQuery(this.subject, query);
+    return this.subject.count;
+  }
+
+  snapshot(): AsyncIterable<Bytes> {
+    this.#world.counts.snapshots += 1;
+    try {
+      return this.#delayedPieces(this.subject.count, snapshotChecked(this.subject.machine));
+    } catch (cause) {
+      this.#oracle.failWithException('snapshot', 'snapshot', cause);
+    }
+  }
+
+  async restore(pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    const { counts, trace } = this.#world;
+    counts.restores += 1;
+    trace.recordEvent(`${this.subject.name} restores a snapshot`);
+    const { value } = await pieces[Symbol.asyncIterator]().next();
+    this.subject.count = Number(Buffer.from(value).toString());
+    await this.#randomDelay();
+    await this.#oracle.restore(this.subject, pieces);
+    this.#oracle.checkState(this.subject);
+  }
+
+  async *#delayedPieces(count: number, pieces: Iterable<Bytes> | AsyncIterable<Bytes>): AsyncGenerator<Bytes> {
+    yield String(count);
+    await this.#randomDelay();
+    try {
+      for await (const piece of pieces) {
+        assertBytes(piece, 'a snapshot piece');
+        yield piece;
+      }
+    } catch (cause) {
+      this.#oracle.failWithException('snapshot', 'snapshot', cause);
+    }
+  }
+
+  #randomDelay(): Promise<void> {
+    return this.#world.sleep(this.#world.prng.between(0, SNAPSHOT_DELAY_MS_MAX));
+  }
+}

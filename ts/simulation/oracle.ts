@@ -1,0 +1,217 @@
+import { inspect } from 'node:util';
+import { type Bytes, copyBytes } from '../base/bytes.js';
+import { assertStateMachine, errorMessage, applyChecked, type StateMachine, snapshotChecked } from '../engine/state-machine.js';
+import type { SimulationCheck } from './failure.js';
+import { COMMAND_ID_BYTES } from './options.js';
+import { abbreviate, digestOf, formatValue } from './format.js';
+import type { World } from './world.js';
+
+/** An instance of the application's state machine, with the history that the oracle tracks for it. */
+export interface TrackedMachine {
+  readonly name: string;
+  readonly machine: StateMachine;
+  /** The number of commands that its state includes. */
+  count: number;
+  isRestored: boolean;
+}
+
+/** The command ids and formatted results of one batch on the reference machine. */
+interface BatchOutcome {
+  readonly ids: string;
+  readonly results: readonly string[];
+}
+
+/**
+ * Checks every replica against a reference instance of the state machine. The reference applies each batch when the
+ * first replica does, and is never restored from a snapshot.
+ */
+export class Oracle {
+  readonly #world: World;
+  readonly #reference: TrackedMachine;
+  /** This map and `#states` are keyed by the number of commands applied so far. */
+  readonly #batchOutcomes = new Map<number, BatchOutcome>();
+  readonly #states = new Map<number, string>();
+  readonly #commandOutcomes = new Map<number, 'applied' | 'refused'>();
+
+  constructor(world: World) {
+    this.#world = world;
+    this.#reference = this.subject('a machine');
+  }
+
+  /** The number of commands that the most advanced replica has applied. */
+  get count(): number {
+    return this.#reference.count;
+  }
+
+  subject(name: string): TrackedMachine {
+    const machine = this.#world.settings.stateMachine();
+    assertStateMachine(machine);
+    if (machine === this.#reference?.machine) throw new TypeError('stateMachine must return a new instance on every call');
+    return { name, machine, count: 0, isRestored: false };
+  }
+
+  /**
+   * Records that a command was applied, or was reported as not applied. A second outcome for the same command fails the
+   * run.
+   */
+  recordOutcome(id: number, outcome: 'applied' | 'refused'): void {
+    const previous = this.#commandOutcomes.get(id);
+    if (previous !== undefined) this.#world.fail('consistency', `command ${id} was ${previous}, and then ${outcome}`);
+    this.#commandOutcomes.set(id, outcome);
+  }
+
+  /**
+   * Applies a batch of id-prefixed commands to `subject`, and compares the results with the reference. Returns the ids.
+   */
+  apply(subject: TrackedMachine, batch: readonly Uint8Array[]): number[] {
+    const ids = batch.map((command) => Buffer.from(command).readUInt32LE());
+    const commands = batch.map((command) => command.subarray(COMMAND_ID_BYTES));
+    if (subject.count === this.count) {
+      for (const id of ids) this.recordOutcome(id, 'applied');
+      this.#batchOutcomes.set(subject.count, { ids: ids.join(), results: this.#applyTo(this.#reference, commands) });
+      this.checkState(this.#reference);
+    }
+    const step = this.#batchOutcomes.get(subject.count);
+    if (step?.ids !== ids.join())
+      this.#world.fail('consistency', `${subject.name} received commands ${ids}, but other replicas received ${step?.ids}`);
+    for (const [i, result] of this.#applyTo(subject, commands).entries()) {
+      if (result !== step.results[i])
+        this.#failMismatch(subject, `result for ${previewBytes(commands[i])}`, result, step.results[i]);
+    }
+    this.checkState(subject);
+    return ids;
+  }
+
+  /** Checks the invariant, and compares the state with the reference's state after the same number of commands. */
+  checkState(subject: TrackedMachine): void {
+    const { invariant, state } = this.#world.settings;
+    const { name, machine, count } = subject;
+    try {
+      const verdict: unknown = invariant?.(machine);
+      if (verdict === false) throw new Error('it returned false');
+      if (verdict instanceof Promise) {
+        verdict.catch(() => undefined);
+        throw new Error('it returned a promise, but must be synchronous');
+      }
+    } catch (cause) {
+      const message = `${name} violates the invariant after ${count} commands: ${errorMessage(cause)}`;
+      this.#world.fail(subject.isRestored ? 'snapshot' : 'invariant', message, cause);
+    }
+    if (state === undefined) return;
+    const actual = formatValue(this.#callGuarded(subject, 'state', () => state(machine)));
+    if (subject === this.#reference) this.#states.set(count, abbreviate(actual));
+    else if (abbreviate(actual) !== this.#states.get(count))
+      this.#failMismatch(subject, 'state', abbreviate(actual), this.#states.get(count));
+  }
+
+  checkQuery(subject: TrackedMachine, query: unknown): void {
+    const actual = formatQueryResult(subject, query);
+    if (subject.count !== this.count) return;
+    const expected = formatQueryResult(this.#reference, query);
+    if (actual !== expected) this.#failMismatch(subject, `result for query ${formatValue(query)}`, actual, expected);
+  }
+
+  async restore(subject: TrackedMachine, pieces: AsyncIterable<Uint8Array>): Promise<void> {
+    subject.isRestored = true;
+    await subject.machine.restore(pieces);
+  }
+
+  /** Checks that all replicas end in the reference's state, and that `restore` fully replaces any existing state. */
+  async checkFinalState(subjects: readonly TrackedMachine[]): Promise<void> {
+    for (const subject of subjects) {
+      if (subject.count !== this.count)
+        this.#world.fail('consistency', `${subject.name} applied only ${subject.count} of ${this.count} commands`);
+      await this.#compare(subject, this.#reference);
+    }
+    const restoreTarget = this.subject('a machine');
+    for (const source of [this.#reference, this.subject('a new machine')]) {
+      const pieces = streamOf(await this.#snapshotPieces(source));
+      await this.restore(restoreTarget, pieces).catch((cause: unknown) => this.failWithException('snapshot', 'restore', cause));
+      restoreTarget.count = source.count;
+      await this.#compare(restoreTarget, source);
+    }
+  }
+
+  failWithException(check: SimulationCheck, call: string, cause: unknown): never {
+    this.#world.fail(check, `${call} threw: ${errorMessage(cause)}`, cause);
+  }
+
+  async #compare(subject: TrackedMachine, other: TrackedMachine): Promise<void> {
+    const [actual, expected] = [await this.#stateOf(subject), await this.#stateOf(other)];
+    if (actual !== expected) this.#failMismatch(subject, 'state', actual, expected);
+  }
+
+  async #stateOf(subject: TrackedMachine): Promise<string> {
+    const { state } = this.#world.settings;
+    if (state !== undefined) return formatValue(state(subject.machine));
+    const bytes = Buffer.concat(await this.#snapshotPieces(subject));
+    return `a snapshot of ${bytes.length} bytes, ${digestOf(bytes)}: ${previewBytes(bytes)}`;
+  }
+
+  async #snapshotPieces({ machine }: TrackedMachine): Promise<Uint8Array[]> {
+    const pieces: Uint8Array[] = [];
+    try {
+      for await (const piece of snapshotChecked(machine)) pieces.push(copyBytes(piece));
+    } catch (cause) {
+      this.failWithException('snapshot', 'snapshot', cause);
+    }
+    return pieces;
+  }
+
+  #applyTo(subject: TrackedMachine, commands: readonly Uint8Array[]): string[] {
+    subject.count += commands.length;
+    const call = `apply([${commands.map(previewBytes).join(', ')}])`;
+    return this.#callGuarded(subject, call, () =>
+      applyChecked(
+        subject.machine,
+        commands.map((command) => copyWithPadding(subject.name, command)),
+      ),
+    ).map(formatValue);
+  }
+
+  #callGuarded<T>({ isRestored }: TrackedMachine, call: string, run: () => T): T {
+    try {
+      return run();
+    } catch (cause) {
+      this.failWithException(isRestored ? 'snapshot' : 'threw', call, cause);
+    }
+  }
+
+  #failMismatch({ name, count, isRestored }: TrackedMachine, label: string, actual: string, expected = ''): never {
+    const hint = isRestored
+      ? 'It was restored from a snapshot. Does snapshot write the whole state, and does restore discard the old state?'
+      : 'Does apply use a clock, randomness or anything outside its state? Does query or snapshot modify the state?';
+    const comparison = `  found:    ${abbreviate(actual)}\n  expected: ${abbreviate(expected)}`;
+    const message = `after ${count} commands, ${name} has a different ${label}\n${comparison}\n  ${hint}`;
+    this.#world.fail(isRestored ? 'snapshot' : 'determinism', message);
+  }
+}
+
+/**
+ * Runs a query and formats its result. An exception counts as a result, because `query` may throw to reject a query.
+ */
+function formatQueryResult({ machine }: TrackedMachine, query: unknown): string {
+  try {
+    return formatValue(machine.query(query));
+  } catch (error) {
+    return `throws ${errorMessage(error)}`;
+  }
+}
+
+function previewBytes(bytes: Bytes = ''): string {
+  return inspect(Buffer.from(bytes.slice(0, 200)).toString('latin1'));
+}
+
+async function* streamOf(pieces: readonly Uint8Array[]): AsyncGenerator<Uint8Array> {
+  yield* pieces;
+}
+
+/**
+ * Returns a copy of `command` in the middle of a larger buffer, as in production. The padding differs per replica, so a
+ * state machine that ignores `byteOffset` diverges and is detected.
+ */
+function copyWithPadding(name: string, command: Uint8Array): Uint8Array {
+  const bytes = new Uint8Array(command.length + 16).fill(Buffer.from(name).reduce((sum, byte) => sum + byte, 0));
+  bytes.set(command, 7);
+  return bytes.subarray(7, 7 + command.length);
+}

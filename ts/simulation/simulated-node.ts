@@ -1,0 +1,141 @@
+import { randomUUID } from 'node:crypto';
+import { EraftError } from '../base/errors.js';
+import { KiB, MiB } from '../base/limits.js';
+import { StateMachineRuntime } from '../engine/runtime.js';
+import { CHUNKS_IN_FLIGHT_MAX } from '../engine/snapshotter.js';
+import { KvNode, type KvNodeOptions } from '../kv/kv-node.js';
+import { deleteMemoryDisk, openStorage, type Storage, type StorageOptions } from '../storage/index.js';
+import type { MemoryNetwork } from '../transport/memory-network.js';
+import { StorageDriver } from './storage-driver.js';
+import { COMMANDS_IN_FLIGHT_MAX, type Workload } from './workload.js';
+import { ObservedMachine } from './observed-machine.js';
+import type { Oracle, TrackedMachine } from './oracle.js';
+import { ProcessClock } from './virtual-clock.js';
+import type { World } from './world.js';
+
+const CHUNK_BYTES = 2 * KiB;
+const FRAMES_PER_ENTRY = 8;
+export const TIMEOUT_MS = 1_000;
+
+/** The options with which a node forms or joins its cluster. */
+export type BootstrapOptions = Pick<KvNodeOptions, 'id' | 'peers' | 'join' | 'peerListen'>;
+
+interface Process {
+  readonly clock: ProcessClock;
+  readonly node: KvNode;
+  readonly runtime: StateMachineRuntime;
+  readonly subject: TrackedMachine;
+}
+
+/** One simulated node: an in-memory disk that survives crashes, and a process that can be crashed and restarted. */
+export class SimulatedNode {
+  /** The node id. Zero until the node has joined. */
+  id = 0;
+  process: Process | null = null;
+  /** True while the node's disk makes no progress. */
+  isStalled = false;
+  readonly #world: World;
+  readonly #oracle: Oracle;
+  readonly #workload: Workload;
+  readonly #bootstrap: BootstrapOptions;
+  readonly #memoryDiskName = `simulation-${randomUUID()}`;
+  #storage: Storage | null = null;
+  #network: MemoryNetwork | null = null;
+
+  constructor(world: World, oracle: Oracle, workload: Workload, bootstrap: BootstrapOptions) {
+    this.#world = world;
+    this.#oracle = oracle;
+    this.#workload = workload;
+    this.#bootstrap = bootstrap;
+  }
+
+  async start(): Promise<void> {
+    const world = this.#world;
+    const random = world.prng.next;
+    const clock = new ProcessClock(world.time, world.prng.between(0.95, 1.05));
+    const network = (id: number): MemoryNetwork => {
+      this.id = id;
+      this.#network = world.hub.endpoint(id, clock);
+      return this.#network;
+    };
+    const node = await KvNode.open({
+      ...this.#bootstrap,
+      ...scaledDownOptions(world.settings.commandBytesMax),
+      environment: { clock, random, network, openStorage: (storageOptions) => this.#openStorage(storageOptions, clock) },
+    });
+    const stateMachine = new ObservedMachine(world, this.#oracle, `replica ${this.id}`);
+    const runtime = new StateMachineRuntime(node, {
+      ...{ stateMachine, clock, keepAliveClock: clock, random },
+      ...{ timeoutMs: TIMEOUT_MS, snapshotAfterBytes: 2 * KiB, chunkBytes: CHUNK_BYTES },
+      onFailed: (error) => world.spawn(this.#onFailed(error, clock)),
+      onSnapshotFailed: () => undefined, // `ObservedMachine` reports the failures that the application causes
+    });
+    world.trace.recordEvent(`replica ${this.id} starts`);
+    this.process = { clock, node, runtime, subject: stateMachine.subject };
+    runtime.rebuilt.catch(() => undefined); // reported through `onFailed`
+    this.#workload.start(runtime, clock);
+  }
+
+  /** Resumes the process after a pause. */
+  resume(): void {
+    this.process?.clock.resume();
+    if (this.process !== null && this.#network?.handler != null) this.#world.hub.join(this.#network);
+  }
+
+  /** Simulates a power failure. Writes that were not synced are lost or torn. */
+  async crash(): Promise<void> {
+    const [process, storage] = [this.process, this.#storage];
+    this.process = null;
+    this.#storage = null;
+    this.#world.counts.transfers += process?.node.metrics().snapshotsInstalled ?? 0;
+    process?.clock.end();
+    storage?.crash(this.#world.prng.seed());
+    await this.#world.runInRealTime(async () => await (process?.node.close({ transferLeadership: false }) ?? storage?.close()));
+  }
+
+  /** Crashes the node and deletes its disk. */
+  async destroy(): Promise<void> {
+    await this.crash();
+    deleteMemoryDisk(this.#memoryDiskName);
+  }
+
+  async #openStorage(options: StorageOptions, clock: ProcessClock): Promise<Storage> {
+    const { prng, time } = this.#world;
+    const steppedOptions = { ...options, mode: 'stepped', memoryDisk: this.#memoryDiskName, entropy: prng.hex(64) } as const;
+    const storage = await this.#world.runInRealTime(() => openStorage(steppedOptions));
+    this.#storage = storage;
+    const driver = new StorageDriver(storage, time, {
+      isOpen: () => this.#storage === storage,
+      isStalled: () => this.isStalled,
+      stepDurationMs: () => prng.between(0.1, 1),
+      onProgress: () => clock.poll(options.onProgress),
+    });
+    clock.onRun = () => driver.work();
+    return storage;
+  }
+
+  async #onFailed({ message, cause }: EraftError, clock: ProcessClock): Promise<void> {
+    if (clock.ended) return;
+    // An exception from `apply` has already ended the run, so ERAFT_CANNOT_APPLY can only come from `restore`.
+    const isRestore = EraftError.is(cause) && cause.code === 'ERAFT_CANNOT_APPLY';
+    this.#world.fail(isRestore ? 'snapshot' : 'liveness', `replica ${this.id}: ${message}`, cause);
+  }
+}
+
+/**
+ * Returns node options with short timeouts and small files, so that elections and log compaction happen within seconds.
+ * Every record fits in half a segment.
+ */
+function scaledDownOptions(commandBytesMax: number): KvNodeOptions {
+  const frameBytes = COMMANDS_IN_FLIGHT_MAX * commandBytesMax + CHUNKS_IN_FLIGHT_MAX * CHUNK_BYTES + KiB;
+  const segmentBytes = Math.min(16 * MiB, 2 ** Math.ceil(Math.log2(2 * FRAMES_PER_ENTRY * frameBytes)));
+  return {
+    dir: '/replica',
+    kind: 'engine',
+    electionTimeoutMs: 250,
+    heartbeatIntervalMs: 50,
+    // The memtable is large enough never to fill, because RocksDB would then flush at a nondeterministic time.
+    storage: { segmentBytes, flushLogBytes: 16 * KiB, cacheBytes: MiB, memtableBytes: 32 * MiB, directIo: false },
+    limits: { maxLogBytes: 1, trailingLogBytes: 1, proposalFramesMax: FRAMES_PER_ENTRY },
+  };
+}

@@ -1,0 +1,75 @@
+import { copyBytes, assertBytes } from '../base/bytes.js';
+import { EraftError } from '../base/errors.js';
+import type { StateMachineRuntime } from '../engine/runtime.js';
+import { Prng } from './prng.js';
+import { COMMAND_ID_BYTES } from './options.js';
+import type { Oracle } from './oracle.js';
+import type { ProcessClock } from './virtual-clock.js';
+import type { World } from './world.js';
+
+const CALLERS = 2;
+const BURST_MAX = 3;
+const THINK_TIME_MS = 30;
+/** The limit per node. */
+export const COMMANDS_IN_FLIGHT_MAX = CALLERS * BURST_MAX;
+
+/** Simulated callers on every node, which propose commands, run queries and check the responses. */
+export class Workload {
+  isStopped = false;
+  readonly #world: World;
+  readonly #oracle: Oracle;
+  readonly #userPrng: Prng;
+  #lastCommandId = 0;
+
+  constructor(world: World, oracle: Oracle) {
+    this.#world = world;
+    this.#oracle = oracle;
+    this.#userPrng = new Prng(world.settings.seed, 'user');
+  }
+
+  /** Starts the callers of one process. They stop when the process ends. */
+  start(runtime: StateMachineRuntime, clock: ProcessClock): void {
+    for (let i = 0; i < CALLERS; i++) this.#world.spawn(this.#runCaller(runtime, clock));
+  }
+
+  async #runCaller(runtime: StateMachineRuntime, clock: ProcessClock): Promise<void> {
+    const { prng, settings } = this.#world;
+    for (;;) {
+      await new Promise<void>((resolve) => clock.after(prng.exponential(THINK_TIME_MS), resolve));
+      if (this.isStopped) return;
+      if (settings.query !== undefined && prng.chance(0.3)) await this.#query(runtime, settings.query(this.#userPrng));
+      else await Promise.all(Array.from({ length: 1 + prng.below(BURST_MAX) }, () => this.#propose(runtime)));
+    }
+  }
+
+  async #propose(runtime: StateMachineRuntime): Promise<void> {
+    const { settings, counts } = this.#world;
+    const command = settings.command(this.#userPrng);
+    assertBytes(command, 'command');
+    const numbered = Buffer.concat([Buffer.alloc(COMMAND_ID_BYTES), copyBytes(command)]);
+    const bytes = numbered.length - COMMAND_ID_BYTES;
+    if (bytes > settings.commandBytesMax) throw new RangeError(`a command has ${bytes} bytes, more than commandBytesMax (${settings.commandBytesMax}). Raise commandBytesMax`);
+    const id = ++this.#lastCommandId;
+    numbered.writeUInt32LE(id);
+    try {
+      const result = await runtime.propose(numbered);
+      if (result !== id) this.#world.fail('consistency', `command ${id} received the result of command ${result}`);
+      counts.acknowledged += 1;
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+      if (error.outcome === 'not-applied') this.#oracle.recordOutcome(id, 'refused');
+    }
+  }
+
+  async #query(runtime: StateMachineRuntime, query: unknown): Promise<void> {
+    const consistency = this.#world.prng.pick(['linearizable', 'linearizable', 'stale'] as const);
+    const minCount = consistency === 'stale' ? 0 : this.#oracle.count;
+    try {
+      const observedCount = Number(await runtime.query(query, { consistency }));
+      if (observedCount < minCount) this.#world.fail('consistency', `a linearizable query observed ${observedCount} commands, but ${minCount} were applied before it started`);
+      this.#world.counts.answered += 1;
+    } catch (error) {
+      if (!EraftError.is(error)) throw error;
+    }
+  }
+}

@@ -1,0 +1,46 @@
+import { connect } from 'node:net';
+import { EraftError } from '../base/errors.js';
+import { LIMITS } from '../base/limits.js';
+import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { describeTlsError } from '../tls/error-messages.js';
+import type { TlsContext } from '../tls/tls.js';
+import { parseHostPort } from './address.js';
+import { FrameReader } from './frame-reader.js';
+import { TcpConnection } from './tcp-connection.js';
+
+/**
+ * Sends one request to a node's peer port, on behalf of a node that is not a member yet.
+ *
+ * @param request - A complete client frame.
+ * @returns The client frame with the response.
+ * @throws Error (as a rejection) if no eraft node responds at `address`, or EraftError `ERAFT_TLS` if TLS fails.
+ */
+export function sendJoinRequest(address: string, request: Uint8Array, timeoutMs: number, tls?: TlsContext): Promise<Uint8Array> {
+  return new Promise((resolve, reject) => {
+    const target = parseHostPort(address);
+    const socket = tls?.connect(target, 0) ?? connect(target);
+    const unexpected = (): never => {
+      throw new Error('unexpected frame instead of a join response');
+    };
+    const connection = new TcpConnection(socket, new FrameReader(LIMITS.peerFrameBytesMax), 0, {
+      onHello: unexpected,
+      onRefusal: (_, { code, reason }) => reject(new EraftError(code, `${address}: ${reason}`)),
+      onFrame: unexpected,
+      onJoinFrame: (_, kind, frame) => (kind === PEER_FRAME.joinReply ? resolve(frame.slice()) : unexpected()),
+      onInvalidFrame: (_, error) => reject(error),
+      onClosed: ({ error }, reason) => {
+        const tlsError = describeTlsError(error);
+        reject(
+          tlsError ? new EraftError('ERAFT_TLS', `${address}: ${tlsError}`) : new Error(reason || 'the connection was closed'),
+        );
+      },
+    });
+    socket.on('data', (chunk) => connection.push(chunk));
+    socket.once(tls === undefined ? 'connect' : 'secureConnect', () => {
+      connection.send(encodeJoinFrame(PEER_FRAME.joinRequest, request), []);
+      connection.flush();
+    });
+    const timeout = setTimeout(() => connection.close('timed out waiting for a response'), timeoutMs);
+    socket.once('close', () => clearTimeout(timeout));
+  });
+}

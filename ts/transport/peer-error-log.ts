@@ -1,0 +1,99 @@
+import type { Clock } from '../base/clock.js';
+import type { ErrorCode } from '../base/errors.js';
+import type { Logger } from '../base/logger.js';
+import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
+import type { ReplicaId } from '../raft/messages.js';
+import type { TcpConnection } from './tcp-connection.js';
+import type { Peer } from './tcp-peer.js';
+import { refusedByPeer, refusedLocally, type Refusal, type PeerError } from './peer-error.js';
+
+// How often an unauthenticated connection that claims a peer's id may change that peer's error.
+const UNAUTHENTICATED_UPDATE_INTERVAL_MS = 1_000;
+const ERROR_EXPIRY_MS = 10_000; // a connected peer's error is cleared if it does not recur in this time
+const LOG_INTERVAL_MS = 10_000;
+
+/** The errors that result from dialling an address with no process, or with a different one. */
+const WRONG_ADDRESS_ERRORS: ReadonlySet<ErrorCode> = new Set([
+  'ERAFT_UNAVAILABLE',
+  'ERAFT_CONFIG',
+  'ERAFT_WRONG_CLUSTER',
+  'ERAFT_TLS',
+]);
+
+export interface PeerErrorLogOptions {
+  /** The id of this node. */
+  readonly id: ReplicaId;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly onPeerError: (peer: ReplicaId, peerError: PeerError | null) => void;
+}
+
+/** Reports peer errors to the `NetworkHandler` when they change, and logs invalid connections at a limited rate. */
+export class PeerErrorLog {
+  readonly #options: PeerErrorLogOptions;
+  #lastLoggedAt = Number.NEGATIVE_INFINITY;
+
+  constructor(options: PeerErrorLogOptions) {
+    this.#options = options;
+  }
+
+  /** Sets a peer's current error. Null clears it. */
+  report(peer: Peer, peerError: PeerError | null): void {
+    if (peerError !== null && peer.isFallbackAddress && WRONG_ADDRESS_ERRORS.has(peerError.code)) return;
+    const previous = peer.error;
+    peer.errorAt = this.#options.clock.now();
+    if (previous?.source === peerError?.source && previous?.reason === peerError?.reason && previous?.isAuthenticated === peerError?.isAuthenticated) return;
+    peer.error = peerError;
+    this.#options.onPeerError(peer.id, peerError);
+  }
+
+  clearExpired(peer: Peer): void {
+    if (peer.error !== null && this.#options.clock.now() - peer.errorAt > ERROR_EXPIRY_MS) this.report(peer, null);
+  }
+
+  /** Refuses a peer on a connection that this node dialled. */
+  refuseDialled(peer: Peer, connection: TcpConnection, refusal: Refusal): void {
+    peer.refused++;
+    this.report(peer, refusedLocally(refusal, true));
+    connection.refuse({ ...refusal, reason: refusal.publicReason });
+  }
+
+  /**
+   * Refuses an incoming connection.
+   *
+   * @param peer - The peer whose id the hello claims. The sender may be that peer with a wrong data directory or
+   *   option, or an impostor. The error is therefore not attributed to a peer that is connected.
+   */
+  refuseAccepted(peer: Peer | undefined, connection: TcpConnection, hello: PeerHello, refusal: Refusal): void {
+    connection.refuse({ ...refusal, reason: refusal.publicReason });
+    const { id, clock, logger } = this.#options;
+    if (peer !== undefined && !peer.connected && hello.to === id) {
+      peer.refused++;
+      if (peer.error?.source !== 'us' || clock.now() - peer.errorAt > UNAUTHENTICATED_UPDATE_INTERVAL_MS) this.report(peer, refusedLocally(refusal, false));
+    } else if (this.#mayLog()) {
+      const logFields = { replica: hello.node, from: connection.remoteAddress, why: refusal.reason };
+      logger.warn('refused a node that does not belong to this cluster', logFields);
+    }
+  }
+
+  /** Handles a refusal that the other side has sent. */
+  onRefusedByPeer(peer: Peer | undefined, connection: TcpConnection, refusal: PeerRefusal): void {
+    connection.refused = true;
+    if (peer !== undefined) this.report(peer, refusedByPeer(refusal, connection.isEstablished));
+    connection.close(refusal.reason);
+  }
+
+  onInvalidFrame(peer: Peer | undefined, connection: TcpConnection, error: unknown): void {
+    if (peer !== undefined) peer.invalidFrames++;
+    if (!this.#mayLog()) return;
+    const logFields = { event: 'invalid-frame', from: connection.remoteAddress, peer: connection.peer, error };
+    this.#options.logger.warn('closed a peer connection after an invalid frame', logFields);
+  }
+
+  #mayLog(): boolean {
+    const now = this.#options.clock.now();
+    if (now - this.#lastLoggedAt < LOG_INTERVAL_MS) return false;
+    this.#lastLoggedAt = now;
+    return true;
+  }
+}

@@ -1,0 +1,74 @@
+import type { ErrorCode } from '../base/errors.js';
+import type { PeerHello, PeerRefusal } from '../proto/peer-hello.js';
+import { isEncrypted } from '../tls/identity.js';
+import { describeTlsError } from '../tls/error-messages.js';
+import type { HostPort } from './address.js';
+import type { TcpConnection } from './tcp-connection.js';
+
+/** The reason why this node refuses a peer. */
+export interface Refusal extends PeerRefusal {
+  /**
+   * The reason that is sent to the other side, which may be an attacker. The inherited reason is for the local
+   * operator.
+   */
+  readonly publicReason: string;
+}
+
+/** The reason why a peer is disconnected, or a problem that exists despite a connection. */
+export interface PeerError extends PeerRefusal {
+  /** Whether this node refused the peer, the peer refused this node, or the peer is unreachable. */
+  readonly source: 'us' | 'them' | 'network';
+  /**
+   * True if the peer has completed the handshake. An unauthenticated error may be displayed, but must have no other
+   * effect.
+   */
+  readonly isAuthenticated: boolean;
+}
+
+export function refusedLocally({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
+  return { source: 'us', code, subjectNode, reason, isAuthenticated };
+}
+
+export function refusedByPeer({ code, subjectNode, reason }: PeerRefusal, isAuthenticated: boolean): PeerError {
+  return { source: 'them', code, subjectNode, reason, isAuthenticated };
+}
+
+/** Describes a failed dial. The last argument is the cause to report if the socket error has no better explanation. */
+export function unreachableError({ host, port }: HostPort, connection: TcpConnection, why: string): PeerError {
+  const tlsError = describeTlsError(connection.error);
+  if (tlsError !== undefined) return refusedLocally({ code: 'ERAFT_TLS', subjectNode: 0, reason: `${host}:${port}: ${tlsError}` }, false);
+  const cause = closedDuringTlsHandshake(connection)
+    ? TLS_HANGUP_MESSAGE
+    : (NETWORK_ERRORS[connection.error?.code ?? ''] ?? (why || 'the peer closed the connection'));
+  const code: ErrorCode = 'ERAFT_UNAVAILABLE';
+  return { source: 'network', code, subjectNode: 0, reason: `${host}:${port} is unreachable: ${cause}`, isAuthenticated: false };
+}
+
+const TLS_HANGUP_MESSAGE = 'the peer closed the connection during the TLS handshake. If it has no certificate yet, start this node with --tls-optional (tls.optional)';
+
+const NETWORK_ERRORS: Readonly<Record<string, string>> = {
+  ENOTFOUND: 'the host name does not resolve (ENOTFOUND); it is looked up again on each attempt',
+  EAI_AGAIN: 'the DNS lookup failed temporarily (EAI_AGAIN); it is repeated on each attempt',
+  ECONNREFUSED: 'connection refused (ECONNREFUSED)',
+};
+
+/**
+ * Returns the refusal for a second process that runs with a copy of a connected peer's data directory. It names both.
+ */
+export function duplicateNodeRefusal(firstHello: PeerHello, firstConnection: TcpConnection, secondHello: PeerHello, secondConnection: TcpConnection): PeerRefusal {
+  const [first, second] = [describeProcess(firstHello, firstConnection), describeProcess(secondHello, secondConnection)];
+  const reason =
+    `two processes run as node ${firstHello.node} with the same data: one at ${first}, which is connected, and ` +
+    `one at ${second}, which is refused. Stop one of them: a copied data directory must never run alongside its original`;
+  return { code: 'ERAFT_REPLICA_TWICE', subjectNode: 0, reason };
+}
+
+function describeProcess({ clientAddress, incarnation }: PeerHello, { socket }: TcpConnection): string {
+  const clients = clientAddress === '' ? '' : `clients at ${clientAddress}, `;
+  return `${socket.remoteAddress} (${clients}incarnation ${incarnation})`;
+}
+
+/** Returns whether the peer closed the connection during the TLS handshake, as a node without TLS does. */
+export function closedDuringTlsHandshake({ socket, error }: TcpConnection): boolean {
+  return isEncrypted(socket) && !socket.authorized && (socket.readableEnded || error?.code === 'ECONNRESET');
+}

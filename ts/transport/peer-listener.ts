@@ -1,0 +1,202 @@
+import { createServer, type Server, type Socket } from 'node:net';
+import type { Clock } from '../base/clock.js';
+import { EraftError } from '../base/errors.js';
+import type { Logger } from '../base/logger.js';
+import { encodeJoinFrame, PEER_FRAME } from '../proto/peer-frames.js';
+import { PEER_HELLO_BYTES_MAX } from '../proto/peer-hello.js';
+import type { TlsAcceptor } from '../tls/acceptor.js';
+import { authenticatedNodeId } from '../tls/identity.js';
+import type { TlsContext } from '../tls/tls.js';
+import { type HostPort, parseHostPort } from './address.js';
+import { FrameReader } from './frame-reader.js';
+import type { NetworkHandler } from './network.js';
+import { encodeTlsRefusal } from './peer-tls.js';
+import { type ConnectionEvents, TcpConnection } from './tcp-connection.js';
+
+export interface PeerListenerOptions {
+  /** The `host:port` to listen on. */
+  readonly listen: string;
+  readonly clock: Clock;
+  readonly logger: Logger;
+  readonly keepAlive: boolean;
+  readonly tls?: TlsContext | undefined;
+  /** The handlers for every accepted connection. */
+  readonly events: ConnectionEvents;
+  /** Called once per change, with the reason why the port is not listening, or with an empty string once it is. */
+  readonly onListenStatus: (problem: string) => void;
+}
+
+const UNAUTHENTICATED_MAX = 64; // connections that have not completed the handshake
+const JOIN_REQUESTS_MAX = 16;
+const SILENT_TICKS_MAX = 6; // in watchdog ticks
+const LISTEN_RETRY_MS = 1_000;
+const CLOSE_TIMEOUT_MS = 500; // how long `close` waits for slow peers to read the last bytes
+
+/**
+ * Listen errors that may pass: the name does not resolve yet, the address is not assigned yet, or file descriptors ran
+ * out.
+ */
+const TRANSIENT_ERRORS: ReadonlySet<string> = new Set(['ENOTFOUND', 'EAI_AGAIN', 'EADDRNOTAVAIL', 'EMFILE', 'ENFILE']);
+
+/**
+ * Accepts connections on the peer port. Anyone can connect, so the number of unauthenticated connections is limited. At
+ * the limit, the oldest one from the address with the most connections is closed. A real peer sends its hello at once,
+ * so it is unlikely to be evicted.
+ */
+export class PeerListener {
+  readonly #options: PeerListenerOptions;
+  readonly #address: HostPort;
+  readonly #server: Server;
+  readonly #unauthenticated = new Set<TcpConnection>();
+  readonly #joinRequests = new Set<TcpConnection>(); // connections with a join request in progress
+  readonly #sockets = new Set<Socket>(); // the server closes only after all of these have
+  #tlsGate: TlsAcceptor | undefined;
+  #problem = '';
+  #closed = false;
+
+  /** @throws EraftError `ERAFT_CONFIG` if the listen address is invalid. */
+  constructor(options: PeerListenerOptions) {
+    this.#options = options;
+    this.#address = parseHostPort(options.listen);
+    this.#server = createServer({ noDelay: true }, (socket) => this.#accept(socket));
+    if (!options.keepAlive) this.#server.unref();
+  }
+
+  /**
+   * Resolves once the port is listening, or once a retry is scheduled after a transient error.
+   * @throws EraftError `ERAFT_PORT_IN_USE` or `ERAFT_IO`.
+   */
+  async open(): Promise<void> {
+    try {
+      await this.#listen();
+    } catch (error) {
+      const { code = '', message } = error as NodeJS.ErrnoException;
+      const inUse = code === 'EADDRINUSE';
+      const problem = `cannot listen for peers on ${this.#options.listen}: ${inUse ? 'the address is already in use' : message}`;
+      if (!TRANSIENT_ERRORS.has(code)) throw new EraftError(inUse ? 'ERAFT_PORT_IN_USE' : 'ERAFT_IO', problem, { cause: error });
+      this.#retryListen(problem);
+    }
+    this.#tlsGate = this.#options.tls?.createAcceptor({ accepts: 'nodes', onAccepted: (socket) => this.#startConnection(socket), encodeRejection: encodeTlsRefusal });
+  }
+
+  /** The bound port, which is useful if the OS chose it. Zero while not listening. */
+  get port(): number {
+    const address = this.#server.address();
+    return typeof address === 'object' && address !== null ? address.port : 0;
+  }
+
+  /** Stops tracking a connection that has completed the handshake or has closed. */
+  untrack(connection: TcpConnection): void {
+    this.#unauthenticated.delete(connection);
+    this.#joinRequests.delete(connection);
+  }
+
+  /** Passes a join request to the handler, and exempts its connection from the handshake timeout. */
+  handleJoinRequest(connection: TcpConnection, request: Uint8Array, handler: Pick<NetworkHandler, 'onJoinRequest'>): void {
+    if (this.#joinRequests.has(connection) || this.#joinRequests.size >= JOIN_REQUESTS_MAX) {
+      connection.close('too many concurrent join requests');
+      return;
+    }
+    this.#unauthenticated.delete(connection);
+    this.#joinRequests.add(connection);
+    handler.onJoinRequest(request, {
+      node: authenticatedNodeId(connection.socket),
+      get isOpen() {
+        return connection.isOpen;
+      },
+      respond: (frame) => {
+        connection.send(encodeJoinFrame(PEER_FRAME.joinReply, frame), []);
+        connection.end('answered');
+      },
+    });
+  }
+
+  /** Closes unauthenticated connections that have been silent for too long. */
+  watchdogTick(): void {
+    for (const connection of [...this.#unauthenticated]) if (++connection.ticksSinceReceive > SILENT_TICKS_MAX) connection.close('timed out waiting for a hello');
+  }
+
+  async close(): Promise<void> {
+    this.#closed = true;
+    this.#tlsGate?.close();
+    for (const connection of [...this.#unauthenticated, ...this.#joinRequests]) connection.close('closing');
+    if (!this.#server.listening) return;
+    const forceClose = this.#options.clock.after(CLOSE_TIMEOUT_MS, () => {
+      for (const socket of this.#sockets) socket.destroy();
+    });
+    await new Promise<void>((done) => this.#server.close(() => done()));
+    forceClose.cancel();
+  }
+
+  #listen(): Promise<void> {
+    const server = this.#server;
+    return new Promise((resolve, reject) => {
+      const onListening = (): void => {
+        server.off('error', onError);
+        server.on('error', (error) => this.#options.logger.warn('cannot accept a peer connection', { error }));
+        if (this.#closed) server.close();
+        resolve();
+      };
+      const onError = (error: Error): void => {
+        server.off('listening', onListening); // a retry registers a new listener
+        reject(error);
+      };
+      server.once('error', onError);
+      server.once('listening', onListening);
+      server.listen(this.#address);
+    });
+  }
+
+  #retryListen(problem: string): void {
+    if (this.#closed) return;
+    this.#reportListenStatus(problem);
+    this.#options.clock.after(LISTEN_RETRY_MS, () => {
+      if (this.#closed) return;
+      this.#listen().then(
+        () => this.#reportListenStatus(''),
+        (error: Error) => this.#retryListen(`cannot listen for peers on ${this.#options.listen}: ${error.message}`),
+      );
+    });
+  }
+
+  #reportListenStatus(problem: string): void {
+    if (problem === this.#problem) return;
+    this.#problem = problem;
+    this.#options.onListenStatus(problem);
+  }
+
+  #accept(socket: Socket): void {
+    if (this.#closed) {
+      socket.destroy();
+      return;
+    }
+    this.#evictIfFull();
+    if (!this.#options.keepAlive) socket.unref();
+    this.#sockets.add(socket);
+    socket.on('close', () => this.#sockets.delete(socket));
+    if (this.#options.tls === undefined) this.#startConnection(socket);
+    else if (this.#tlsGate === undefined) socket.destroy();
+    else this.#tlsGate.accept(socket);
+  }
+
+  #startConnection(socket: Socket): void {
+    const connection = new TcpConnection(socket, new FrameReader(PEER_HELLO_BYTES_MAX), 0, this.#options.events);
+    socket.on('data', (chunk) => connection.push(chunk));
+    this.#unauthenticated.add(connection);
+  }
+
+  #evictIfFull(): void {
+    const awaitingHello = [...this.#unauthenticated].map(({ socket }) => socket).filter(({ destroyed }) => !destroyed);
+    const unauthenticated = [...(this.#tlsGate?.pendingSockets ?? []), ...awaitingHello];
+    if (unauthenticated.length < UNAUTHENTICATED_MAX) return;
+    const byAddress = new Map<string | undefined, Socket[]>();
+    for (const socket of unauthenticated) {
+      const sockets = byAddress.get(socket.remoteAddress);
+      if (sockets === undefined) byAddress.set(socket.remoteAddress, [socket]);
+      else sockets.push(socket);
+    }
+    let largest: Socket[] = [];
+    for (const sockets of byAddress.values()) if (sockets.length > largest.length) largest = sockets;
+    largest[0]?.destroy();
+  }
+}
