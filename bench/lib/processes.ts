@@ -20,7 +20,7 @@ export interface ProcessOptions {
 export class ProcessError extends Error {
   constructor(message: string, output: string) {
     super(output.trim() === '' ? message : `${message}:\n${output.trimEnd().split('\n').slice(-20).join('\n')}`);
-    this.name = 'ProcessFailed';
+    this.name = 'ProcessError';
   }
 }
 

@@ -142,7 +142,7 @@ test('failed operations are counted by error code and excluded from the latencie
   assert.match(text, /p99\.9 2\.00 ms/);
 });
 
-test('KeyBytes produces the same keys as keyAt', () => {
+test('KeyBuffer produces the same keys as keyAt', () => {
   for (const spread of [false, true]) {
     const bytes = new KeyBuffer(9, spread);
     for (const index of [0, 7, 99_999_999, 10, 123, 5, 1_000_000, 0]) {

@@ -35,14 +35,14 @@ test(
         return stdout;
       };
       /** Runs `eraft doctor` until it reports a finding with `code` whose `field` mentions `values`. */
-      const waitForFinding = async (code: string, field: 'what' | 'remedy', ...values: number[]) => {
+      const waitForFinding = async (code: string, field: 'summary' | 'remedy', ...values: number[]) => {
         for (;;) {
           const { findings } = JSON.parse(await doctor('--json')) as Diagnosis;
           const found = findings.find((finding) => finding.code === code && mentions(finding[field], ...values));
           if (found !== undefined) return { ...found, all: findings };
         }
       };
-      const noResponse = await waitForFinding('no-answer', 'what');
+      const noResponse = await waitForFinding('no-answer', 'summary');
       assert.equal(noResponse.severity, 'critical');
       assertMentions(noResponse.explanation, 'ECONNREFUSED');
       assertGolden('report when no node answers', await doctor());
@@ -51,19 +51,19 @@ test(
       assertGolden('remedy of not-formed', (await waitForFinding('not-formed', 'remedy', 2, 3)).remedy);
       await Promise.all([cluster.start(2), cluster.start(3)]);
       const client = await cluster.client();
-      const clock = await waitForFinding('clock-off', 'what', 1, 10);
+      const clock = await waitForFinding('clock-off', 'summary', 1, 10);
       assertGolden('clock-off', clock.summary);
       assert.ok(clock.all.some(({ code, summary }) => code === 'file-limit-low' && mentions(summary, 1, 500)));
       await cluster.waitForMembership();
       await client.cluster.lead(2);
       cluster.setDiskFault(3, 'stall', true);
       await client.put('a', 'b');
-      const stalled = await waitForFinding('disk-stalled', 'what', 3);
+      const stalled = await waitForFinding('disk-stalled', 'summary', 3);
       assert.equal(stalled.severity, 'critical');
       assertGolden('disk-stalled', stalled.summary.replace(/[\d.]+ (s|min)\b/, '<duration>'));
       cluster.setDiskFault(3, 'stall', false);
       cluster.isolate(1);
-      const isolated = await waitForFinding('link-broken', 'what', 1, 2, 3);
+      const isolated = await waitForFinding('link-broken', 'summary', 1, 2, 3);
       assertGolden('link-broken', isolated.summary);
       assert.ok(isolated.all.every(({ code }) => code !== 'no-majority'));
       await Promise.all([cluster.kill(2), cluster.kill(3)]);

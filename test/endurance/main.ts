@@ -19,7 +19,7 @@ const samples = await runEndurance({ seed, minutes, faultMsMax: FAULT_MS_MAX, lo
 log('no data was lost, and no client saw an error');
 
 const afterWarmUp = samples.slice(Math.ceil(samples.length / 4));
-for (const name of ['nodeBytes', 'usersBytes'] as const) {
+for (const name of ['nodeRssBytes', 'clientRssBytes'] as const) {
   const { verdict, median, growth } = detectDrift({ name, kind: 'rss', values: afterWarmUp.map((sample) => sample[name]) });
   log(`${name}: ${verdict}; median ${formatAmount('rss', median)}, growth ${formatAmount('rss', growth)}`);
   if (verdict === 'drift') process.exitCode = 1;

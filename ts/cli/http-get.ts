@@ -13,7 +13,7 @@ export interface HttpGetOptions {
 }
 
 /**
- * @throws The unwrapped connection error, which `tlsReason` and `networkReason` can describe, or an AbortError after
+ * @throws The unwrapped connection error, which `describeTlsError` and `describeNetworkError` can describe, or an AbortError after
  *   `timeoutMs`.
  */
 export async function httpGet(

@@ -116,7 +116,7 @@ export class ShardMapCache {
 
   /**
    * Returns whether `group` has a smaller range in this cache than in the map of a sender that lists `neighbor` as the
-   * next shard. See `neighbourOf`.
+   * next shard. See `readNeighbor`.
    */
   hasSplit(group: number, neighbor: number): boolean {
     const descriptor = this.#localView.get(group);

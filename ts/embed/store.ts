@@ -352,9 +352,9 @@ export class Store extends KeyValueClient {
    *
    * @returns This store, for chaining.
    * @example
-   * const onState = (role: string, term: number) => console.log(role, term);
-   * store.on('state', onState);
-   * store.off('state', onState);
+   * const onRoleChange = (role: string, term: number) => console.log(role, term);
+   * store.on('state', onRoleChange);
+   * store.off('state', onRoleChange);
    */
   off<N extends keyof StoreEvents>(event: N, listener: Listener<N>): this {
     (this.#events as EventEmitter).off(event, listener);

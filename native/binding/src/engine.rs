@@ -239,7 +239,7 @@ impl Engine {
 
     /// Re-arms `onProgress`, and writes these numbers into `out`: durable, failed, diskFull,
     /// syncPendingMicros, resultsBytes, responsesBytes, logBytes, storeBytes, queuedBytes,
-    /// applyRuns, flushRuns, durableVotes, splitCount.
+    /// applyCount, flushCount, durableHardStateSeq, splitCount.
     #[napi(catch_unwind)]
     pub fn poll(&self, mut out: Float64ArraySlice<'_>) -> Result<(), ErrorCode> {
         let progress: Progress = self.attachment.poll();

@@ -263,7 +263,7 @@ impl Engine {
         })
     }
 
-    /// Starts a flush of the store. `flushRuns` in `poll` counts completed flushes.
+    /// Starts a flush of the store. `flushCount` in `poll` counts completed flushes.
     #[napi(catch_unwind)]
     pub fn flush(&self) -> Result<(), ErrorCode> {
         self.attachment.flush().map_err(to_js_error)

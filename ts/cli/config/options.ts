@@ -287,7 +287,7 @@ export const OPTIONS: readonly ServeOption[] = [
   replicationOption('applyLagBytesMax', byteSize, 'Committed changes are written to the store when they reach this size, or after `applyIdleMs`.'),
   replicationOption('applyIdleMs', milliseconds, 'Maximum time that committed changes wait in memory before they are written to the store.'),
   replicationOption(
-    'spareMs',
+    'followerDelayMs',
     integer(0, '<ms>'),
     'Followers that are not needed for a quorum receive entries in batches, delayed by this time, and at the latest with the next heartbeat. 0 disables the delay.',
   ),

@@ -14,7 +14,7 @@ import { ADMIN, ALL_KEYS, asStaleReads, type Permission, keyPermission, OBSERVE 
 
 const kinds = (...names: (keyof typeof COMMAND)[]): ReadonlySet<number> => new Set(names.map((name) => COMMAND[name]));
 const KEYLESS_COMMANDS = kinds('register', 'transact');
-const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'keep');
+const READ_COMMANDS = kinds('revisionIs', 'valueIs', 'exists', 'absent', 'retainChanges');
 const WRITE_COMMANDS = kinds('put', 'append', 'delete', 'increment', 'touch', 'lock', 'renew', 'unlock');
 /**
  * The change kinds whose key is an ordinary data key. Redis pub/sub messages and lock grants are also in the change

@@ -141,7 +141,7 @@ impl Maintenance {
 /// Why:     callers reject writes while the disk is reported full, so no write would discover the
 ///          free space. The failed flush is therefore retried on a timer, and a successful flush
 ///          clears the state.
-/// Tested:  tests/engine/memory_disk.rs, a_store_that_was_full_finds_out_by_itself.
+/// Tested:  tests/engine/memory_disk.rs, a_full_store_detects_free_space_without_a_new_write.
 fn is_flush_retry_due(core: &Core) -> bool {
     let retry_at = core.maintenance.flush_retry_at_ms.load(Ordering::Relaxed);
     retry_at != 0 && core.clock.ms() >= retry_at

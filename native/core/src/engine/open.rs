@@ -31,7 +31,7 @@ pub(super) const LOG_DIR: &str = "log";
 pub(super) const STORE_DIR: &str = "store";
 /// The first WAL segment is small, so that a nearly empty store uses little disk space.
 const FIRST_SEGMENT_BYTES: u64 = 1024 * 1024;
-/// The value of `WalOptions::short_log_bytes` for a store that flushes after every small segment in
+/// The value of `WalOptions::growth_threshold_bytes` for a store that flushes after every small segment in
 /// order to open quickly. Up to this WAL size, new segments stay small.
 const SHORT_LOG_BYTES: u64 = 16 * FIRST_SEGMENT_BYTES;
 /// The id of the meta group, the only group of a new store.

@@ -12,7 +12,7 @@
 //!          overlay position, regardless of apply batch boundaries. Nothing is read just to produce
 //!          results, because only some replicas produce them.
 //! Assumes: charges are never refunded, not even when a transaction is rolled back.
-//! Tested:  `tests/store/limits.rs`, the_bound_of_a_record_does_not_depend_on_bursts;
+//! Tested:  `tests/store/limits.rs`, the_cost_budget_does_not_depend_on_apply_batch_boundaries;
 //!          `tests/store/model.rs`.
 
 use super::StoreError;

@@ -189,7 +189,7 @@ impl<'a> Executor<'a> {
     ///          depend only on the log.
     /// Assumes: all replicas agree on which batches are malformed. A version that adds commands
     ///          must use a new record kind, at which older versions stop (safety rule 7).
-    /// Tested:  tests/store/apply_batch.rs, what_no_leader_makes_is_refused_by_all_alike.
+    /// Tested:  tests/store/apply_batch.rs, a_malformed_committed_record_is_handled_identically_on_all_replicas.
     fn payload(
         &mut self,
         payload: &[u8],

@@ -9,7 +9,7 @@
 //!          carries the commit index that is already durable, and each new commit index is written
 //!          with the last record of its batch.
 //! Assumes: terms never decrease, and the vote never changes within a term. `submit` rejects both.
-//! Tested:  tests/wal/votes.rs (early_vote_carries_the_old_commit).
+//! Tested:  tests/wal/votes.rs (a_vote_that_overtakes_records_carries_the_old_commit_index).
 
 use std::ops::Range;
 use std::sync::Arc;

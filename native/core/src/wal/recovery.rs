@@ -178,7 +178,7 @@ pub fn recover(
 ///          have failed, in which case the kernel marks the pages clean, and another fsync would
 ///          succeed without writing them. Writing the frame again marks the pages dirty.
 /// Assumes: sector writes are atomic, and these sectors hold the same bytes before and after.
-/// Tested:  tests/wal/crash.rs (a_failed_sync_is_not_believed_after_a_restart).
+/// Tested:  tests/wal/crash.rs (data_from_a_failed_sync_is_not_trusted_after_a_restart).
 fn resync_last_frame(
     segment_file: &SegmentFile,
     bytes: &[u8],

@@ -240,7 +240,7 @@ proptest! {
 
     #[test]
     fn the_store_matches_the_model_for_random_steps(steps in prop::collection::vec(step(), 1..40)) {
-        let harness = Harness::new();
+        let mut harness = Harness::new();
         for step in &steps {
             match step {
                 Step::Record(specs) => harness.record(specs),

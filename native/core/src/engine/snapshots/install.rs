@@ -18,7 +18,7 @@
 //! Claim:   the applied index never decreases.
 //! Why:     `begin` rejects an index that is already executed, and the check is repeated once apply
 //!          is suspended.
-//! Tested:  tests/engine/install_failures.rs, `an_older_snapshot_changes_nothing` and the test after
+//! Tested:  tests/engine/install_failures.rs, `a_snapshot_not_newer_than_the_applied_index_is_rejected` and the test after
 //!          it.
 
 use std::path::Path;

@@ -6,7 +6,7 @@
 //! Why:     each stream has its own read snapshot, pinned by the request or by its cross-shard
 //!          snapshot. It is never shared with a snapshot that was started earlier.
 //! Assumes: the same as native/core/src/engine/snapshots/create.rs.
-//! Tested:  tests/engine/snapshot.rs, `a_stream_holds_what_was_applied_when_it_was_asked_for`.
+//! Tested:  tests/engine/snapshot.rs, `a_stream_contains_the_state_at_the_time_it_was_opened`.
 
 use std::sync::Arc;
 
