@@ -5,13 +5,15 @@ import { replyToStaleTerm, leaderImpliedBy, hasProspectiveTerm, voteReply } from
 import { FollowerState } from './follower.js';
 import { ReadyBuilder } from './ready-builder.js';
 import { invariant, unreachable } from './invariant.js';
-import { LeaderView } from './leader-view.js';
-import { LeaderState } from './leader.js';
+import type { Configuration, Members } from './configuration.js';
+import type { ConfChangeRejection } from './conf-change.js';
+import type { ProgressStatus } from './progress.js';
+import { EMPTY, LeaderState } from './leader.js';
 import type { ConfState, Health, LeaderMessage, Message, ReplicaId, VoteRequest } from './messages.js';
 import { Outbox } from './outbox.js';
 import { RaftLog } from './raft-log.js';
 import { ReadIndexQueue } from './read-only.js';
-import type { PersistMarker, Ready, Role } from './ready.js';
+import type { PersistMarker, ProposeResult, Ready, Role, SnapshotPosition } from './ready.js';
 
 /**
  * The Raft core of one replica, comparable to etcd's `RawNode`.
@@ -19,27 +21,35 @@ import type { PersistMarker, Ready, Role } from './ready.js';
  * Input methods only change in-memory state. Once per turn, if `hasReady()` is true, the multi-Raft layer calls
  * `ready()` and performs the I/O that the result describes (see ready.ts).
  */
-export class RaftNode extends LeaderView {
+export class RaftNode {
   readonly id: ReplicaId;
   readonly #config: RaftConfig;
+  readonly #log: RaftLog;
   readonly #hardState: HardStateTracker;
   readonly #followerState: FollowerState;
+  readonly #candidateState: CandidateState;
+  /** Null unless this replica is the leader. */
+  #leaderState: LeaderState | null = null;
   readonly #reads = new ReadIndexQueue();
   readonly #outbox = new Outbox();
   readonly #readyBuilder: ReadyBuilder;
   #role: Role = 'follower';
   #leader: ReplicaId = 0;
   #lastLeaderTerm = 0; // The last term in which this replica was the leader.
+  /** The last term that this replica ended with a leadership transfer. Zero if there is none. */
+  #transferredTerm = 0;
+  #lastTransferee: ReplicaId = 0;
 
   /** @throws {@link InvariantError} if the settings are invalid or the recovered state is inconsistent. */
   constructor(config: RaftConfig, initial: InitialState) {
     validateRaftConfig(config);
     const log = new RaftLog(initial);
-    super(log, new CandidateState(config, log));
+    this.#log = log;
+    this.#candidateState = new CandidateState(config, log);
     this.id = config.id;
     this.#config = config;
     this.#hardState = new HardStateTracker(initial.hardState);
-    this.#followerState = new FollowerState(this.log, this.id, this.term, initial.compactedIndex);
+    this.#followerState = new FollowerState(this.#log, this.id, this.term, initial.compactedIndex);
     const deps = {
       log,
       hardStateTracker: this.#hardState,
@@ -49,6 +59,8 @@ export class RaftNode extends LeaderView {
     };
     this.#readyBuilder = new ReadyBuilder(deps, initial.appliedIndex);
   }
+
+  // ---- State
 
   get role(): Role {
     return this.#role;
@@ -63,18 +75,77 @@ export class RaftNode extends LeaderView {
     return this.#leader;
   }
 
-  /**
-   * The highest index that can be compacted without forcing a snapshot on a tracked follower. On the leader, it
-   * decreases when a follower that was excluded from retention needs the log again.
-   */
-  get compactionLimit(): number {
-    return this.leaderState?.localCompactionLimit ?? this.#followerState.compactionLimit;
+  /** This replica's own disk health. */
+  get health(): Health {
+    return this.#candidateState.health;
   }
 
   /** Whether a snapshot is currently replacing the state machine and the log. */
   get installing(): boolean {
     return this.#followerState.installing;
   }
+
+  /** The latest configuration in the log, which may be uncommitted. */
+  get conf(): Configuration {
+    return this.#log.confs.current;
+  }
+
+  get confIsCommitted(): boolean {
+    return this.#log.confs.index <= this.#log.commit;
+  }
+
+  // ---- Log
+
+  get commit(): number {
+    return this.#log.commit;
+  }
+
+  /** The index of the first entry in the log, or of the next entry if the log is empty. */
+  get firstIndex(): number {
+    return this.#log.compacted + 1;
+  }
+
+  get lastIndex(): number {
+    return this.#log.last;
+  }
+
+  /** The index of the last entry that is durable locally. */
+  get durableIndex(): number {
+    return this.#log.durable;
+  }
+
+  /**
+   * The log epoch, which increases whenever entries are replaced. An index and term that were read in an earlier epoch
+   * must be checked again.
+   */
+  get epoch(): number {
+    return this.#log.epoch;
+  }
+
+  /** The total record size of all entries in the log. */
+  get logBytes(): number {
+    return this.#log.bytesBetween(this.#log.compacted, this.#log.last);
+  }
+
+  /**
+   * The highest index that can be compacted without forcing a snapshot on a tracked follower. On the leader, it
+   * decreases when a follower that was excluded from retention needs the log again.
+   */
+  get compactionLimit(): number {
+    return this.#leaderState?.localCompactionLimit ?? this.#followerState.compactionLimit;
+  }
+
+  /** Returns the lowest index such that the entries after it total at most `bytes`. */
+  suffixStart(bytes: number): number {
+    return this.#log.suffixStart(bytes);
+  }
+
+  /** Returns the term of an entry in the log or of the last compacted entry, and zero for any other index. */
+  termAt(index: number): number {
+    return this.#log.hasTermAt(index) ? this.#log.termAt(index) : 0;
+  }
+
+  // ---- Input
 
   /**
    * Checks a received message against the local state. Returns a description of the protocol violation, or '' if there
@@ -91,7 +162,7 @@ export class RaftNode extends LeaderView {
         return this.#followerState.validateMessage(m, this.term);
       case 'appendReply':
       case 'heartbeatReply':
-        return m.term === this.term ? (this.leaderState?.validateReply(m) ?? '') : '';
+        return m.term === this.term ? (this.#leaderState?.validateReply(m) ?? '') : '';
       default:
         return '';
     }
@@ -101,7 +172,7 @@ export class RaftNode extends LeaderView {
   step(m: Message): void {
     invariant(m.to === this.id, 'a message must be addressed to this replica: recipient, id', m.to, this.id);
     if (m.term > this.term) {
-      if (this.candidateState.shouldIgnoreVoteRequest(m, this.#role, this.#leader)) return;
+      if (this.#candidateState.shouldIgnoreVoteRequest(m, this.#role, this.#leader)) return;
       if (!hasProspectiveTerm(m)) this.#becomeFollower(m.term, leaderImpliedBy(m));
     }
     const reply = m.term < this.term ? replyToStaleTerm(m, this.term) : null;
@@ -120,29 +191,63 @@ export class RaftNode extends LeaderView {
   // Tested:  transcripts/paused-process.txt; safety-rules.test.ts (rule 8).
   /** Advances the logical clock by one tick. `afterPause` is true if the process was paused since the previous tick. */
   tick(afterPause = false): void {
-    if (this.leaderState !== null) {
-      if (!this.leaderState.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
+    if (this.#leaderState !== null) {
+      if (!this.#leaderState.tick(afterPause) && (this.#config.checkQuorum ?? true)) this.#becomeFollower(this.term, 0);
       this.#stepDownIfUnhealthy();
       return;
     }
-    this.candidateState.tick();
-    if (!afterPause && this.candidateState.isElectionDue(this.#role)) this.campaign();
+    this.#candidateState.tick();
+    if (!afterPause && this.#candidateState.isElectionDue(this.#role)) this.campaign();
   }
 
   /**
-   * Requests the index at which a linearizable read can be served. The result appears under `context` in `Ready.reads`,
-   * or in `Ready.readsLost` if leadership is lost first.
-   *
-   * All reads of a turn share one ReadIndex round, and no disk write is needed. A new leader delays reads until an
-   * entry of its term is committed.
-   *
-   * @returns False if this replica is not the leader, in which case no result follows.
+   * Starts an election now, unless this replica is the leader or is installing a snapshot. A replica that is not
+   * eligible to campaign only clears its known leader.
    */
-  readIndex(context: number): boolean {
-    if (this.leaderState === null) return false;
-    this.#reads.enqueue(context);
-    this.leaderState.onReadRequested();
-    return true;
+  campaign(): void {
+    if (this.#role === 'leader' || this.installing) return;
+    const { canCampaign } = this.#candidateState;
+    if (!canCampaign && this.#leader !== 0) this.#becomeFollower(this.term, 0);
+    else if (canCampaign && (this.#config.preVote ?? true)) this.#becomePreCandidate();
+    else if (canCampaign) this.#becomeCandidate(false);
+  }
+
+  /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
+  setHealth(health: Health): void {
+    this.#candidateState.health = health;
+    this.#stepDownIfUnhealthy();
+  }
+
+  /**
+   * Enables or disables voting and campaigning. They are disabled while the replica may have lost a vote that it cast.
+   * It still follows a leader and acknowledges entries; the peer handshake verifies its membership separately.
+   *
+   * When voting is enabled again, the replica records a vote for its current leader, so that it cannot vote for another
+   * candidate in this term.
+   *
+   * @param minTerm - The highest term known from peers. The replica advances to it if its own term is lower.
+   */
+  setVotingEnabled(enabled: boolean, minTerm = 0): void {
+    if (minTerm > this.term) this.#becomeFollower(minTerm, 0);
+    const candidateState = this.#candidateState;
+    if (enabled && !candidateState.votingEnabled && this.#leader !== 0 && this.#hardState.vote === 0)
+      this.#hardState.voteFor(this.#leader);
+    candidateState.votingEnabled = enabled;
+    if (!enabled && (this.#leader === 0 || this.role === 'leader')) this.#becomeFollower(this.term, 0);
+  }
+
+  /**
+   * Reports that the connection to `id` broke and the messages in flight are lost. `lostLog` is true if that replica
+   * has also lost entries that it had acknowledged.
+   */
+  onUnreachable(id: ReplicaId, lostLog = false): void {
+    this.#followerState.onUnreachable(id);
+    if (lostLog) this.#leaderState?.onFollowerLostLog(id);
+    else this.#leaderState?.onUnreachable(id);
+    if (id !== this.#leader || lostLog) return;
+    const ignoredPreVote = this.#candidateState.onLeaderDisconnected();
+    if (ignoredPreVote !== null) this.step(ignoredPreVote);
+    else if (this.#candidateState.isElectionDue(this.#role)) this.campaign();
   }
 
   /**
@@ -153,19 +258,19 @@ export class RaftNode extends LeaderView {
     // A notification from an older term can be ignored (safety rule 3): entering a term causes another write, whose
     // notification covers the whole log.
     if (marker.term !== this.term) return;
-    if (this.log.markDurable(marker.lastIndex, marker.lastTerm, marker.epoch)) this.leaderState?.onLogChanged();
+    if (this.#log.markDurable(marker.lastIndex, marker.lastTerm, marker.epoch)) this.#leaderState?.onLogChanged();
     if (this.#hardState.markDurable(marker.vote) && this.#role === 'candidate') this.#countVote(this.id, true);
   }
 
   /** Reports that the state machine has applied all entries up to `index`. */
   onApplied(index: number): void {
-    this.log.applyTo(index);
+    this.#log.applyTo(index);
   }
 
   /** Reports that the entries up to `index`, which must all be applied, were removed from the log. */
   onCompacted(index: number): void {
-    this.log.compactTo(index);
-    this.leaderState?.onLogChanged();
+    this.#log.compactTo(index);
+    this.#leaderState?.onLogChanged();
   }
 
   /** Reports that the snapshot in `Ready.install` was installed durably. `conf` is the snapshot's configuration. */
@@ -181,65 +286,177 @@ export class RaftNode extends LeaderView {
     this.#followerState.onInstallFailed(index);
   }
 
-  /**
-   * Reports that the connection to `id` broke and the messages in flight are lost. `lostLog` is true if that replica
-   * has also lost entries that it had acknowledged.
-   */
-  onUnreachable(id: ReplicaId, lostLog = false): void {
-    this.#followerState.onUnreachable(id);
-    if (lostLog) this.leaderState?.onFollowerLostLog(id);
-    else this.leaderState?.onUnreachable(id);
-    if (id !== this.#leader || lostLog) return;
-    const ignoredPreVote = this.candidateState.onLeaderDisconnected();
-    if (ignoredPreVote !== null) this.step(ignoredPreVote);
-    else if (this.candidateState.isElectionDue(this.#role)) this.campaign();
-  }
-
-  /** Sets this replica's disk health. A leader with a full or stalled disk tries to transfer leadership. */
-  setHealth(health: Health): void {
-    this.candidateState.health = health;
-    this.#stepDownIfUnhealthy();
-  }
-
-  /**
-   * Enables or disables voting and campaigning. They are disabled while the replica may have lost a vote that it cast.
-   * It still follows a leader and acknowledges entries; the peer handshake verifies its membership separately.
-   *
-   * When voting is enabled again, the replica records a vote for its current leader, so that it cannot vote for another
-   * candidate in this term.
-   *
-   * @param minTerm - The highest term known from peers. The replica advances to it if its own term is lower.
-   */
-  setVotingEnabled(enabled: boolean, minTerm = 0): void {
-    if (minTerm > this.term) this.#becomeFollower(minTerm, 0);
-    const candidateState = this.candidateState;
-    if (enabled && !candidateState.votingEnabled && this.#leader !== 0 && this.#hardState.vote === 0)
-      this.#hardState.voteFor(this.#leader);
-    candidateState.votingEnabled = enabled;
-    if (!enabled && (this.#leader === 0 || this.role === 'leader')) this.#becomeFollower(this.term, 0);
-  }
-
-  /**
-   * Starts an election now, unless this replica is the leader or is installing a snapshot. A replica that is not
-   * eligible to campaign only clears its known leader.
-   */
-  campaign(): void {
-    if (this.#role === 'leader' || this.installing) return;
-    const { canCampaign } = this.candidateState;
-    if (!canCampaign && this.#leader !== 0) this.#becomeFollower(this.term, 0);
-    else if (canCampaign && (this.#config.preVote ?? true)) this.#becomePreCandidate();
-    else if (canCampaign) this.#becomeCandidate(false);
-  }
+  // ---- Output
 
   /** Returns whether `ready()` may have work for the caller. This check is cheap. */
   hasReady(): boolean {
-    return this.#readyBuilder.hasReady(this.leaderState);
+    return this.#readyBuilder.hasReady(this.#leaderState);
   }
 
   /** Returns the pending work. Replication messages are built here, so that all inputs of a turn share them. */
   ready(): Ready {
     this.#stepDownIfRemoved();
-    return this.#readyBuilder.build(this.leaderState, this.candidateState.reportedHealth);
+    return this.#readyBuilder.build(this.#leaderState, this.#candidateState.reportedHealth);
+  }
+
+  // ---- Leader operations. On any other replica they have no effect.
+
+  /**
+   * Appends an entry of `bytes`, including the record header. The caller must write the returned index and the current
+   * term into the record before it takes the next Ready.
+   */
+  propose(bytes: number): ProposeResult {
+    return this.#leaderState?.propose(bytes) ?? { rejected: 'not-leader' };
+  }
+
+  /**
+   * Requests the index at which a linearizable read can be served. The result appears under `context` in `Ready.reads`,
+   * or in `Ready.readsLost` if leadership is lost first.
+   *
+   * All reads of a turn share one ReadIndex round, and no disk write is needed. A new leader delays reads until an
+   * entry of its term is committed.
+   *
+   * @returns False if this replica is not the leader, in which case no result follows.
+   */
+  readIndex(context: number): boolean {
+    if (this.#leaderState === null) return false;
+    this.#reads.enqueue(context);
+    this.#leaderState.onReadRequested();
+    return true;
+  }
+
+  /**
+   * Returns the first configuration of a change to `target`, or the reason why the change cannot start now. A new voter
+   * must already be a caught-up learner.
+   */
+  beginConfChange(target: Members): Configuration | ConfChangeRejection | 'not-leader' {
+    return this.#leaderState?.beginConfChange(target) ?? 'not-leader';
+  }
+
+  /**
+   * Returns the configuration that leaves the joint one, once that is committed, and null otherwise. The caller must
+   * propose it immediately.
+   */
+  endConfChange(): Configuration | null {
+    return this.#leaderState?.endConfChange() ?? null;
+  }
+
+  /**
+   * Appends a configuration entry of `bytes`. `conf` must be the result of a call to `beginConfChange` or
+   * `endConfChange` just before.
+   */
+  proposeConf(bytes: number, conf: Configuration): ProposeResult {
+    if (this.#leaderState === null || this.#leaderState.sentTimeoutNow) return { rejected: 'not-leader' };
+    return { index: this.#leaderState.proposeConf(bytes, conf) };
+  }
+
+  /** Whether the last Ready deferred messages to some follower. See `RaftConfig.isThrifty`. */
+  get hasDeferred(): boolean {
+    return this.#leaderState?.hasDeferred ?? false;
+  }
+
+  /** Makes the next Ready include all deferred messages. */
+  flushDeferred(): void {
+    this.#leaderState?.flushDeferred();
+  }
+
+  /** Whether this replica is the leader and has an entry or a read that is waiting for a quorum. */
+  get awaitsQuorum(): boolean {
+    return this.#leaderState?.awaitsQuorum ?? false;
+  }
+
+  /**
+   * Returns the progress of all members in order of id, or an empty list on a non-leader. This allocates, and is meant
+   * for status and metrics.
+   */
+  progress(): readonly ProgressStatus[] {
+    return this.#leaderState?.status() ?? EMPTY;
+  }
+
+  /** The voters whose disks are full, if they block writes. Otherwise empty. */
+  get blockingFullDisks(): readonly ReplicaId[] {
+    return this.#leaderState?.blockingFullDisks(this.#candidateState.health) ?? EMPTY;
+  }
+
+  /** Returns the health that a follower last reported. */
+  healthOf(id: ReplicaId): Health {
+    return this.#leaderState?.healthOf(id) ?? 'well';
+  }
+
+  /** Returns whether a follower is reachable and close to the end of the leader's log. */
+  isCaughtUp(id: ReplicaId): boolean {
+    return this.#leaderState?.isCaughtUp(id) ?? false;
+  }
+
+  /** Returns whether a follower has acknowledged all entries up to `index`. */
+  hasAcknowledged(id: ReplicaId, index: number): boolean {
+    return this.#leaderState?.hasAcknowledged(id, index) ?? false;
+  }
+
+  /** Returns whether the next entry that a follower needs has been compacted. */
+  needsSnapshot(id: ReplicaId): boolean {
+    return this.#leaderState?.needsSnapshot(id) ?? false;
+  }
+
+  /**
+   * Sends a snapshot message to `id`, whose node has already received the complete snapshot file. Returns false if the
+   * follower no longer needs a snapshot, or if the log has been compacted past this one.
+   */
+  offerSnapshot(id: ReplicaId, snapshot: SnapshotPosition): boolean {
+    return this.#leaderState?.offerSnapshot(id, snapshot) ?? false;
+  }
+
+  /**
+   * Reports that sending a snapshot to `id` failed. If the follower still needs one, a later Ready requests it again.
+   */
+  onSnapshotFailed(id: ReplicaId): void {
+    this.#leaderState?.onSnapshotFailed(id);
+  }
+
+  // ---- Leadership transfer
+
+  /**
+   * Starts a leadership transfer to the healthiest caught-up follower, ignoring the retry backoff. Used when this
+   * replica is about to leave. Returns false if it is not the leader or no follower is eligible.
+   */
+  transferLeadership(): boolean {
+    return this.#leaderState?.transferLeadership('full', this.#candidateState.health, true) ?? false;
+  }
+
+  /**
+   * Starts a leadership transfer to `id`, unless one is in progress. Returns false if this replica is not the leader,
+   * the follower is not eligible, or the backoff after a failed transfer has not elapsed.
+   */
+  transferLeadershipTo(id: ReplicaId): boolean {
+    return this.#leaderState?.transferLeadership('full', this.#candidateState.health, false, id) ?? false;
+  }
+
+  /** Returns whether `transferLeadershipTo(id)` would start a transfer now. */
+  canTransferLeadershipTo(id: ReplicaId): boolean {
+    return this.transferee === 0 && (this.#leaderState?.chooseTransferee('full', false, id) ?? 0) !== 0;
+  }
+
+  /**
+   * The target of the leadership transfer in progress, or zero if there is none. The caller holds new requests until
+   * the transfer ends.
+   */
+  get transferee(): ReplicaId {
+    return this.#leaderState?.transferee ?? 0;
+  }
+
+  /** Whether this replica led the previous term and ended it with a leadership transfer. */
+  get transferredLastTerm(): boolean {
+    return this.#transferredTerm !== 0 && this.#transferredTerm === this.term - 1;
+  }
+
+  /** The replica that was sent `timeoutNow` when this replica last stopped leading. Zero if there was no transfer. */
+  get lastTransferee(): ReplicaId {
+    return this.#lastTransferee;
+  }
+
+  #recordTransfer({ sentTimeoutNow, transferee, term }: LeaderState): void {
+    this.#lastTransferee = sentTimeoutNow ? transferee : 0;
+    if (sentTimeoutNow) this.#transferredTerm = term;
   }
 
   // ---- Message dispatch
@@ -265,11 +482,11 @@ export class RaftNode extends LeaderView {
         break;
       case 'timeoutNow':
         // A leadership transfer skips the pre-vote: the leader has verified that this log is up to date.
-        if (m.from === this.#leader && this.candidateState.canCampaign && !this.installing) this.#becomeCandidate(true);
+        if (m.from === this.#leader && this.#candidateState.canCampaign && !this.installing) this.#becomeCandidate(true);
         break;
       case 'appendReply':
       case 'heartbeatReply':
-        this.leaderState?.onReply(m);
+        this.#leaderState?.onReply(m);
         break;
       default:
         unreachable(m);
@@ -278,10 +495,10 @@ export class RaftNode extends LeaderView {
 
   #onLeaderMessage(m: LeaderMessage): void {
     invariant(this.#role !== 'leader', 'at most one leader per term: term, this replica, sender', this.term, this.id, m.from);
-    if (this.#role === 'follower') this.candidateState.resetElapsed();
+    if (this.#role === 'follower') this.#candidateState.resetElapsed();
     else this.#becomeFollower(this.term, m.from);
     this.#leader = m.from;
-    const rejection = this.#followerState.onLeaderMessage(m, this.candidateState.reportedHealth);
+    const rejection = this.#followerState.onLeaderMessage(m, this.#candidateState.reportedHealth);
     if (rejection !== null) this.#outbox.sendWhenDurable(rejection);
   }
 
@@ -295,7 +512,7 @@ export class RaftNode extends LeaderView {
   /** Starts a pre-vote, which changes no persistent state on any replica (Raft thesis, §9.6). */
   #becomePreCandidate(): void {
     this.#setRole('preCandidate', 0);
-    for (const m of this.candidateState.startVoteRound('preVote', this.term + 1, false)) this.#outbox.sendNow(m);
+    for (const m of this.#candidateState.startVoteRound('preVote', this.term + 1, false)) this.#outbox.sendNow(m);
     this.#countVote(this.id, true);
   }
 
@@ -303,7 +520,7 @@ export class RaftNode extends LeaderView {
   #becomeCandidate(isTransfer: boolean): void {
     this.#enterTerm(this.term + 1, this.id);
     this.#setRole('candidate', 0);
-    for (const m of this.candidateState.startVoteRound('vote', this.term, isTransfer)) this.#outbox.sendWhenDurable(m);
+    for (const m of this.#candidateState.startVoteRound('vote', this.term, isTransfer)) this.#outbox.sendWhenDurable(m);
   }
 
   #becomeLeader(): void {
@@ -311,24 +528,24 @@ export class RaftNode extends LeaderView {
     this.#setRole('leader', this.id);
     const { term, compactionLimit } = this;
     this.#lastLeaderTerm = term;
-    this.leaderState = new LeaderState(this.#config, this.log, this.#reads, term, compactionLimit);
+    this.#leaderState = new LeaderState(this.#config, this.#log, this.#reads, term, compactionLimit);
     // Committing a no-op entry of the new term also commits the entries of earlier terms, and allows reads to be served
     // (Raft paper, §5.4.2 and §8).
     const bytes = this.#config.noopEntryBytes;
-    this.#readyBuilder.noopEntry = { index: this.log.append(term, bytes), term, bytes };
-    this.leaderState.onLogChanged();
+    this.#readyBuilder.noopEntry = { index: this.#log.append(term, bytes), term, bytes };
+    this.#leaderState.onLogChanged();
   }
 
   #setRole(role: Role, leader: ReplicaId): void {
-    if (this.leaderState !== null) {
-      this.#followerState.raiseCompactionLimit(this.leaderState.compactionLimit);
-      this.recordTransfer(this.leaderState);
-      this.leaderState = null;
+    if (this.#leaderState !== null) {
+      this.#followerState.raiseCompactionLimit(this.#leaderState.compactionLimit);
+      this.#recordTransfer(this.#leaderState);
+      this.#leaderState = null;
       this.#reads.abortAll();
     }
     this.#role = role;
     this.#leader = leader;
-    this.candidateState.resetElectionTimer();
+    this.#candidateState.resetElectionTimer();
   }
 
   /**
@@ -336,16 +553,16 @@ export class RaftNode extends LeaderView {
    * a follower immediately.
    */
   #stepDownIfUnhealthy(): void {
-    const { health } = this.candidateState;
-    if (health === 'full') this.leaderState?.transferLeadership('doubtful', health);
+    const { health } = this.#candidateState;
+    if (health === 'full') this.#leaderState?.transferLeadership('doubtful', health);
     if (health !== 'stalled' || this.#role === 'follower') return;
-    if (!this.leaderState?.transferLeadership('full', health)) this.#becomeFollower(this.term, 0);
+    if (!this.#leaderState?.transferLeadership('full', health)) this.#becomeFollower(this.term, 0);
   }
 
   /** Transfers leadership once this leader's removal is committed, or steps down if no transfer can start. */
   #stepDownIfRemoved(): void {
-    const { leaderState } = this;
-    if (leaderState?.isRemoved === true && !leaderState.transferLeadership('full', this.candidateState.health))
+    const leaderState = this.#leaderState;
+    if (leaderState?.isRemoved === true && !leaderState.transferLeadership('full', this.#candidateState.health))
       this.#becomeFollower(this.term, 0);
   }
 
@@ -360,11 +577,11 @@ export class RaftNode extends LeaderView {
   #onVoteRequest(m: VoteRequest): void {
     // Grant at most one vote per term, and only to a candidate whose log is up to date (Raft paper, §5.2 and §5.4.1).
     const canVote = this.#hardState.canVoteFor(m.from, m.term, this.#leader);
-    const granted = canVote && this.candidateState.votingEnabled && this.log.isUpToDate(m.index, m.logTerm);
+    const granted = canVote && this.#candidateState.votingEnabled && this.#log.isUpToDate(m.index, m.logTerm);
     if (granted && m.type === 'preVote') {
       // A pre-vote grant is not binding, so it need not wait for the disk. It carries the candidate's term.
       this.#outbox.sendNow(voteReply(m, m.term, true));
-      if (this.#role === 'preCandidate' && this.candidateState.yieldsTo(m)) this.#becomeFollower(this.term, 0);
+      if (this.#role === 'preCandidate' && this.#candidateState.yieldsTo(m)) this.#becomeFollower(this.term, 0);
       return;
     }
     if (granted) {
@@ -376,10 +593,10 @@ export class RaftNode extends LeaderView {
   }
 
   #countVote(from: ReplicaId, granted: boolean): void {
-    this.candidateState.recordVote(from, granted);
+    this.#candidateState.recordVote(from, granted);
     // The vote is recorded, but counted only once the term is durable (safety rule 1).
     if (this.#role === 'candidate' && !this.#hardState.durable) return;
-    const { voteResult } = this.candidateState;
+    const { voteResult } = this.#candidateState;
     if (voteResult === 'lost') this.#becomeFollower(this.term, 0);
     if (voteResult !== 'won') return;
     if (this.#role === 'preCandidate') this.#becomeCandidate(false);
