@@ -153,7 +153,7 @@ export class KvNode {
         { id, service, multiRaft, storage, network, clock, counters, vitals, busyPoller, tls, certificates },
         events,
       );
-      await multiRaft.start(service.desks);
+      await multiRaft.start(service);
       return node;
     } catch (error) {
       await storage.close();
@@ -283,7 +283,7 @@ export class KvNode {
     for (const settle of this.#readyWaiters) settle(closedError(false));
     if (transferLeadership) await this.transferLeadership();
     this.#multiRaft.stop();
-    this.service.desks.close(closedError);
+    this.service.close(closedError);
     this.#network.flush();
     await this.#network.close();
     await this.#storage.close();

@@ -4,9 +4,9 @@
 // Commands are opaque bytes here: the storage engine validates and executes them. Sockets belong to ts/server, and
 // elections to ts/host. This module may import ts/host and the layers below it.
 //
-// service.ts and desks.ts make up the service. kv-node.ts assembles a whole node from storage, network, `MultiRaft` and
-// the service. shard.ts holds the request state of one group, and local-shards.ts the state that all groups share.
-// write-pipeline.ts proposes writes and responds to them in log order.
+// kv-node.ts assembles a whole node from storage, network, `MultiRaft` and this service. shard.ts holds the request
+// state of one group, and local-shards.ts the state that all groups share. write-pipeline.ts proposes writes and
+// responds to them in log order.
 //
 // - ts/kv/routing: sends each frame to a local handler, to the leader, or to a queue.
 // - ts/kv/reads: linearizable and stale reads, and scans.
@@ -19,104 +19,183 @@
 // - ts/kv/backups: backups and compaction requests.
 // - ts/kv/status: status and metrics.
 import type { Bytes } from '../base/bytes.js';
-import type { MultiRaft } from '../host/multi-raft.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { AccessControl } from './access/access-control.js';
-import type { SnapshotHandler } from './backups/snapshot-handler.js';
-import { Desks } from './desks.js';
-import type { PendingRequest } from './pending-request.js';
-import type { CachedValue, CachedReads } from './reads/cached-reads.js';
+import type { CachedValue } from './reads/cached-reads.js';
 import type { Requester } from './requester.js';
 import type { LeaderHint, LeaderListener } from './routing/leader-hints.js';
-import type { KvServiceOptions } from './service-options.js';
 import type { Gauges } from './status/metrics.js';
 import type { ClusterStatus, NodeStatus } from './status/status.js';
+import { withErrorHandler } from '../base/clock.js';
+import { ERRORS, EraftError } from '../base/errors.js';
+import type { Replica } from '../host/replica.js';
+import type { ReplicaListener } from '../host/replica.js';
+import type { MultiRaft, MultiRaftService } from '../host/multi-raft.js';
+import { FEATURE, type Hello } from '../proto/connection-frames.js';
+import { FRAME } from '../proto/frame.js';
+import { decodeForward, PEER_FRAME } from '../proto/peer-frames.js';
+import type { JoinRequest } from '../transport/network.js';
+import { handleJoinRequest } from './access/join.js';
+import { UserHandler } from './access/user-handler.js';
+import { MembershipHandler } from './admin/membership-handler.js';
+import { PlacementHandler } from './admin/placement-handler.js';
+import { BackupHandler } from './backups/backup-handler.js';
+import { BackupSource } from './backups/backup-source.js';
+import { CompactionHandler } from './backups/compaction-handler.js';
+import { SnapshotHandler } from './backups/snapshot-handler.js';
+import type { KvContext } from './context.js';
+import { CrossShardSnapshotHandler } from './cuts/handler.js';
+import { clusterKindOf } from './bootstrap-id.js';
+import { LocalShards } from './local-shards.js';
+import { DeadlineWheel, type PendingRequest } from './pending-request.js';
+import { CachedReads } from './reads/cached-reads.js';
+import { RemoteShardRouter } from './routing/remote-shards.js';
+import { Forwarder } from './routing/forwarder.js';
+import { HandshakeHandler } from './routing/handshake.js';
+import { LeaderTracker } from './routing/leader-tracker.js';
+import { explainNoLeader, explainNoRemoteLeader } from './routing/no-leader.js';
+import { PeerRequesters } from './routing/peer-requesters.js';
+import { Router } from './routing/router.js';
+import { AutoSplitter } from './splitting/splitter.js';
+import { StatusCollector } from './status/status-collector.js';
+import type { TlsContext } from '../tls/tls.js';
+import type { UserOptions } from './access/user-handler.js';
+import type { HandshakeOptions } from './routing/handshake.js';
+import type { VitalSigns } from './status/vital-signs.js';
 
 export type { LeaderHint } from './routing/leader-hints.js';
 
 const STATUS_TIMEOUT_MS = 1_000;
 
-/** The service, as a node's listeners use it. */
-export class KvService {
+export interface KvServiceOptions
+  extends Omit<KvContext, 'submit' | 'reroute' | 'hasLeader' | 'reject' | 'rejectNotLeader'>,
+    HandshakeOptions {
+  readonly users: UserOptions;
+  /** The bootstrap id stored in the data directory. */
+  readonly bootstrapId: string;
+  /** The TLS configurations of all listeners. */
+  readonly certificates: ReadonlySet<TlsContext>;
+  /** Undefined in virtual time, where measurements of the real machine would break determinism. */
+  readonly vitals: VitalSigns | undefined;
+  /** The size of a WAL segment. */
+  readonly segmentBytes: number;
+  /** The maximum number of open read snapshots. */
+  readonly readSnapshotsMax: number;
+  /** The idle time after which a read snapshot is released. */
+  readonly readSnapshotIdleMs: number;
+  /** Called when the node's role or term in the meta group changes. */
+  readonly onRoleChange: (role: NodeStatus['role'], term: number) => void;
+  readonly onFailed: (error: EraftError) => void;
+}
+
+/** Handles the requests that a node's listeners receive, and dispatches the events of `MultiRaft` to the handlers. */
+export class KvService implements MultiRaftService<PendingRequest> {
   readonly nodeId: ReplicaId;
   /** Listeners must authorize each request with this object, because `handle` does not check access. */
   readonly access: AccessControl;
-  /** The internals of the service. For use by `KvNode` only. */
-  readonly desks: Desks;
+  readonly snapshots: SnapshotHandler;
+  readonly cachedReads: CachedReads;
+  readonly #backupSource: BackupSource;
+  readonly #backups: BackupHandler;
+  readonly #crossShardSnapshots: CrossShardSnapshotHandler;
+  readonly #compactions: CompactionHandler;
+  readonly #options: KvServiceOptions;
   readonly #multiRaft: MultiRaft<PendingRequest>;
+  readonly #context: KvContext;
+  readonly #shards: LocalShards;
+  readonly #forwarder: Forwarder;
+  readonly #peerRequesters: PeerRequesters;
+  readonly #deadlines: DeadlineWheel;
+  readonly #statusCollector: StatusCollector;
+  readonly #handshakes: HandshakeHandler;
+  readonly #router: Router;
+  readonly #placement: PlacementHandler;
+  readonly #splitter: AutoSplitter;
+  readonly #users: UserHandler;
+  readonly #leaders: LeaderTracker;
+  #closed = false;
 
   constructor(options: KvServiceOptions) {
     this.nodeId = options.nodeId;
-    this.desks = new Desks(options);
-    this.access = this.desks.users.access;
+    this.snapshots = new SnapshotHandler(options.multiRaft);
+    this.#options = options;
     this.#multiRaft = options.multiRaft;
+    this.#context = {
+      ...options,
+      // A timer callback may hit a storage failure before `MultiRaft` has noticed it, so exceptions in timers fail the
+      // node.
+      clock: withErrorHandler(options.clock, (error) => this.#multiRaft.fail(error)),
+      submit: (frame, requester) => this.#router.handle(frame, requester, true),
+      reroute: (frame, pending) => this.#router.reroute(frame, pending),
+      hasLeader: (group) => Boolean(this.#multiRaft.shardMap.find(group)?.leader || this.#shards.byGroup.get(group)?.replica.raft.leader),
+      reject: (pending, error) => this.#reject(pending, error),
+      rejectNotLeader: (pending) => this.#reject(pending, this.#leaders.notLeaderError(pending.group)),
+    };
+    this.#shards = new LocalShards(this.#context);
+    this.cachedReads = new CachedReads(this.#context, this.#shards.byGroup);
+    this.#leaders = new LeaderTracker(options, this.#shards);
+    this.#forwarder = new Forwarder(this.#context);
+    this.#peerRequesters = new PeerRequesters(this.#context, () => this.#shards.resumeReads());
+    this.#deadlines = new DeadlineWheel(options.clock.now());
+    const sendToPeer: Router['sendToPeer'] = (frame, requester, to, deadlineMs) =>
+      this.#router.sendToPeer(frame, requester, to, deadlineMs);
+    // A replicated state machine is never split, because each of its nodes needs the whole journal.
+    this.#splitter = new AutoSplitter(this.#context, clusterKindOf(options.bootstrapId) === 'engine' ? new Map() : this.#shards.byGroup);
+    const shardProblems = () => ({ blockedSplits: this.#splitter.blockedSplits, blockedTransactions: this.#shards.blockedTransactions });
+    this.#statusCollector = new StatusCollector(options, shardProblems, sendToPeer);
+    this.#crossShardSnapshots = new CrossShardSnapshotHandler(this.#context, { ...options, shards: this.#shards, forwarder: this.#forwarder, sendToPeer });
+    this.#backupSource = new BackupSource(this.#context, this.snapshots, this.#crossShardSnapshots.coordinator);
+    this.#backups = new BackupHandler(this.#context, this.#backupSource);
+    this.#compactions = new CompactionHandler(this.#context, this.snapshots, sendToPeer);
+    const onWelcome = ({ requester }: PendingRequest, { features }: Hello): void => {
+      if ((features & FEATURE.direct) === 0n) this.#leaders.metaGroupHints.sendHintOnce(requester);
+      else this.#router.markDirect(requester);
+    };
+    this.#handshakes = new HandshakeHandler(options, this.#context, onWelcome, () => this.#leaders.noLeaderReason);
+    this.#placement = new PlacementHandler(this.#context, options.segmentBytes);
+    this.#users = new UserHandler(this.#context, options.users, sendToPeer);
+    this.access = this.#users.access;
+    this.#router = new Router({
+      multiRaft: options.multiRaft,
+      context: this.#context,
+      handshakes: this.#handshakes,
+      shards: this.#shards.byGroup,
+      remoteShards: new RemoteShardRouter(this.#context, this.#forwarder, this.#shards.shared.leaderWaitBudget, (node) =>
+        this.#leaders.addressOf(node),
+      ),
+      forwarder: this.#forwarder,
+      deadlines: this.#deadlines,
+      statusCollector: this.#statusCollector,
+      backups: this.#backups,
+      crossShardSnapshots: this.#crossShardSnapshots,
+      compactions: this.#compactions,
+      members: new MembershipHandler(this.#context, this.#placement, options.bootstrapId),
+      placement: this.#placement,
+      users: this.#users,
+      readSnapshotsMax: options.readSnapshotsMax,
+      readSnapshotIdleMs: options.readSnapshotIdleMs,
+    });
   }
 
-  get snapshots(): SnapshotHandler {
-    return this.desks.snapshots;
-  }
-
-  get cachedReads(): CachedReads {
-    return this.desks.cachedReads;
-  }
-
-  /** Empty until the cluster has formed. */
-  get clusterId(): string {
-    return this.#multiRaft.membership.clusterId;
-  }
-
-  get leader(): LeaderHint {
-    return this.desks.leaders.metaGroupHints.leader;
-  }
-
-  /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
-  get canReachLeader(): boolean {
-    return this.desks.leaders.canReachAnyLeader;
-  }
-
-  get shardCount(): number {
-    return this.#multiRaft.shardMap.shards.length;
-  }
-
-  /** The groups that this node leads and that have keys with a TTL. */
-  get groupsWithTtls(): number[] {
-    return [...this.desks.shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
-  }
-
-  /** Returns whether the store is split and the shard of `key` has no known leader. */
-  isShardLeaderless(key: Bytes): boolean {
-    return this.desks.leaders.isShardLeaderless(key);
-  }
-
-  /** The client addresses of the members, as a comma-separated list of `host:port`. */
-  get endpoints(): string {
-    return this.desks.leaders.metaGroupHints.endpoints;
-  }
+  // ---- Requests
 
   /**
-   * Sets this node's client address, and announces it to peers and clients. An empty address means that the node serves
-   * no clients.
+   * Handles one client frame, which is valid only during the call. Responses are sent to `requester`, usually in a
+   * later turn. An invalid frame causes an error response, not an exception.
    */
-  advertise(address: string): void {
-    this.#multiRaft.advertiseClientAddress(address);
-    this.desks.leaders.refreshAddresses();
+  handle(frame: Uint8Array, requester: Requester): void {
+    this.#router.handle(frame, requester);
   }
 
-  setExtraStatusFields(fields: () => object): void {
-    this.desks.statusCollector.extraFields = fields;
+  /** See `CachedReads.getCached`. */
+  getCached(key: Bytes): CachedValue {
+    this.#router.assertOpen();
+    return this.cachedReads.getCached(key);
   }
 
-  /**
-   * Calls `listener` when the meta group's leader or a member's client address changes. Returns a function that
-   * unsubscribes.
-   */
-  onLeaderChange(listener: LeaderListener): () => void {
-    return this.desks.leaders.metaGroupHints.subscribe(listener);
-  }
-
-  /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
-  onLeaderReachability(listener: () => void): () => void {
-    return this.desks.leaders.subscribe(listener);
+  /** Resumes the reads that were paused by backpressure. Call it when a requester's send capacity has grown. */
+  resumeReads(): void {
+    this.#shards.resumeReads();
   }
 
   /**
@@ -125,25 +204,100 @@ export class KvService {
    * @param shouldRetry - Called before each retry while a leader is unavailable.
    */
   backup(shouldRetry: () => boolean): AsyncGenerator<Uint8Array, void, undefined> {
-    return this.desks.backupSource.streamAll(shouldRetry);
+    return this.#backupSource.streamAll(shouldRetry);
+  }
+
+  /** Fails all pending and future requests with the error that `makeError` returns. */
+  close(makeError: (inDoubt: boolean) => EraftError): void {
+    if (this.#closed) return;
+    this.#closed = true;
+    this.#router.close(makeError);
+    this.#crossShardSnapshots.close(makeError(false));
+    this.#statusCollector.onStorageClosed();
+    // first, because a shard knows which writes were never proposed
+    for (const shard of this.#shards.byGroup.values()) shard.failAll(makeError);
+    this.#deadlines.failAll(makeError);
+    const { code, message } = makeError(false);
+    this.#multiRaft.tags.failAll(ERRORS[code].wire, message);
+  }
+
+  // ---- Cluster state and status
+
+  /** Empty until the cluster has formed. */
+  get clusterId(): string {
+    return this.#multiRaft.membership.clusterId;
+  }
+
+  get leader(): LeaderHint {
+    return this.#leaders.metaGroupHints.leader;
+  }
+
+  /** True if this node can reach the leader of any group. Shards keep serving while the meta group has no leader. */
+  get canReachLeader(): boolean {
+    return this.#leaders.canReachAnyLeader;
+  }
+
+  get shardCount(): number {
+    return this.#multiRaft.shardMap.shards.length;
+  }
+
+  /** The groups that this node leads and that have keys with a TTL. */
+  get groupsWithTtls(): number[] {
+    return [...this.#shards.byGroup].filter(([, { expiry }]) => expiry.hasRunningTtls).map(([group]) => group);
+  }
+
+  /** Returns whether the store is split and the shard of `key` has no known leader. */
+  isShardLeaderless(key: Bytes): boolean {
+    return this.#leaders.isShardLeaderless(key);
+  }
+
+  /** The client addresses of the members, as a comma-separated list of `host:port`. */
+  get endpoints(): string {
+    return this.#leaders.metaGroupHints.endpoints;
+  }
+
+  /**
+   * Sets this node's client address, and announces it to peers and clients. An empty address means that the node serves
+   * no clients.
+   */
+  advertise(address: string): void {
+    this.#multiRaft.advertiseClientAddress(address);
+    this.#leaders.refreshAddresses();
+  }
+
+  setExtraStatusFields(fields: () => object): void {
+    this.#statusCollector.extraFields = fields;
+  }
+
+  /**
+   * Calls `listener` when the meta group's leader or a member's client address changes. Returns a function that
+   * unsubscribes.
+   */
+  onLeaderChange(listener: LeaderListener): () => void {
+    return this.#leaders.metaGroupHints.subscribe(listener);
+  }
+
+  /** Calls `listener` whenever `canReachLeader` may have changed. Returns a function that unsubscribes. */
+  onLeaderReachability(listener: () => void): () => void {
+    return this.#leaders.subscribe(listener);
   }
 
   /** Explains why the meta group has no leader, for use in timeout errors. */
   get noLeaderReason(): string {
-    return this.desks.leaders.noLeaderReason;
+    return this.#leaders.noLeaderReason;
   }
 
   /** Calls `callback` once the cluster has an id, or immediately if it already has one. */
   whenFormed(callback: () => void): void {
-    this.desks.handshakes.whenFormed(callback);
+    this.#handshakes.whenFormed(callback);
   }
 
   get role(): NodeStatus['role'] {
-    return this.desks.statusCollector.role;
+    return this.#statusCollector.role;
   }
 
   status(): NodeStatus {
-    return this.desks.statusCollector.localStatus();
+    return this.#statusCollector.localStatus();
   }
 
   /**
@@ -151,35 +305,108 @@ export class KvService {
    * unreachable. Never rejects.
    */
   clusterStatus(timeoutMs = STATUS_TIMEOUT_MS): Promise<ClusterStatus> {
-    return this.desks.statusCollector.clusterStatus(timeoutMs);
+    return this.#statusCollector.clusterStatus(timeoutMs);
   }
 
   /** Returns only the `nodes` of the cluster status, which is much cheaper if there are many shards. */
   nodeStatuses(): Promise<readonly NodeStatus[]> {
-    return this.desks.statusCollector.nodeStatuses(STATUS_TIMEOUT_MS);
+    return this.#statusCollector.nodeStatuses(STATUS_TIMEOUT_MS);
   }
 
   /** The current numbers of pending requests, for metrics. */
   get gauges(): Gauges {
-    return this.desks.shards.gauges(this.desks.forwarder.pendingCount);
+    return this.#shards.gauges(this.#forwarder.pendingCount);
   }
 
-  /**
-   * Handles one client frame, which is valid only during the call. Responses are sent to `requester`, usually in a
-   * later turn. An invalid frame causes an error response, not an exception.
-   */
-  handle(frame: Uint8Array, requester: Requester): void {
-    this.desks.router.handle(frame, requester);
+  // ---- MultiRaftService: called by the multi-Raft layer
+
+  onReplicaAdded(replica: Replica<PendingRequest>): ReplicaListener<PendingRequest> {
+    return this.#shards.add(replica);
   }
 
-  /** Resumes the reads that were paused by backpressure. Call it when a requester's send capacity has grown. */
-  resumeReads(): void {
-    this.desks.shards.resumeReads();
+  onReplicaRemoved({ id }: Replica<PendingRequest>): void {
+    this.#shards.remove(id);
   }
 
-  /** See `CachedReads.getCached`. */
-  getCached(key: Bytes): CachedValue {
-    this.desks.router.assertOpen();
-    return this.desks.cachedReads.getCached(key);
+  beforeTurn(): void {
+    this.#placement.beforeTurn();
+    this.#shards.beforeTurn();
+  }
+
+  afterApply(): boolean {
+    this.#handshakes.sweep();
+    const applyRequested = this.#crossShardSnapshots.afterApply();
+    return this.#shards.afterApply() || applyRequested || this.#handshakes.requestApplyUntilFormed();
+  }
+
+  onRoleChange(replica: Replica<PendingRequest>): void {
+    const shard = this.#shards.byGroup.get(replica.id);
+    if (shard === undefined) return;
+    shard.onRole();
+    this.#leaders.refreshHints(shard);
+    if (replica === this.#multiRaft.group) {
+      if (replica.raft.role !== 'leader') this.#placement.failAll(() => this.#leaders.metaGroupHints.notLeaderError());
+      this.#options.onRoleChange(this.#statusCollector.role, replica.raft.term);
+    }
+    this.#router.onRole(shard);
+  }
+
+  onTick(now: number): void {
+    this.#backups.sweep(now);
+    this.#crossShardSnapshots.tick(now);
+    this.#compactions.sweep(now);
+    this.#deadlines.advance(now, (pending) => {
+      const shard = this.#shards.byGroup.get(pending.group);
+      const code = pending.expire(
+        shard === undefined ? explainNoRemoteLeader(this.#options, pending.group) : explainNoLeader(this.#options, shard.replica),
+      );
+      if (code !== null) this.#options.counters.countRejection(code);
+    });
+    this.#leaders.tick();
+    this.#forwarder.tick();
+    this.#handshakes.sweep();
+    this.#router.sweepReadSnapshots();
+    this.#router.retryRemoteRequests();
+    this.#placement.tick(now);
+    this.#splitter.tick(now);
+    this.#users.tick(now);
+    this.#shards.tick((shard) => this.#router.releaseWaiting(shard));
+  }
+
+  onForward(peer: ReplicaId, kind: number, head: Uint8Array, frame: Uint8Array): void {
+    if (kind === PEER_FRAME.forwardReply) {
+      this.#forwarder.onResponse(peer, head, frame);
+      return;
+    }
+    const { request, deadlineMs } = decodeForward(head);
+    if (frame[0] !== FRAME.status) this.#options.counters.forwardsReceived++;
+    this.#router.handleForwarded(frame, this.#peerRequesters.create(peer, request), deadlineMs);
+  }
+
+  onJoinRequest(frame: Uint8Array, connection: JoinRequest): void {
+    handleJoinRequest({ access: this.access, handle: (request, requester) => this.#router.handle(request, requester) }, frame, connection);
+  }
+
+  onConnected(id: ReplicaId, connected: boolean): void {
+    if (!connected) this.#forwarder.onDisconnected(id);
+    for (const shard of this.#shards.byGroup.values()) {
+      this.#leaders.refreshHints(shard);
+      if (connected && id === shard.leaderHints.leader.id) this.#router.releaseWaiting(shard);
+    }
+  }
+
+  onFailed(error: EraftError): void {
+    const message = error.message;
+    const makeError = (inDoubt: boolean) =>
+      new EraftError('ERAFT_FAILED', message, { cause: error, outcome: inDoubt ? 'unknown' : 'not-applied' });
+    this.#statusCollector.onFailed();
+    this.close(makeError);
+    this.#options.onFailed(error);
+  }
+
+  #reject(pending: PendingRequest, error: EraftError): void {
+    // a lock conflict is retried, so it is not counted as a rejection
+    if (error.code !== 'ERAFT_KEY_LENT') this.#options.counters.countRejection(error.code);
+    pending.fail(error);
   }
 }
