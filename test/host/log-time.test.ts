@@ -3,10 +3,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { SILENT_LOGGER } from '../../ts/base/logger.js';
 import { BUILD } from '../../ts/base/version.js';
-import { RaftDriver } from '../../ts/host/raft-driver.js';
-import type { RaftDriverOptions } from '../../ts/host/raft-driver-options.js';
+import { type NodeContext, Replica, type ReplicaInit } from '../../ts/host/replica.js';
 import { BufferPool } from '../../ts/host/log/staging.js';
-import { MembershipChanges } from '../../ts/host/members/changes.js';
 import { Membership } from '../../ts/host/members/membership.js';
 import { DEFAULT_NODE_LIMITS } from '../../ts/host/options.js';
 import { ProcessClock, VirtualTime } from '../../ts/simulation/virtual-clock.js';
@@ -37,33 +35,33 @@ function timeOfFirstRecord(recovery: GroupRecovery): number {
     },
     submit: () => 1,
   };
-  const options = {
-    id: 1,
-    log,
-    stateMachine: { appliedIndex: () => 20 },
-    membership: new Membership({
-      ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
-      ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
-    }),
-    changes: new MembershipChanges(),
-    isConnected: () => false,
+  const context = {
+    metaGroupId: 1,
+    storage: { log, stateMachine: { appliedIndex: () => 20 } },
+    snapshotFiles: () => ({ latest: () => null }),
+    network: { connected: () => false },
     levelMaxOf: () => 0,
     outbox: { add: () => undefined },
     bufferPool: new BufferPool(),
+    logUsage: { groupCount: 0 },
+    laggingFollowers: {},
     clock: new ProcessClock(new VirtualTime()),
     logger: SILENT_LOGGER,
     limits: DEFAULT_NODE_LIMITS,
-    tickMs: 50,
-    electionTicks: 10,
-    heartbeatTicks: 2,
-    electionJitter: () => 0,
+    times: { heartbeatIntervalMs: 100, electionTimeoutMs: 500 },
+    random: () => 0,
     schedule: () => undefined,
   };
-  const group = new RaftDriver(options as unknown as RaftDriverOptions, recovery);
+  const membership = new Membership({
+    ...{ clusterIdCandidate: '', id: 1, uid: '0'.repeat(16), isUninitialized: false, savedConf: undefined, index: 0 },
+    ...{ initialNodeIds: [1], addresses: new Map(), build: BUILD },
+  });
+  const init = { id: 1, recovery, membership };
+  const replica = new Replica(context as unknown as NodeContext<never>, init as unknown as ReplicaInit);
   for (let tick = 0; tick < 100 && times.length === 0; tick++) {
-    group.raft.tick();
-    group.processReady();
-    group.onDurable(1);
+    replica.raft.tick();
+    replica.processReady();
+    replica.onDurable(1);
   }
   const [time] = times;
   assert.ok(time !== undefined, 'the replica did not become the leader');

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { seededRandom } from '../../ts/base/random.js';
-import type { RaftDriver } from '../../ts/host/raft-driver.js';
+import type { Replica } from '../../ts/host/replica.js';
 import { BufferPool, Slab } from '../../ts/host/log/staging.js';
 import type { KvContext } from '../../ts/kv/context.js';
 import { RequestBudget, PendingRequest } from '../../ts/kv/pending-request.js';
@@ -43,7 +43,7 @@ function setUp(): {
     counters: new Counters(),
     reject: (pending: PendingRequest, error: Parameters<PendingRequest['fail']>[0]) => pending.fail(error),
   } as unknown as KvContext;
-  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as RaftDriver<PendingRequest>;
+  const group = { raft: { commit: 0, durableIndex: 0 } } as unknown as Replica<PendingRequest>;
   const writes = new WritePipeline(
     context,
     group,

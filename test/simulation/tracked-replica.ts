@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../../ts/host/raft-driver.js';
+import type { Replica } from '../../ts/host/replica.js';
 import type { PendingRequest } from '../../ts/kv/pending-request.js';
 import { META_GROUP } from '../../ts/proto/frame.js';
 import type { RaftNode, ReplicaId } from '../../ts/raft/index.js';
@@ -21,7 +21,7 @@ export class TrackedReplica {
   isRemovalDurable = false;
   readonly #id: ReplicaId;
   #multiRaft: object | null = null;
-  #driver: RaftDriver<PendingRequest> | null = null;
+  #driver: Replica<PendingRequest> | null = null;
 
   /**
    * @param id - The replica id. Zero in the meta group, which uses the node id; a joining node learns that only later.
@@ -38,7 +38,7 @@ export class TrackedReplica {
   }
 
   /** The replica in the running process. Null if the node is down, has failed or has not started the replica yet. */
-  get driver(): RaftDriver<PendingRequest> | null {
+  get driver(): Replica<PendingRequest> | null {
     const { multiRaft } = this.node;
     if (multiRaft === null || this.isRemoved) return null;
     if (this.group === META_GROUP) return multiRaft.group;

@@ -7,8 +7,8 @@ import type { GroupConf } from '../proto/group-conf.js';
 import type { ReplicaId } from '../raft/messages.js';
 import type { Storage } from '../storage/index.js';
 import type { JoinRequest, Network } from '../transport/network.js';
-import type { RaftDriver } from './raft-driver.js';
-import type { ReplicaListener } from './replica-listener.js';
+import type { Replica } from './replica.js';
+import type { ReplicaListener } from './replica.js';
 import type { RaftTimeouts, NodeLimits } from './options.js';
 import type { SnapshotFiles } from './snapshots/files.js';
 import type { RequestTags } from './request-tags.js';
@@ -22,9 +22,9 @@ import type { BusyPoller } from './busy-poll.js';
  */
 export interface MultiRaftService<Waiter> {
   /** Called when a replica is added to this node. Returns the listener for the outcome of its proposals and reads. */
-  onReplicaAdded(group: RaftDriver<Waiter>): ReplicaListener<Waiter>;
+  onReplicaAdded(group: Replica<Waiter>): ReplicaListener<Waiter>;
   /** Called when a replica is removed. Its pending proposals and reads will never complete. */
-  onReplicaRemoved(group: RaftDriver<Waiter>): void;
+  onReplicaRemoved(group: Replica<Waiter>): void;
   /** Called early in each turn, so that the service can submit proposals and reads. */
   beforeTurn(): void;
   /**
@@ -33,7 +33,7 @@ export interface MultiRaftService<Waiter> {
    */
   afterApply(): boolean;
   /** Called when the role, term or leader of a replica has changed. */
-  onRoleChange(group: RaftDriver<Waiter>): void;
+  onRoleChange(group: Replica<Waiter>): void;
   onTick(now: number): void;
   onForward(from: number, kind: number, head: Uint8Array, tail: Uint8Array): void;
   /** Called with a client frame that a joining node has sent to the peer port. */

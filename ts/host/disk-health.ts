@@ -1,7 +1,7 @@
 import type { Clock } from '../base/clock.js';
 import type { Logger } from '../base/logger.js';
 import type { Health } from '../raft/messages.js';
-import type { RaftDriver } from './raft-driver.js';
+import type { Replica } from './replica.js';
 
 /** How long a replica keeps a lower election priority after its disk was full or stalled. */
 const DEGRADED_MS = 600_000;
@@ -54,12 +54,12 @@ export class DiskHealthLog {
 
 /** Reports disk health to a replica's Raft core, so that a leader with a bad disk does not block its group. */
 export class DiskHealthMonitor<Waiter> {
-  readonly #group: RaftDriver<Waiter>;
+  readonly #group: Replica<Waiter>;
   readonly #options: DiskHealthOptions;
   #health: Health = 'well';
   #lastUnhealthyAt = Number.NEGATIVE_INFINITY;
 
-  constructor(group: RaftDriver<Waiter>, options: DiskHealthOptions) {
+  constructor(group: Replica<Waiter>, options: DiskHealthOptions) {
     this.#group = group;
     this.#options = options;
   }

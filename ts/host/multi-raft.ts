@@ -8,7 +8,7 @@
 //
 // - ts/host/multi-raft.ts: the node's event loop, with turns, ticks and failure handling
 // - ts/host/scheduler.ts: all replicas of the node, and which of them run in a turn
-// - ts/host/replica.ts and ts/host/raft-driver.ts: one replica, and the handling of its `Ready`
+// - ts/host/replica.ts and ts/host/replica.ts: one replica, and the handling of its `Ready`
 // - ts/host/log: building, writing, applying and compacting log entries
 // - ts/host/peers: incoming and outgoing messages, and the state of peers
 // - ts/host/members: node admission, membership changes and log repair
@@ -24,7 +24,6 @@ import type { ReplicaId } from '../raft/messages.js';
 import type { StorageProgress } from '../storage/index.js';
 import { StorageResponses } from './storage-responses.js';
 import { createSharedResources } from './shared-resources.js';
-import type { RaftDriver } from './raft-driver.js';
 import { Scheduler } from './scheduler.js';
 import { Replica, type EntryCounts, type NodeContext } from './replica.js';
 import { BufferPool } from './log/staging.js';
@@ -136,19 +135,19 @@ export class MultiRaft<Waiter> {
     scheduler.schedule(metaReplica);
     if (this.membership.ids.length > 1) return;
     for (const replica of scheduler.all) {
-      replica.group.raft.campaign(); // a single node need not wait for an election timeout
+      replica.raft.campaign(); // a single node need not wait for an election timeout
       scheduler.schedule(replica);
     }
   }
 
   /** The local replica of the meta group. That group's members are the nodes of the cluster. */
-  get group(): RaftDriver<Waiter> {
-    return this.#metaReplica.group;
+  get group(): Replica<Waiter> {
+    return this.#metaReplica;
   }
 
   /** Returns the local replica of `group`, or undefined if this node has none. */
-  find(group: number): RaftDriver<Waiter> | undefined {
-    return this.#scheduler.find(group)?.group;
+  find(group: number): Replica<Waiter> | undefined {
+    return this.#scheduler.find(group);
   }
 
   /** Returns the snapshot manager of the local replica of `group`, or undefined if this node has none. */
@@ -157,8 +156,8 @@ export class MultiRaft<Waiter> {
   }
 
   /** All replicas on this node. */
-  get groups(): readonly RaftDriver<Waiter>[] {
-    return [...this.#scheduler.all].map(({ group }) => group);
+  get groups(): readonly Replica<Waiter>[] {
+    return [...this.#scheduler.all];
   }
 
   get shardMap(): ShardMapCache {
@@ -313,7 +312,7 @@ export class MultiRaft<Waiter> {
       this.#scheduler.resumeDelayedProposals();
       for (const replica of scheduled) replica.advanceSnapshots();
       this.#service?.beforeTurn();
-      for (const { group } of scheduled) group.propose();
+      for (const replica of scheduled) replica.propose();
       this.#processScheduled();
       if (!this.#turnRequested) this.#options.busyPoller?.beginWait(this.#scheduler.awaitsDiskOrQuorum ? 'answer' : 'request');
       this.#scheduler.endTurn();
@@ -336,7 +335,7 @@ export class MultiRaft<Waiter> {
   #processScheduled(): void {
     const { scheduled } = this.#scheduler;
     for (;;) {
-      for (const { group } of scheduled) group.processReady();
+      for (const replica of scheduled) replica.processReady();
       this.#flush();
       for (const replica of scheduled) replica.apply();
       this.#admission.loadClusterId();
@@ -346,14 +345,14 @@ export class MultiRaft<Waiter> {
     const { phase } = this.#admission.repair;
     const canFinishRepair = this.group.isPersisted && (phase !== 'noting' || this.#scheduler.lifecycle.tombstoneLostReplicas());
     if (this.#admission.advanceRepair(this.group.raft, canFinishRepair)) this.#scheduler.schedule(this.#metaReplica);
-    for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica.group);
+    for (const replica of scheduled) if (replica.detectRoleChange()) this.#service?.onRoleChange(replica);
     if (this.#scheduler.descriptorBroadcast.broadcastChanges(scheduled)) this.requestTurn(); // a request may be waiting for the new descriptor
     this.#flush();
   }
 
   /** @param submittedWork - True if the service has just submitted something to the storage engine. */
   #hasMoreWork(submittedWork: boolean): boolean {
-    for (const replica of this.#scheduler.scheduled) if (replica.hasReady || (submittedWork && !replica.group.isBlocked)) return true;
+    for (const replica of this.#scheduler.scheduled) if (replica.hasReady || (submittedWork && !replica.isBlocked)) return true;
     return false;
   }
 
@@ -386,9 +385,8 @@ export class MultiRaft<Waiter> {
   #onMembershipStateChange(): void {
     const { mayCampaign, isParticipating } = this.#admission;
     for (const replica of this.#scheduler.all) {
-      const { group } = replica;
-      group.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
-      if (!isParticipating) this.#service?.onRoleChange(group);
+      replica.raft.setVotingEnabled(replica === this.#metaReplica ? mayCampaign : isParticipating);
+      if (!isParticipating) this.#service?.onRoleChange(replica);
       this.#scheduler.schedule(replica);
     }
   }

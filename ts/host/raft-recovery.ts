@@ -1,39 +1,13 @@
-import type { ConfState } from '../raft/messages.js';
-import { RaftNode } from '../raft/raft-node.js';
+import type { InitialState } from '../raft/config.js';
 import type { SnapshotPosition } from '../raft/ready.js';
 import type { GroupRecovery } from '../storage/index.js';
-import type { RaftDriverOptions } from './raft-driver-options.js';
-import { recordBytes } from './log/staging.js';
 
 /**
- * Creates a replica's Raft core from its recovered log and state machine.
+ * Returns the state with which a replica's Raft core starts, from its recovered log and state machine.
  * @param confs - The configurations in the log, with their indexes.
  */
-export function restoreRaftNode(
-  options: RaftDriverOptions,
-  recovery: GroupRecovery,
-  confs: readonly (readonly [index: number, conf: ConfState])[],
-  isThrifty: () => boolean,
-): RaftNode {
-  const { limits, membership, tickMs } = options;
-  return new RaftNode(
-    {
-      id: membership.id,
-      electionTicks: options.electionTicks,
-      heartbeatTicks: options.heartbeatTicks,
-      electionJitter: options.electionJitter,
-      inflightMessagesMax: limits.inflightMessagesMax,
-      inflightBytesMax: limits.inflightBytesMax,
-      appendBytesMax: limits.appendBytesMax,
-      uncommittedBytesMax: limits.uncommittedBytesMax,
-      catchUpBytesMax: limits.maxLogBytes < 0 ? Number.MAX_SAFE_INTEGER : limits.maxLogBytes,
-      catchUpBytesPerTick: Math.max(1, Math.floor((limits.catchUpBytesPerSecondMax * tickMs) / 1_000)),
-      laggingGroupCount: options.catchUpGroups,
-      isThrifty,
-      needsInitialState: options.needsState,
-      noopEntryBytes: recordBytes(membership.noopPayload.length),
-    },
-    {
+export function initialRaftState(recovery: GroupRecovery, confs: InitialState['confs']): InitialState {
+  return {
       hardState: { term: recovery.term, vote: recovery.vote, commit: recovery.commit },
       compactedIndex: recovery.compactedIndex,
       compactedTerm: recovery.compactedTerm,
@@ -41,8 +15,7 @@ export function restoreRaftNode(
       sizes: recovery.sizes,
       confs,
       appliedIndex: recovery.appliedIndex,
-    },
-  );
+  };
 }
 
 // SAFETY: the persisted commit index lags, so a local snapshot may cover later entries.

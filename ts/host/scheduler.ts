@@ -1,7 +1,6 @@
 import { ShardMapCache } from '../cluster/shard-map-cache.js';
 import type { ControlMessage } from '../proto/control-messages.js';
 import type { SplitChild, StorageProgress } from '../storage/index.js';
-import type { RaftDriver } from './raft-driver.js';
 import type { Replica, EntryCounts, NodeContext } from './replica.js';
 import { PartitionDetector } from './peers/partial-partition.js';
 import { ControlMessageSender } from './peers/control-messages.js';
@@ -57,25 +56,25 @@ export class Scheduler<Waiter> {
   constructor(options: SchedulerOptions<Waiter>) {
     this.#options = options;
     const { id, metaReplica, network, clock, storage, nodes } = options;
-    this.#replicas.set(metaReplica.group.id, metaReplica);
+    this.#replicas.set(metaReplica.id, metaReplica);
     this.shardMap = new ShardMapCache(id);
     this.controlMessages = new ControlMessageSender(network, clock);
     const isConnected = (nodeId: number): boolean => network.connected(nodeId);
     this.quiescence = new Quiescence({ ...options.times, clock, controlMessages: this.controlMessages, isConnected });
     this.quiescence.unquiesce(metaReplica);
     this.placementCommands = new PlacementCommandHandler(
-      metaReplica.group.id,
+      metaReplica.id,
       (groupId) => this.#replicas.get(groupId),
       (groupId) => this.shardMap.find(groupId) !== undefined,
       storage.stateMachine,
     );
     const connectedPeers = (): number[] => nodes().filter(isConnected);
     const { shardMap, controlMessages } = this;
-    const find = (group: number): RaftDriver<Waiter> | undefined => this.#replicas.get(group)?.group;
+    const find = (group: number): Replica<Waiter> | undefined => this.#replicas.get(group);
     this.descriptorBroadcast = new DescriptorBroadcast({ id, shardMap, stateMachine: storage.stateMachine, controlMessages, connectedPeers, find });
-    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.group.id, shardMap, controlMessages, connectedPeers });
-    const groups = (): RaftDriver<Waiter>[] => [...this.all].map(({ group }) => group);
-    this.partitionDetector = new PartitionDetector({ id, metaGroup: metaReplica.group, controlMessages, network, logger: options.logger, nodes, groups });
+    this.antiEntropy = new AntiEntropy({ metaGroupId: metaReplica.id, shardMap, controlMessages, connectedPeers });
+    const groups = (): Replica<Waiter>[] => [...this.all];
+    this.partitionDetector = new PartitionDetector({ id, metaGroup: metaReplica, controlMessages, network, logger: options.logger, nodes, groups });
     this.lifecycle = new ReplicaLifecycle<Waiter>({
       ...options,
       controlMessages: this.controlMessages,
@@ -93,7 +92,7 @@ export class Scheduler<Waiter> {
 
   attachService(service: MultiRaftService<Waiter>): void {
     this.#service = service;
-    for (const replica of this.#replicas.values()) replica.setListener(service.onReplicaAdded(replica.group));
+    for (const replica of this.#replicas.values()) replica.setListener(service.onReplicaAdded(replica));
   }
 
   get all(): Iterable<Replica<Waiter>> {
@@ -160,7 +159,7 @@ export class Scheduler<Waiter> {
 
   /** True if any replica of this turn waits for the disk or for a quorum. */
   get awaitsDiskOrQuorum(): boolean {
-    for (const { group } of this.scheduled) if (!group.pendingWrites.isEmpty || group.raft.awaitsQuorum) return true;
+    for (const replica of this.scheduled) if (!replica.pendingWrites.isEmpty || replica.raft.awaitsQuorum) return true;
     return false;
   }
 
@@ -169,11 +168,10 @@ export class Scheduler<Waiter> {
    */
   endTurn(): void {
     for (const replica of this.scheduled) {
-      const { group } = replica;
-      group.endTurn();
-      if (group.awaitsStorage || group.isBlocked) this.#awaitingStorage.add(replica);
+      replica.endTurn();
+      if (replica.awaitsStorage || replica.isBlocked) this.#awaitingStorage.add(replica);
       else this.#awaitingStorage.delete(replica);
-      if (!group.proposals.isEmpty) this.#awaitingGroupCommit.add(replica);
+      if (!replica.proposals.isEmpty) this.#awaitingGroupCommit.add(replica);
       this.quiescence.afterTurn(replica);
     }
     this.scheduled.clear();
@@ -207,12 +205,11 @@ export class Scheduler<Waiter> {
     let { bytes } = metaSnapshot;
     let failure: unknown;
     for (const replica of [...this.all]) {
-      const { group } = replica;
-      if (replica === this.#options.metaReplica || group.isStopped || group.applier.applied === 0) continue;
+      if (replica === this.#options.metaReplica || replica.isStopped || replica.applier.applied === 0) continue;
       try {
         bytes += (await replica.compact()).bytes;
       } catch (error) {
-        if (this.find(group.id) === replica) failure ??= error;
+        if (this.find(replica.id) === replica) failure ??= error;
       }
     }
     if (failure !== undefined) throw failure;
@@ -227,42 +224,41 @@ export class Scheduler<Waiter> {
     if (this.quiescence.quiescentCount === 0) return;
     if (this.#compactionQueue.length === 0) this.#compactionQueue = [...this.#replicas.values()];
     for (const replica of this.#compactionQueue.splice(-COMPACTION_CHECKS_PER_TICK)) {
-      if (!replica.group.isStopped && !this.quiescence.activeReplicas.has(replica)) replica.compactQuiescentLog(now, progress);
+      if (!replica.isStopped && !this.quiescence.activeReplicas.has(replica)) replica.compactQuiescentLog(now, progress);
     }
   }
 
   #onSplitsApplied(children: readonly SplitChild[]): void {
     this.lifecycle.onSplitsApplied(children);
     const changed = new Set(children.flatMap(({ group, parent }) => [group, parent]));
-    const present = [...changed].map((id) => this.#replicas.get(id)?.group);
-    this.descriptorBroadcast.onSplit(present.filter((group): group is RaftDriver<Waiter> => group !== undefined));
+    const present = [...changed].map((id) => this.#replicas.get(id));
+    this.descriptorBroadcast.onSplit(present.filter((group): group is Replica<Waiter> => group !== undefined));
   }
 
   #onReplicaAdded(replica: Replica<Waiter>): void {
-    const { group } = replica;
-    const { conf, raft } = group;
-    this.#replicas.set(group.id, replica);
+    const { conf, raft } = replica;
+    this.#replicas.set(replica.id, replica);
     this.quiescence.unquiesce(replica);
-    if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(group));
-    const index = group.confIndex;
+    if (this.#service !== null) replica.setListener(this.#service.onReplicaAdded(replica));
+    const index = replica.confIndex;
     const groups = this.#replicas;
     const child = {
       get hasCommitted() {
         // A replica is removed only by a membership change, so a removed child has also committed an entry.
-        return raft.commit > index || groups.get(group.id) !== replica;
+        return raft.commit > index || groups.get(replica.id) !== replica;
       },
     };
-    groups.get(conf.parent)?.group.splits.onChildCreated(child);
+    groups.get(conf.parent)?.splits.onChildCreated(child);
   }
 
   #onReplicaRemoved(replica: Replica<Waiter>): void {
     for (const set of [this.scheduled, this.#awaitingStorage, this.#awaitingGroupCommit]) set.delete(replica);
-    this.#replicas.delete(replica.group.id);
+    this.#replicas.delete(replica.id);
     this.#removedEntryCounts = addEntryCounts(this.#removedEntryCounts, replica);
     this.quiescence.remove(replica);
-    this.#options.diskHealthLog.onReplicaRemoved(replica.group.id);
-    this.descriptorBroadcast.onReplicaRemoved(replica.group.id);
-    this.#service?.onReplicaRemoved(replica.group);
+    this.#options.diskHealthLog.onReplicaRemoved(replica.id);
+    this.descriptorBroadcast.onReplicaRemoved(replica.id);
+    this.#service?.onReplicaRemoved(replica);
   }
 }
 

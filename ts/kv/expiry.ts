@@ -1,5 +1,5 @@
 import type { Timer } from '../base/clock.js';
-import type { RaftDriver } from '../host/raft-driver.js';
+import type { Replica } from '../host/replica.js';
 import { COMMAND, encodeSingleCommand } from '../proto/command-batch.js';
 import { FRAME, encodeFrame } from '../proto/frame.js';
 import type { KvContext } from './context.js';
@@ -34,7 +34,7 @@ export function logTimeFrame(group: number): Uint8Array {
  */
 export class KeyExpiry {
   readonly #context: KvContext;
-  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #replica: Replica<PendingRequest>;
   /** The log time at which the next key expires. */
   #nextExpiryAt = NEVER;
   /** The log time for which the timer is set. */
@@ -51,7 +51,7 @@ export class KeyExpiry {
   #delayReadsUntil = Number.NEGATIVE_INFINITY;
   #proposedAt = 0;
 
-  constructor(context: KvContext, replica: RaftDriver<PendingRequest>) {
+  constructor(context: KvContext, replica: Replica<PendingRequest>) {
     this.#context = context;
     this.#replica = replica;
   }

@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../host/raft-driver.js';
+import type { Replica } from '../host/replica.js';
 import type { KvContext } from './context.js';
 import { RequestBudget, type PendingRequest } from './pending-request.js';
 import type { ReadQueue } from './reads/read-queue.js';
@@ -59,7 +59,7 @@ export class LocalShards {
       .slice(0, 32);
   }
 
-  add(replica: RaftDriver<PendingRequest>): Shard {
+  add(replica: Replica<PendingRequest>): Shard {
     const shard = this.byGroup.get(replica.id) ?? new Shard(this.#context, this.shared, replica);
     this.byGroup.set(replica.id, shard);
     return shard;

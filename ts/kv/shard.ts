@@ -1,6 +1,6 @@
 import { EraftError } from '../base/errors.js';
-import type { RaftDriver } from '../host/raft-driver.js';
-import type { ReplicaListener } from '../host/replica-listener.js';
+import type { Replica } from '../host/replica.js';
+import type { ReplicaListener } from '../host/replica.js';
 import type { PendingRecord } from '../host/log/proposals.js';
 import type { KvContext } from './context.js';
 import { KeyExpiry } from './expiry.js';
@@ -30,7 +30,7 @@ export interface SharedShardState extends WriteBudgets {
 
 /** The service's state for one local replica: its pending writes, reads, transactions and watches. */
 export class Shard implements ReplicaListener<PendingRequest> {
-  readonly replica: RaftDriver<PendingRequest>;
+  readonly replica: Replica<PendingRequest>;
   readonly writes: WritePipeline;
   readonly reads: ReadQueue;
   readonly transactions: Transactions;
@@ -44,7 +44,7 @@ export class Shard implements ReplicaListener<PendingRequest> {
   /** Null until the first watch. */
   #changeFeed: ChangeFeed | null = null;
 
-  constructor(context: KvContext, shared: SharedShardState, replica: RaftDriver<PendingRequest>) {
+  constructor(context: KvContext, shared: SharedShardState, replica: Replica<PendingRequest>) {
     this.replica = replica;
     this.meter = new LoadMeter(context.random);
     this.writes = new WritePipeline(context, replica, shared, this.meter);

@@ -1,6 +1,6 @@
 import { EraftError, errorCodeFromWire } from '../base/errors.js';
 import { isUnhealthy } from '../host/disk-health.js';
-import type { RaftDriver } from '../host/raft-driver.js';
+import type { Replica } from '../host/replica.js';
 import type { PendingRecord } from '../host/log/proposals.js';
 import { FRAME, FRAME_HEADER_BYTES, writeFrameHeader } from '../proto/frame.js';
 import { u32At } from '../proto/integers.js';
@@ -41,11 +41,11 @@ export class WritePipeline {
   readonly #budgets: WriteBudgets;
   readonly #meter: LoadMeter;
   readonly #context: KvContext;
-  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #replica: Replica<PendingRequest>;
   #proposed: (ProposedEntry | undefined)[] = [];
   #head = 0; // earlier slots of `#proposed` are completed, and are trimmed periodically
 
-  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
+  constructor(context: KvContext, replica: Replica<PendingRequest>, budgets: WriteBudgets, meter: LoadMeter) {
     this.#meter = meter;
     this.#context = context;
     this.#replica = replica;

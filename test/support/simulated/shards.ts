@@ -1,6 +1,6 @@
 // Helpers that drive and inspect the shards of a simulated cluster.
 import assert from 'node:assert/strict';
-import type { RaftDriver } from '../../../ts/host/raft-driver.js';
+import type { Replica } from '../../../ts/host/replica.js';
 import type { PendingRequest } from '../../../ts/kv/pending-request.js';
 import type { Requester } from '../../../ts/kv/requester.js';
 import { decodeError } from '../../../ts/proto/connection-frames.js';
@@ -30,7 +30,7 @@ export async function runForAsync(sim: Simulation, ms: number): Promise<void> {
 }
 
 /** Returns the node's replica of the group, or undefined if it has none. */
-export function replicaOn(sim: Simulation, nodeId: number, groupId: number): RaftDriver<PendingRequest> | undefined {
+export function replicaOn(sim: Simulation, nodeId: number, groupId: number): Replica<PendingRequest> | undefined {
   return sim.node(nodeId).multiRaft?.groups.find((group) => group.id === groupId);
 }
 

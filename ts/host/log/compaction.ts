@@ -1,6 +1,6 @@
 import type { Logger } from '../../base/logger.js';
 import type { StorageProgress, Storage } from '../../storage/index.js';
-import type { RaftDriver } from '../raft-driver.js';
+import type { Replica } from '../replica.js';
 import type { NodeLimits } from '../options.js';
 import { compactionIndex, exceedsLogLimits, type RetentionInput, type LogUsage } from './retention.js';
 
@@ -20,7 +20,7 @@ export interface LogCompactorOptions {
 
 /** Compacts the log of one replica as far as the retention policy allows. */
 export class LogCompactor<Waiter> {
-  readonly #group: RaftDriver<Waiter>;
+  readonly #group: Replica<Waiter>;
   readonly #options: LogCompactorOptions;
   readonly #snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>;
   #requestedIndex = 0; // The applied index at which compaction was requested, or zero if no request is pending.
@@ -32,7 +32,7 @@ export class LogCompactor<Waiter> {
   #lastFlushCount = -1; // the store's flush count at the last check
 
   /** @param snapshotRetention - Returns how much log to keep for followers that are receiving a snapshot. */
-  constructor(group: RaftDriver<Waiter>, options: LogCompactorOptions, snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>) {
+  constructor(group: Replica<Waiter>, options: LogCompactorOptions, snapshotRetention: () => Pick<RetentionInput, 'retainAfterIndex' | 'logLimitFactor'>) {
     this.#group = group;
     this.#options = options;
     this.#snapshotRetention = snapshotRetention;

@@ -18,9 +18,9 @@ export class LaggingFollowers {
   readonly laggingGroupCount = (replica: ReplicaId): number => this.#groupCountByNode.get(nodeOf(replica)) ?? 1;
 
   /** Called on each tick, and when a peer reconnects. */
-  recount(activeReplicas: Iterable<{ readonly group: { readonly raft: RaftNode } }>): void {
+  recount(activeReplicas: Iterable<{ readonly raft: RaftNode }>): void {
     this.#groupCountByNode.clear();
-    for (const { group } of activeReplicas) if (group.raft.role === 'leader') this.#add(group.raft);
+    for (const { raft } of activeReplicas) if (raft.role === 'leader') this.#add(raft);
   }
 
   #add(leader: RaftNode): void {

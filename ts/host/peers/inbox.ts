@@ -42,7 +42,7 @@ export class Inbox<Waiter> {
       if (nodeOf(message.from) !== from || nodeOf(message.to) !== id)
         throw malformed(`message from replica ${message.from} to replica ${message.to} arrived on the wrong connection`);
       const replica = find(incoming.group);
-      if (replica?.group.raft.id !== message.to) {
+      if (replica?.raft.id !== message.to) {
         onUnknownReplica(from, incoming.group, message); // the replica was removed, or is not created yet
         continue;
       }
@@ -50,10 +50,10 @@ export class Inbox<Waiter> {
       if (termError !== null) throw malformed(termError);
       if (!isParticipating() || !acceptsSender(replica, message)) continue;
       try {
-        const validated = replica.group.receive(incoming, tail);
+        const validated = replica.receive(incoming, tail);
         if (validated === null) continue;
         onMessage(replica, validated);
-        if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.group.raft.step(validated);
+        if (validated.type !== 'snapshot' || replica.snapshots.mayStep(validated)) replica.raft.step(validated);
       } catch (error) {
         if (EraftError.is(error) && error.code === 'ERAFT_BAD_REQUEST') throw error;
         fail(error);

@@ -3,7 +3,7 @@ import type { ControlMessage } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { Network } from '../../transport/network.js';
 import { isUnhealthy } from '../disk-health.js';
-import type { RaftDriver } from '../raft-driver.js';
+import type { Replica } from '../replica.js';
 import { FlapDetector } from './flap-detector.js';
 import type { ControlMessageSender } from './control-messages.js';
 
@@ -26,13 +26,13 @@ export interface PartitionDetectorOptions<Waiter> {
   /** The id of this node. */
   readonly id: number;
   /** This node's replica of the meta group. */
-  readonly metaGroup: RaftDriver<Waiter>;
+  readonly metaGroup: Replica<Waiter>;
   readonly controlMessages: ControlMessageSender;
   readonly logger: Logger;
   readonly network: Pick<Network, 'connected' | 'disconnect'>;
   /** Returns the ids of all nodes in the cluster. */
   readonly nodes: () => readonly number[];
-  readonly groups: () => Iterable<RaftDriver<Waiter>>;
+  readonly groups: () => Iterable<Replica<Waiter>>;
 }
 
 // SAFETY: a partial partition, in which two nodes cannot reach each other but both reach the others.
@@ -121,7 +121,7 @@ export class PartitionDetector<Waiter> {
   }
 
   /** Transfers leadership to the healthy voter with the fewest unreachable peers, if that is fewer than `ownCount`. */
-  #yieldLeadership(group: RaftDriver<Waiter>, ownCount: number): void {
+  #yieldLeadership(group: Replica<Waiter>, ownCount: number): void {
     const { raft } = group;
     if (raft.role !== 'leader') return;
     const countOf = (replica: number): number => this.#unreachableCounts.get(nodeOf(replica))?.count ?? ownCount;

@@ -38,7 +38,7 @@ export class CreationGuard<Waiter> {
   /** Returns whether this node may create `replica`, which a split of `parent` has assigned to it. */
   mayInheritId(parent: number, replica: ReplicaId): boolean {
     const { find, metaGroupId, isRepairing } = this.#options;
-    return find(parent)?.group.raft.id === replica && !(parent === metaGroupId && isRepairing());
+    return find(parent)?.raft.id === replica && !(parent === metaGroupId && isRepairing());
   }
 
   /**
@@ -55,7 +55,7 @@ export class CreationGuard<Waiter> {
    */
   get replicaToTombstone(): ReplicaId | null {
     const { storage, metaGroupId, id, find } = this.#options;
-    const metaGroup = find(metaGroupId)?.group;
+    const metaGroup = find(metaGroupId);
     if (metaGroup === undefined || metaGroup.applier.applied < metaGroup.raft.commit) return null;
     return storage.stateMachine.keyRange(metaGroupId)?.system === true ? makeReplicaId(id, 0) : 0;
   }

@@ -5,21 +5,20 @@ import { confStateOf } from '../../proto/group-conf.js';
 import type { ShardDescriptor } from '../../proto/control-messages.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { StateMachine } from '../../storage/index.js';
-import type { RaftDriver } from '../raft-driver.js';
 import type { Replica } from '../replica.js';
 import type { ControlMessageSender } from '../peers/control-messages.js';
 
 /** How often the sizes of active shards are measured. */
 const MEASURE_INTERVAL_MS = 5_000;
 
-export interface DescriptorBroadcastOptions {
+export interface DescriptorBroadcastOptions<Waiter> {
   /** The id of this node. */
   readonly id: number;
   readonly shardMap: ShardMapCache;
   readonly stateMachine: StateMachine;
   readonly controlMessages: ControlMessageSender;
   readonly connectedPeers: () => readonly number[];
-  readonly find: (group: number) => RaftDriver<unknown> | undefined;
+  readonly find: (group: number) => Replica<Waiter> | undefined;
 }
 
 /** The values whose change triggers a broadcast. */
@@ -36,14 +35,14 @@ interface BroadcastState {
  * `AntiEntropy` repairs lost broadcasts.
  */
 export class DescriptorBroadcast<Waiter> {
-  readonly #options: DescriptorBroadcastOptions;
+  readonly #options: DescriptorBroadcastOptions<Waiter>;
   /** The state of each local group at its last broadcast. */
   readonly #lastBroadcast = new Map<number, BroadcastState>();
   /** The recent size of each locally led shard, on a logarithmic scale with steps of about 20%. */
   readonly #sizeClasses = new Map<number, number>();
   #measuredAt = 0;
 
-  constructor(options: DescriptorBroadcastOptions) {
+  constructor(options: DescriptorBroadcastOptions<Waiter>) {
     this.#options = options;
   }
 
@@ -51,8 +50,8 @@ export class DescriptorBroadcast<Waiter> {
   measureSizes(now: number, activeReplicas: Iterable<Replica<Waiter>>): void {
     if (now - this.#measuredAt < MEASURE_INTERVAL_MS) return;
     this.#measuredAt = now;
-    for (const { group } of activeReplicas) {
-      if (group.isEstablishedLeader) this.#sizeClasses.set(group.id, sizeClassOf(this.#options.stateMachine.keyRange(group.id)?.bytes ?? 0));
+    for (const replica of activeReplicas) {
+      if (replica.isEstablishedLeader) this.#sizeClasses.set(replica.id, sizeClassOf(this.#options.stateMachine.keyRange(replica.id)?.bytes ?? 0));
     }
   }
 
@@ -62,15 +61,15 @@ export class DescriptorBroadcast<Waiter> {
    */
   broadcastChanges(scheduled: Iterable<Replica<Waiter>>): boolean {
     const { version } = this.#options.shardMap;
-    for (const { group } of scheduled) {
-      if (group.isEstablishedLeader || !this.#lastBroadcast.has(group.id)) this.#broadcastIfChanged(group);
-      else this.#retractLeadership(group.id);
+    for (const replica of scheduled) {
+      if (replica.isEstablishedLeader || !this.#lastBroadcast.has(replica.id)) this.#broadcastIfChanged(replica);
+      else this.#retractLeadership(replica.id);
     }
     return version !== this.#options.shardMap.version;
   }
 
   /** Broadcasts the parents and children of a split. Any replica may do so; the leaders add their identity later. */
-  onSplit(groups: readonly RaftDriver<Waiter>[]): void {
+  onSplit(groups: readonly Replica<Waiter>[]): void {
     for (const group of groups) this.#broadcastIfChanged(group);
   }
 
@@ -100,7 +99,7 @@ export class DescriptorBroadcast<Waiter> {
     this.#broadcast({ ...descriptor, hasSteppedDown: true });
   }
 
-  #broadcastIfChanged(group: RaftDriver<Waiter>): void {
+  #broadcastIfChanged(group: Replica<Waiter>): void {
     const { raft, confIndex, splits, applier, isEstablishedLeader } = group;
     // Wait until the configuration is applied, so that the members and the key range are from the same point in the
     // log.
@@ -122,7 +121,7 @@ export class DescriptorBroadcast<Waiter> {
     for (const peer of connectedPeers()) controlMessages.send(peer, { type: 'shard', ...merged });
   }
 
-  #buildDescriptor({ id, conf, confIndex, applier }: RaftDriver<Waiter>, term: number): ShardDescriptor | null {
+  #buildDescriptor({ id, conf, confIndex, applier }: Replica<Waiter>, term: number): ShardDescriptor | null {
     const range = this.#options.stateMachine.keyRange(id);
     if (range === null) return null;
     const { voters, learners } = confStateOf(conf);

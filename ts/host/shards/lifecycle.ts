@@ -106,7 +106,7 @@ export class ReplicaLifecycle<Waiter> {
   markAllLost(): void {
     for (const { localReplica, members } of this.#shards.values()) {
       this.#stopReplica(localReplica);
-      this.#lost.add(localReplica.group.id, members.id);
+      this.#lost.add(localReplica.id, members.id);
     }
   }
 
@@ -146,8 +146,8 @@ export class ReplicaLifecycle<Waiter> {
       const localReplica = this.#createReplica({ ...emptyRecovery(group), ...position, ...applied }, members, index);
       if (localReplica === null) continue;
       // The parent's leader campaigns at once, so that it keeps leading these keys.
-      if (this.#options.find(parent)?.group.raft.role === 'leader') localReplica.group.raft.campaign();
-      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.group.raft.step(vote);
+      if (this.#options.find(parent)?.raft.role === 'leader') localReplica.raft.campaign();
+      for (const vote of this.#earlyMessages.takeVotes(group)) localReplica.raft.step(vote);
       this.#options.schedule(localReplica);
     }
   }
@@ -173,7 +173,7 @@ export class ReplicaLifecycle<Waiter> {
    * unless it is still the leader and has yet to transfer leadership.
    */
   acceptsSender(localReplica: Replica<Waiter>, { from }: Pick<Message, 'from'>): boolean {
-    const { id: group, conf, raft } = localReplica.group;
+    const { id: group, conf, raft } = localReplica;
     if (group === this.#options.metaGroupId || raft.leader === from || !isRemoved(conf, from)) return true;
     this.#options.controlMessages.sendThrottled(nodeOf(from), { type: 'gone', group, replica: from });
     return false;
@@ -202,10 +202,10 @@ export class ReplicaLifecycle<Waiter> {
   tick(activeReplicas: Iterable<Replica<Waiter>>): void {
     this.#lost.tick();
     for (const [group, replica] of this.#deletionsToRetry.splice(0)) this.#deleteReplica(group, replica);
-    for (const { group } of activeReplicas) {
-      const shard = this.#shards.get(group.id);
+    for (const replica of activeReplicas) {
+      const shard = this.#shards.get(replica.id);
       if (shard === undefined) continue;
-      const { role, transferee } = group.raft;
+      const { role, transferee } = replica.raft;
       if (shard.members.isRemoved && role !== 'leader' && transferee === 0) this.#remove(shard);
       else this.#checkMembership(shard);
     }
@@ -217,11 +217,11 @@ export class ReplicaLifecycle<Waiter> {
    */
   #checkMembership(shard: LocalShard<Waiter>): void {
     const { localReplica, members } = shard;
-    const { raft, id: group } = localReplica.group;
+    const { raft, id: group } = localReplica;
     const now = this.#options.clock.now();
     if (raft.leader !== 0 || now - shard.lastMembershipCheckAt < MEMBERSHIP_CHECK_INTERVAL_MS) return;
     shard.lastMembershipCheckAt = now;
-    const peers = new Set([...localReplica.group.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
+    const peers = new Set([...localReplica.knownMembers.members.map(nodeOf), ...this.#options.nodesOf(group)]);
     peers.delete(this.#options.id);
     for (const peer of peers) this.#options.controlMessages.send(peer, { type: 'whether', group, replica: members.id });
   }
@@ -232,7 +232,7 @@ export class ReplicaLifecycle<Waiter> {
    */
   #requestCreation(node: number, { localReplica, members }: LocalShard<Waiter>): void {
     const { conf, index } = members;
-    const { raft, id: group } = localReplica.group;
+    const { raft, id: group } = localReplica;
     const replica = replicaOnNode(conf, node);
     const range = this.#options.storage.stateMachine.keyRange(group);
     const isLeaderlessChild = conf.parent !== 0 && raft.leader === 0;
@@ -249,7 +249,7 @@ export class ReplicaLifecycle<Waiter> {
    * another split, whose child should not have to wait for a heartbeat.
    */
   #onPeerReplicaCreated(node: number, { localReplica }: LocalShard<Waiter>): void {
-    if (localReplica.group.raft.role !== 'leader') return;
+    if (localReplica.raft.role !== 'leader') return;
     localReplica.onPeerLostLog(node);
     this.#options.schedule(localReplica);
   }
@@ -307,7 +307,7 @@ export class ReplicaLifecycle<Waiter> {
       confForSnapshot: (saved) => saved,
       onSnapshotConfSaved: (snapshotIndex, saved) => members.adoptSnapshotConf(saved, snapshotIndex),
     });
-    localReplica.group.raft.setVotingEnabled(this.#options.isParticipating());
+    localReplica.raft.setVotingEnabled(this.#options.isParticipating());
     this.#shards.set(group, { localReplica, members, start, lastMembershipCheckAt: this.#options.clock.now() });
     logger.info('added a shard replica', { event: 'replica-added', replica: node, group });
     this.#options.onReplicaAdded(localReplica);
@@ -317,14 +317,14 @@ export class ReplicaLifecycle<Waiter> {
   }
 
   #remove({ localReplica, members }: LocalShard<Waiter>): void {
-    const { id: group } = localReplica.group;
+    const { id: group } = localReplica;
     this.#options.logger.info('removing a shard replica', { replica: this.#options.id, group });
     this.#stopReplica(localReplica);
     this.#deleteReplica(group, members.id);
   }
 
   #stopReplica(localReplica: Replica<Waiter>): void {
-    this.#shards.delete(localReplica.group.id);
+    this.#shards.delete(localReplica.id);
     localReplica.stop();
     this.#options.onReplicaRemoved(localReplica);
   }

@@ -39,24 +39,23 @@ export class PlacementCommandHandler<Waiter> {
   /** Returns false if the command shows that the sender's shard map is stale. */
   handle(command: ControlMessage): boolean {
     const replica = this.#find(command.group);
-    if (replica?.group.raft.role !== 'leader') return false;
-    const { group } = replica;
+    if (replica?.raft.role !== 'leader') return false;
     let isUpToDate = true;
     if (command.type === 'split') isUpToDate = !this.#groupExists(command.id) && this.#hasExpectedEnd(command);
-    if (command.type === 'split' && isUpToDate) group.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
-    else if (command.type === 'lead') group.transferLeadership(replicaOnNode(group.conf, command.node));
+    if (command.type === 'split' && isUpToDate) replica.split(Buffer.from(command.key, 'latin1'), command.id, command.origin);
+    else if (command.type === 'lead') replica.transferLeadership(replicaOnNode(replica.conf, command.node));
     else if (command.type === 'place') isUpToDate = this.#place(replica, command);
     else if (command.type === 'lost') this.#drop(replica, command.replica);
-    group.schedule();
+    replica.schedule();
     return isUpToDate;
   }
 
   /**
    * Rejects a command that was planned for a different configuration, so that a delayed one cannot undo a later change.
    */
-  #place({ group, changes }: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
-    if (group.id === this.#metaGroupId || group.confIndex !== confIndex) return false;
-    requestLatest(changes, { type: 'place', nodes }, this.#latestRequests, `${group.id}`);
+  #place(replica: Replica<Waiter>, { nodes, confIndex }: ControlMessage & { type: 'place' }): boolean {
+    if (replica.id === this.#metaGroupId || replica.confIndex !== confIndex) return false;
+    requestLatest(replica.changes, { type: 'place', nodes }, this.#latestRequests, `${replica.id}`);
     return true;
   }
 
@@ -65,8 +64,8 @@ export class PlacementCommandHandler<Waiter> {
     return end === undefined || end === toLatin1(this.#stateMachine.keyRange(group)?.end ?? new Uint8Array(0));
   }
 
-  #drop({ group, changes }: Replica<Waiter>, replicaId: ReplicaId): void {
-    if (group.id === this.#metaGroupId || !group.conf.members.has(replicaId)) return;
-    requestLatest(changes, { type: 'drop', replica: replicaId }, this.#latestRequests, `${group.id}/${replicaId}`);
+  #drop(replica: Replica<Waiter>, replicaId: ReplicaId): void {
+    if (replica.id === this.#metaGroupId || !replica.conf.members.has(replicaId)) return;
+    requestLatest(replica.changes, { type: 'drop', replica: replicaId }, this.#latestRequests, `${replica.id}/${replicaId}`);
   }
 }

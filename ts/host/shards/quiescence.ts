@@ -73,7 +73,7 @@ export class Quiescence<Waiter> {
    * flight when the group quiesced.
    */
   onMessage(replica: Replica<Waiter>, { type }: Message): void {
-    const { raft, id: group } = replica.group;
+    const { raft, id: group } = replica;
     const needsWork = raft.role === 'leader' ? type !== 'heartbeatReply' : UNQUIESCING_MESSAGES.has(type);
     if (!needsWork || !this.#quiescentSince.has(replica)) return;
     this.unquiesce(replica);
@@ -84,7 +84,7 @@ export class Quiescence<Waiter> {
 
   /** Unquiesces a leader that has local work. A follower can do its work without ticking. */
   onWork(replica: Replica<Waiter>): void {
-    if (this.#quiescentSince.has(replica) && replica.group.raft.role === 'leader') this.unquiesce(replica);
+    if (this.#quiescentSince.has(replica) && replica.raft.role === 'leader') this.unquiesce(replica);
   }
 
   /**
@@ -92,7 +92,7 @@ export class Quiescence<Waiter> {
    * idle.
    */
   afterTurn(replica: Replica<Waiter>): void {
-    const { role, leader } = replica.group.raft;
+    const { role, leader } = replica.raft;
     const hasNewWork = role === 'leader' && this.#quiescentSince.has(replica) && !replica.canQuiesce;
     if (leader === 0 || replica.isDiskUnhealthy || hasNewWork) this.unquiesce(replica);
   }
@@ -126,7 +126,7 @@ export class Quiescence<Waiter> {
    */
   tick(now: number, mayQuiesce: (replica: Replica<Waiter>) => boolean): void {
     for (const replica of this.activeReplicas) {
-      const { lastIndex: index } = replica.group.raft;
+      const { lastIndex: index } = replica.raft;
       const idle = this.#idle.get(replica);
       if (!mayQuiesce(replica) || !replica.canQuiesce) this.#idle.delete(replica);
       else if (idle?.index !== index) this.#idle.set(replica, { since: now, index });
@@ -137,12 +137,12 @@ export class Quiescence<Waiter> {
     for (const [node, replicas] of this.#quiescentByPeer) {
       if (replicas.size > 0 && this.#options.isConnected(node)) this.#options.controlMessages.sendKeepAlive(node);
       if (now - (this.#lastSeenAt.get(node) ?? now) <= this.#options.electionTimeoutMs) continue;
-      for (const replica of [...replicas]) if (replica.group.raft.role !== 'leader') this.unquiesce(replica);
+      for (const replica of [...replicas]) if (replica.raft.role !== 'leader') this.unquiesce(replica);
     }
     for (const [replica, since] of this.#quiescentSince) {
       const lateMs = now - since - RECONFIRM_INTERVAL_MS;
       if (lateMs <= 0) break;
-      const isLeader = replica.group.raft.role === 'leader';
+      const isLeader = replica.raft.role === 'leader';
       if (isLeader && !this.#requests.has(replica)) this.#requestQuiesce(replica, now);
       else if (lateMs > (isLeader ? this.#options.electionTimeoutMs : RECONFIRM_INTERVAL_MS)) this.unquiesce(replica);
     }
@@ -153,12 +153,12 @@ export class Quiescence<Waiter> {
       this.onWork(replica);
       return;
     }
-    const { raft, id: group } = replica.group;
+    const { raft, id: group } = replica;
     const { term, index } = message;
     if (message.type === 'rest') {
       if (nodeOf(raft.leader) !== from || raft.term !== term || raft.commit !== index) return;
       if (!replica.isCaughtUp) {
-        replica.group.applyNow(); // so that it can agree to the next request
+        replica.applyNow(); // so that it can agree to the next request
         return;
       }
       this.#quiesce(replica);
@@ -172,7 +172,7 @@ export class Quiescence<Waiter> {
   }
 
   #requestQuiesce(replica: Replica<Waiter>, now: number): void {
-    const { raft, id: group, conf } = replica.group;
+    const { raft, id: group, conf } = replica;
     const { term, lastIndex: index } = raft;
     this.#idle.set(replica, { since: now, index }); // repeats the request if a follower does not reply
     const peers = [...conf.members.keys()].filter((id) => id !== raft.id).map(nodeOf);
@@ -189,7 +189,7 @@ export class Quiescence<Waiter> {
     this.unquiesce(replica);
     this.activeReplicas.delete(replica);
     this.#quiescentSince.set(replica, this.#options.clock.now());
-    const { raft, conf } = replica.group;
+    const { raft, conf } = replica;
     for (const id of raft.role === 'leader' ? conf.members.keys() : [raft.leader]) {
       if (id === raft.id) continue;
       const replicas = this.#quiescentByPeer.get(nodeOf(id));

@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import type { KvContext } from '../context.js';
 import type { RequestBudget, PendingRequest } from '../pending-request.js';
 import type { WritePipeline } from '../write-pipeline.js';
@@ -7,7 +7,7 @@ import type { LockQueue } from './lock-queue.js';
 /** The dependencies that a shard's coordinator and participant share. */
 export interface TxnDeps {
   readonly context: KvContext;
-  readonly replica: RaftDriver<PendingRequest>;
+  readonly replica: Replica<PendingRequest>;
   readonly writes: WritePipeline;
   readonly lockQueue: LockQueue;
   /** The node-wide budget for requests that wait for locks. */
@@ -15,6 +15,6 @@ export interface TxnDeps {
 }
 
 /** Returns whether the replica leads in `term` and may append to its log. */
-export function canPropose({ raft, isStopped }: RaftDriver<PendingRequest>, term = raft.term): boolean {
+export function canPropose({ raft, isStopped }: Replica<PendingRequest>, term = raft.term): boolean {
   return raft.role === 'leader' && raft.term === term && raft.transferee === 0 && !isStopped;
 }

@@ -1,6 +1,6 @@
 import { EraftError } from '../../base/errors.js';
 import { NumberMap } from '../../base/number-map.js';
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import type { ReadSummary } from '../../proto/read-batch.js';
 import { copySlice } from '../../proto/table-reader.js';
 import type { KvContext } from '../context.js';
@@ -46,7 +46,7 @@ export interface SharedReadState {
 export class ReadQueue {
   readonly #shared: SharedReadState;
   readonly #context: KvContext;
-  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #replica: Replica<PendingRequest>;
   readonly #awaitingReadIndex = new NumberMap<ReadRound>(); // keyed by read id
   #openRound: ReadRound | null = null; // the linearizable reads of this turn
   #openStaleRound: ReadRound | null = null; // the stale reads of this turn
@@ -56,7 +56,7 @@ export class ReadQueue {
   readonly #meter: LoadMeter;
   #nextReadId = 1;
 
-  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
+  constructor(context: KvContext, replica: Replica<PendingRequest>, shared: SharedReadState, expiry: KeyExpiry, meter: LoadMeter) {
     this.#meter = meter;
     this.#expiry = expiry;
     this.#context = context;

@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import { type BufferPool, Slab } from '../../host/log/staging.js';
 import { putU32, u32At } from '../../proto/integers.js';
 import type { PendingRequest } from '../pending-request.js';
@@ -19,7 +19,7 @@ export interface PendingScan {
  * which do not depend on leadership.
  */
 export class ReadRound {
-  readonly replica: RaftDriver<PendingRequest>;
+  readonly replica: Replica<PendingRequest>;
   /** The reads in the storage engine's format: a sequence of { length u32, tag u32, ReadBatch, padding to 8 bytes }. */
   readonly slab: Slab;
   readonly reads: PendingRequest[] = [];
@@ -31,7 +31,7 @@ export class ReadRound {
   nextOffset = 0;
   nextRead = 0;
 
-  constructor(replica: RaftDriver<PendingRequest>, buffers: BufferPool, term: number) {
+  constructor(replica: Replica<PendingRequest>, buffers: BufferPool, term: number) {
     this.replica = replica;
     this.slab = new Slab(buffers);
     this.term = term;

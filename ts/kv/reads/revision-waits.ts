@@ -1,6 +1,6 @@
 import { equalBytes } from '../../base/bytes.js';
 import { EraftError } from '../../base/errors.js';
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import { FRAME, frameBody } from '../../proto/frame.js';
 import { decodeScanPage } from '../../proto/scan-frames.js';
 import type { GroupRange } from '../../storage/index.js';
@@ -24,7 +24,7 @@ interface RevisionWait {
 /** The stale reads of one group that wait for a revision. */
 export class RevisionWaits {
   readonly #context: KvContext;
-  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #replica: Replica<PendingRequest>;
   readonly #budget: RequestBudget;
   #waits: RevisionWait[] = [];
   /** The waits for which no revision probe has been sent to the leader yet. */
@@ -33,7 +33,7 @@ export class RevisionWaits {
   #lowestAwaited = Number.POSITIVE_INFINITY;
   #lastDescriptor: GroupRange | null = null; // as of the last `#checkWaits`
 
-  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, budget: RequestBudget) {
+  constructor(context: KvContext, replica: Replica<PendingRequest>, budget: RequestBudget) {
     this.#context = context;
     this.#replica = replica;
     this.#budget = budget;

@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import { replicaOnNode } from '../../host/shards/shard-members.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { KvContext } from '../context.js';
@@ -43,7 +43,7 @@ export class LeaderDispatcher {
    * Returns whether this replica has transferred leadership to a reachable node. If not, the sender should try another
    * node instead of waiting here.
    */
-  #canReachTransferee({ raft }: RaftDriver<PendingRequest>): boolean {
+  #canReachTransferee({ raft }: Replica<PendingRequest>): boolean {
     return raft.transferredLastTerm && this.#context.network.connected(nodeOf(raft.leader || raft.lastTransferee));
   }
 }
@@ -51,6 +51,6 @@ export class LeaderDispatcher {
 /**
  * Returns whether the request was forwarded by a node that has no replica of the group, and so may not know the leader.
  */
-function isFromNonMember({ conf }: RaftDriver<PendingRequest>, { requester }: PendingRequest): boolean {
+function isFromNonMember({ conf }: Replica<PendingRequest>, { requester }: PendingRequest): boolean {
   return requester instanceof PeerRequester && replicaOnNode(conf, requester.sink.node) === 0;
 }

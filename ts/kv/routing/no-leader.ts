@@ -1,4 +1,4 @@
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import type { MultiRaft } from '../../host/multi-raft.js';
 import { nodeOf } from '../../proto/replica-ids.js';
 import type { ReplicaId } from '../../raft/messages.js';
@@ -17,7 +17,7 @@ interface NodeView {
  */
 export function explainNoLeader(
   nodeView: NodeView,
-  { id: group, raft }: Pick<RaftDriver<PendingRequest>, 'id' | 'raft'>,
+  { id: group, raft }: Pick<Replica<PendingRequest>, 'id' | 'raft'>,
 ): string | undefined {
   const { multiRaft, network, nodeId } = nodeView;
   const { leader, conf } = raft;

@@ -7,7 +7,7 @@ import type { ReplicaId } from '../../raft/messages.js';
 import { mergeTlsStatus } from '../../tls/status.js';
 import type { PeerError } from '../../transport/peer-error.js';
 import type { Requester } from '../requester.js';
-import type { KvServiceOptions } from '../service-options.js';
+import type { KvServiceOptions } from '../service.js';
 import { listShards, countLocalShards } from './shard-list.js';
 import { type ClusterStatus, type PeerStatus, type NodeRole, type NodeStatus, unreachableNodeStatus } from './status.js';
 

@@ -2,7 +2,7 @@ import type { Timer } from '../../base/clock.js';
 import { EraftError, errorCodeFromWire } from '../../base/errors.js';
 import { KiB, LIMITS } from '../../base/limits.js';
 import { isUnhealthy } from '../../host/disk-health.js';
-import type { RaftDriver } from '../../host/raft-driver.js';
+import type { Replica } from '../../host/replica.js';
 import { type ChangeRequest, encodeChangeRequest, encodeNoChanges } from '../../proto/change-frames.js';
 import { COMMAND, SMALLEST_KEY, encodeSingleCommand } from '../../proto/command-batch.js';
 import { frameBody } from '../../proto/frame.js';
@@ -43,7 +43,7 @@ const ALL_KEYS = { cluster: '', first: UNBOUNDED, end: UNBOUNDED, nextUnsentKey:
  */
 export class ChangeFeed {
   readonly #context: KvContext;
-  readonly #replica: RaftDriver<PendingRequest>;
+  readonly #replica: Replica<PendingRequest>;
   readonly #readExecutor: ReadExecutor;
   readonly #budget: RequestBudget;
   readonly #watchers = new WatcherSet();
@@ -60,7 +60,7 @@ export class ChangeFeed {
   #lastApplyPosition = 0;
 
   /** @param budget - The node-wide budget for watchers. */
-  constructor(context: KvContext, replica: RaftDriver<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
+  constructor(context: KvContext, replica: Replica<PendingRequest>, readExecutor: ReadExecutor, budget: RequestBudget) {
     this.#context = context;
     this.#replica = replica;
     this.#readExecutor = readExecutor;
